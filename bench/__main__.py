@@ -84,14 +84,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if unknown := set(options.case) - set(getattr(benchmark, "CASES", ())):
         parser.error(f"{options.name} has no case {', '.join(sorted(unknown))}")
     try:
-        report = benchmark.run(quick=options.quick, progress=_say, **cases)
+        report = benchmark.run(quick=options.quick, progress=_print_progress, **cases)
     except CannotMeasure as error:
-        _say(f"cannot measure: {error}")
+        _print_progress(f"cannot measure: {error}")
         return 1
     except KeyboardInterrupt:
-        _say("interrupted")
+        _print_progress("interrupted")
         return 130
-    print(json.dumps(report.as_dict()) if options.json else text(report))
+    print(json.dumps(report.as_dict()) if options.json else format_report(report))
     return 0
 
 
@@ -101,7 +101,7 @@ def load(name: str) -> Benchmark:
     return module
 
 
-def text(report: Report) -> str:
+def format_report(report: Report) -> str:
     """Format a report as human-readable text."""
     fields = report.as_dict()
     lines = [f"{report.name}, {report.runs} runs"]
@@ -111,7 +111,7 @@ def text(report: Report) -> str:
         lines += [f"{title}:", *(f"  {key}: {value}" for key, value in table.items())]
     lines.append("targets:")
     for target in report.targets:
-        verdict = "holds" if target.holds else "DOES NOT HOLD"
+        verdict = "holds" if target.is_met else "DOES NOT HOLD"
         lines.append(
             f"  {target.what}: {target.value:.4g} {target.op} {target.target:.4g} {verdict}"
         )
@@ -135,7 +135,7 @@ def _summary(name: str) -> str:
     return doc.splitlines()[0] if doc else ""
 
 
-def _say(line: str) -> None:
+def _print_progress(line: str) -> None:
     print(line, file=sys.stderr, flush=True)
 
 

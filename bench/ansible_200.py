@@ -45,11 +45,11 @@ def run(*, quick: bool, progress: Progress) -> Report:
     collections, peer_version = community_libvirt.fetch()
     try:
         with scratch_directory() as root:
-            race = _Race(root, collections, count, progress)
+            race = _Comparison(root, collections, count, progress)
             asyncio.run(race.run(runs))
     except (BlixardError, DaemonFailed, TimeoutError) as error:
         raise CannotMeasure(str(error) or "the cluster did not form in time") from error
-    middle = {key: statistics.median(values) for key, values in race.ms_a_vm.items()}
+    middle = {key: statistics.median(values) for key, values in race.ms_per_vm.items()}
     return Report(
         name="ansible_200",
         runs=runs,
@@ -61,7 +61,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results={
             "vms": count,
             **{f"{key}_cpu_ms_an_item": value for key, value in middle.items()},
-            "cpu_ms_an_item_all": race.ms_a_vm,
+            "cpu_ms_an_item_all": race.ms_per_vm,
         },
         targets=tuple(
             Target(
@@ -76,11 +76,11 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
-class _Race:
+class _Comparison:
     """Runs the three variants in turn, each starting with no VMs."""
 
     def __init__(self, root: Path, collections: Path, count: int, progress: Progress) -> None:
-        self.ms_a_vm: dict[str, list[float]] = defaultdict(list)
+        self.ms_per_vm: dict[str, list[float]] = defaultdict(list)
         self.versions: dict[str, str] = {}
         self._root = root
         self._progress = progress
@@ -113,7 +113,7 @@ class _Race:
             },
         }
         for side, task in blixard_tasks.items():
-            self._twice(side, task, empty)
+            self._run_both_passes(side, task, empty)
             with Client(self._cluster.endpoint("n1")) as client:
                 self._check(side, {vm.spec.name for vm in client.list_vms()})
             self._play({VMS: {"selector": LABELS, "purge": True, "vms": []}})
@@ -123,23 +123,23 @@ class _Race:
             self.versions = peer.versions
             define = {"command": "define", "uri": URI, "xml": "{{ item }}"}
             domains = [peer.xml(name) for name in self._names]
-            self._twice("libvirt", {"community.libvirt.virt": define, "loop": domains}, empty)
+            self._run_both_passes("libvirt", {"community.libvirt.virt": define, "loop": domains}, empty)
             self._check("libvirt", peer.names())
 
-    def _twice(self, side: str, task: dict[str, object], empty: float) -> None:
+    def _run_both_passes(self, side: str, task: dict[str, object], empty: float) -> None:
         scale = 1000 / len(self._names)
         for which in PASSES:
             before = self._daemon_seconds()
             seconds = self._play(task)
-            self.ms_a_vm[f"{side}_{which}"].append((seconds - empty) * scale)
+            self.ms_per_vm[f"{side}_{which}"].append((seconds - empty) * scale)
             if side in RATIO_MAX:
                 spent = self._daemon_seconds() - before
-                self.ms_a_vm[f"{side}_{which}_daemons"].append(spent * scale)
+                self.ms_per_vm[f"{side}_{which}_daemons"].append(spent * scale)
             self._progress(f"{side}, {which}: {seconds:.2f} s, an empty play {empty:.2f} s")
 
     def _daemon_seconds(self) -> float:
         return sum(usage(pid).cpu_seconds for pid in self._cluster.pids().values())
 
-    def _check(self, side: str, made: set[str]) -> None:
-        if made != set(self._names):
-            raise CannotMeasure(f"{side} created {len(made)} VMs, not {len(self._names)}")
+    def _check(self, side: str, created: set[str]) -> None:
+        if created != set(self._names):
+            raise CannotMeasure(f"{side} created {len(created)} VMs, not {len(self._names)}")

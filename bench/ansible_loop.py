@@ -61,9 +61,9 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
-def _targets(who: str, figures: Mapping[str, float], target: float) -> Iterator[Target]:
+def _targets(process: str, figures: Mapping[str, float], target: float) -> Iterator[Target]:
     for key in ("cold", "unchanged"):
-        what = f"CPU time of {who} per item, {key}, milliseconds"
+        what = f"CPU time of {process} per item, {key}, milliseconds"
         yield Target(what=what, value=figures[key], op="<=", target=target)
 
 

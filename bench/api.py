@@ -22,7 +22,7 @@ import msgspec
 
 from bench import bare_servers, stages
 from bench.bare_servers import Calls
-from bench.load import Load, drive, middle
+from bench.load import Load, run_load, median_load
 from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
@@ -84,26 +84,26 @@ async def _measure(
     loads: dict[str, list[Load]] = defaultdict(list)
     cpu: dict[str, float] = defaultdict(float)
     async with AsyncExitStack() as stack:
-        work = await ready_for_calls(stack, daemon)
+        work = await prepare_calls(stack, daemon)
         reply = msgspec.json.encode(await work["http_status"](0))
-        work |= await _bare(stack, daemon.root, reply)
+        work |= await _baseline_calls(stack, daemon.root, reply)
         for name, call in work.items():
-            await drive(call, calls=VMS, outstanding=1)  # warm up the connections
+            await run_load(call, calls=VMS, outstanding=1)  # warm up the connections
             progress(f"warm: {name}")
         for number in range(rounds):
             for outstanding in OUTSTANDING:
                 for name, call in work.items():
                     key = f"{name}_{outstanding}"
                     before = usage(daemon.pid).cpu_seconds
-                    loads[key].append(await drive(call, calls=calls, outstanding=outstanding))
+                    loads[key].append(await run_load(call, calls=calls, outstanding=outstanding))
                     spent = usage(daemon.pid).cpu_seconds - before
                     cpu[key] += spent * 1000 / (rounds * calls)
             progress(f"round {number}")
     daemon_cpu = {key: value for key, value in cpu.items() if not key.startswith("bare")}
-    return {key: middle(runs) for key, runs in loads.items()}, daemon_cpu
+    return {key: median_load(runs) for key, runs in loads.items()}, daemon_cpu
 
 
-async def ready_for_calls(stack: AsyncExitStack, daemon: DaemonProcess) -> dict[str, Calls]:
+async def prepare_calls(stack: AsyncExitStack, daemon: DaemonProcess) -> dict[str, Calls]:
     """Create the VMs on a new daemon. Return the calls to measure, by ``WIRE_CALL``."""
     http = await stack.enter_async_context(AsyncClient(daemon.endpoint))
     over_grpc = await stack.enter_async_context(AsyncClient(daemon.grpc_endpoint))
@@ -112,14 +112,14 @@ async def ready_for_calls(stack: AsyncExitStack, daemon: DaemonProcess) -> dict[
     await http.upload_image(disk, "disk", "1")
     for number in range(VMS):
         await http.apply_vm(_spec(number), state=DesiredState.STOPPED)
-    return _ours("http", http) | _ours("grpc", over_grpc)
+    return _blixard_calls("http", http) | _blixard_calls("grpc", over_grpc)
 
 
 def _spec(number: int, *, label: str = "a") -> VmSpec:
     return VmSpec(name=f"vm-{number % VMS}", image="disk:1", labels={"tier": label})
 
 
-def _ours(wire: str, client: AsyncClient) -> dict[str, Calls]:
+def _blixard_calls(transport: str, client: AsyncClient) -> dict[str, Calls]:
     changes = 0
 
     async def status(number: int) -> object:
@@ -135,19 +135,19 @@ def _ours(wire: str, client: AsyncClient) -> dict[str, Calls]:
     async def changing(number: int) -> object:
         nonlocal changes
         changes += 1
-        reply = await client.apply_vm(_spec(number, label=f"{wire}{changes}"))
+        reply = await client.apply_vm(_spec(number, label=f"{transport}{changes}"))
         assert reply.changed
         return reply
 
     return {
-        f"{wire}_status": status,
-        f"{wire}_apply_unchanged": unchanged,
-        f"{wire}_apply_changing": changing,
+        f"{transport}_status": status,
+        f"{transport}_apply_unchanged": unchanged,
+        f"{transport}_apply_changing": changing,
     }
 
 
-async def _bare(stack: AsyncExitStack, root: Path, reply: bytes) -> dict[str, Calls]:
-    http_path, grpc_path = stack.enter_context(bare_servers.serving(root, reply))
+async def _baseline_calls(stack: AsyncExitStack, root: Path, reply: bytes) -> dict[str, Calls]:
+    http_path, grpc_path = stack.enter_context(bare_servers.run_servers(root, reply))
     connector = aiohttp.UnixConnector(http_path)
     session = await stack.enter_async_context(aiohttp.ClientSession(connector=connector))
     channel = await stack.enter_async_context(grpc.aio.insecure_channel(f"unix:{grpc_path}"))

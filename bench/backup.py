@@ -34,13 +34,13 @@ from tests.support.leftovers import remove_domains
 
 MIB = 2**20
 NAME = "bench-backup"
-PEERS = ("restic", "convert")
-ROOM = 3.5
+BASELINES = ("restic", "convert")
+FREE_SPACE_FACTOR = 3.5
 """The free space required, as a multiple of the disk size."""
 _TEXT = b"a line such as logs and tables have many of, and which packs well\n".ljust(128) * 256
 
 
-class Taken(NamedTuple):
+class Cost(NamedTuple):
     """The time and space that one backup took."""
 
     seconds: float
@@ -51,19 +51,19 @@ def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
     runs, mebibytes = (3, 954) if quick else (3, 9537)
     try:
-        versions = {"restic": _said("restic", "version"), "qemu-img": _said("qemu-img", "-V")}
+        versions = {"restic": _first_output_line("restic", "version"), "qemu-img": _first_output_line("qemu-img", "-V")}
         with scratch_directory() as root:
-            if shutil.disk_usage(root).free < ROOM * mebibytes * MIB:
-                raise CannotMeasure(f"{root} has less than {ROOM * mebibytes:.0f} MiB free")
+            if shutil.disk_usage(root).free < FREE_SPACE_FACTOR * mebibytes * MIB:
+                raise CannotMeasure(f"{root} has less than {FREE_SPACE_FACTOR * mebibytes:.0f} MiB free")
             settings = {"vm.backend": "libvirt", "backup.stores": f"bench={root}/store"}
             daemon = DaemonProcess(root, name="bench", settings=settings)
             try:
                 daemon.start()
                 with Client(daemon.endpoint) as client:
-                    race = _Race(client, daemon, mebibytes, progress)
-                    first = race.round(("ours", "restic"))
-                    rounds = [race.changed(number) for number in range(runs)]
-                    restore_seconds = race.restored()
+                    race = _Comparison(client, daemon, mebibytes, progress)
+                    first = race.run_round(("ours", "restic"))
+                    rounds = [race.run_incremental_round(number) for number in range(runs)]
+                    restore_seconds = race.time_restore()
             finally:
                 daemon.close()
                 remove_domains(daemon.data_dir)
@@ -73,13 +73,13 @@ def run(*, quick: bool, progress: Progress) -> Report:
         raise CannotMeasure(str(error)) from error
     results: dict[str, object] = {"disk_mib": mebibytes, "restore_seconds": restore_seconds}
     targets = []
-    for what in Taken._fields:
+    for what in Cost._fields:
         every = {side: [getattr(taken[side], what) for taken in rounds] for side in rounds[0]}
         median = {side: statistics.median(values) for side, values in every.items()}
         results |= {f"first_{side}_{what}": getattr(taken, what) for side, taken in first.items()}
         results |= {f"{side}_{what}": value for side, value in median.items()}
         results |= {f"{side}_{what}_all": values for side, values in every.items()}
-        ratio = median["ours"] / min(median[peer] for peer in PEERS)
+        ratio = median["ours"] / min(median[peer] for peer in BASELINES)
         words = f"{what}, Blixard relative to the best other tool"
         targets.append(Target(what=words, value=ratio, op="<=", target=1.0))
     return Report(
@@ -87,7 +87,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
-class _Race:
+class _Comparison:
     """A running guest with its volume, an empty store and an empty repository."""
 
     def __init__(
@@ -98,7 +98,7 @@ class _Race:
         progress("creating the disk")
         image = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
         image.parent.mkdir(parents=True, exist_ok=True)
-        _said(str(ROOT / "scripts" / "guest-image"), str(image))
+        _first_output_line(str(ROOT / "scripts" / "guest-image"), str(image))
         client.upload_image(image, "tiny", "1")
         disks = (DiskSpec(volume="data", size_mib=mebibytes),)
         spec = VmSpec(name=NAME, image="tiny", vcpus=1, memory_mib=256, disks=disks)
@@ -111,7 +111,7 @@ class _Race:
         client.init_vm_backup_store()
         self._restic("init")
 
-    def changed(self, number: int) -> dict[str, Taken]:
+    def run_incremental_round(self, number: int) -> dict[str, Cost]:
         """Make the guest change 1% of the disk, then run a round."""
         draw, pages = random.Random(number), (self._mebibytes - 1) * 256
         places = " ".join(str(draw.randrange(pages)) for _ in range(round(self._mebibytes / 100)))
@@ -121,9 +121,9 @@ class _Race:
         *_, last = self._client.exec_vm(NAME, ["sh", "-ec", script], timeout_seconds=900)
         if last.exit_code:
             raise CannotMeasure(f"the write in the guest failed with exit code {last.exit_code}")
-        return self.round(("ours", *PEERS))
+        return self.run_round(("ours", *BASELINES))
 
-    def round(self, sides: tuple[str, ...]) -> dict[str, Taken]:
+    def run_round(self, sides: tuple[str, ...]) -> dict[str, Cost]:
         """Take one backup with each tool in `sides`."""
         copy = self._root / "copy"
         copy.mkdir()
@@ -132,25 +132,25 @@ class _Race:
             "ours": (partial(self._client.backup_vm, NAME), "store"),
             "restic": (partial(self._restic, "backup", str(self._disk)), "restic"),
             "convert": (
-                partial(_said, "sh", "-ec", convert, str(self._disk), f"{copy}/out"),
+                partial(_first_output_line, "sh", "-ec", convert, str(self._disk), f"{copy}/out"),
                 "copy",
             ),
         }
-        taken = {side: _taken(ways[side][0], self._root / ways[side][1]) for side in sides}
+        taken = {side: _measure_cost(ways[side][0], self._root / ways[side][1]) for side in sides}
         shutil.rmtree(copy)
         self._progress(
             ", ".join(f"{s}: {t.seconds:.2f} s, {t.bytes / MIB:.1f} MiB" for s, t in taken.items())
         )
         return taken
 
-    def restored(self) -> float:
+    def time_restore(self) -> float:
         """Restore the last backup, check that it equals the disk, and return the seconds taken."""
         shutil.rmtree(self._root / "restic")
         begun = time.perf_counter()
         vm = self._client.restore_vm(NAME, new_name=f"{NAME}-back")
         seconds = time.perf_counter() - begun
         back = self._files.volume(self._client.volume(vm.spec.disks[0].volume).uuid)
-        _said("qemu-img", "compare", "-U", str(self._disk), str(back))
+        _first_output_line("qemu-img", "compare", "-U", str(self._disk), str(back))
         return seconds
 
     def _fill(self) -> None:
@@ -158,26 +158,26 @@ class _Race:
         with raw.open("wb") as file:
             for _ in range(self._mebibytes * 16):
                 file.write(os.urandom(len(_TEXT)) + _TEXT)
-        _said("qemu-img", "convert", "-n", "-f", "raw", "-O", "qcow2", str(raw), str(self._disk))
+        _first_output_line("qemu-img", "convert", "-n", "-f", "raw", "-O", "qcow2", str(raw), str(self._disk))
         raw.unlink()
-        _said("sync", str(self._disk))
+        _first_output_line("sync", str(self._disk))
 
-    def _restic(self, *words: str) -> None:
+    def _restic(self, *arguments: str) -> None:
         root = self._root
         where = ("--repo", f"{root}/restic", "--cache-dir", f"{root}/restic-cache")
-        _said("restic", *where, "--password-command", "echo bench", *words)
+        _first_output_line("restic", *where, "--password-command", "echo bench", *arguments)
 
 
-def _taken(work: Callable[[], object], directory: Path) -> Taken:
-    before, begun = _bytes(directory), time.perf_counter()
+def _measure_cost(work: Callable[[], object], directory: Path) -> Cost:
+    before, begun = _directory_bytes(directory), time.perf_counter()
     work()
-    return Taken(time.perf_counter() - begun, _bytes(directory) - before)
+    return Cost(time.perf_counter() - begun, _directory_bytes(directory) - before)
 
 
-def _bytes(directory: Path) -> int:
+def _directory_bytes(directory: Path) -> int:
     return sum(path.stat().st_size for path in directory.rglob("*") if path.is_file())
 
 
-def _said(*words: str) -> str:
-    done = subprocess.run(words, check=True, capture_output=True, text=True)
+def _first_output_line(*command: str) -> str:
+    done = subprocess.run(command, check=True, capture_output=True, text=True)
     return done.stdout.partition("\n")[0]

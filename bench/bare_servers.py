@@ -23,7 +23,7 @@ Calls = Callable[[int], Awaitable[object]]
 
 
 @contextmanager
-def serving(root: Path, reply: bytes) -> Iterator[tuple[str, str]]:
+def run_servers(root: Path, reply: bytes) -> Iterator[tuple[str, str]]:
     """Run a server that returns `reply`, and yield the paths of its HTTP and gRPC sockets."""
     paths = str(root / "bare-http.sock"), str(root / "bare-grpc.sock")
     context = get_context("spawn")
@@ -60,10 +60,10 @@ def grpc_calls(channel: grpc.aio.Channel, body: bytes) -> Calls:
 
 def _serve(http_path: str, grpc_path: str, reply: bytes, ready: Connection) -> None:
     sys.stdin.close()
-    asyncio.run(_both(http_path, grpc_path, reply, ready))
+    asyncio.run(_serve_http_and_grpc(http_path, grpc_path, reply, ready))
 
 
-async def _both(http_path: str, grpc_path: str, reply: bytes, ready: Connection) -> None:
+async def _serve_http_and_grpc(http_path: str, grpc_path: str, reply: bytes, ready: Connection) -> None:
     async def over_http(request: web.Request) -> web.Response:
         await request.read()
         return web.Response(body=reply, content_type="application/json")

@@ -34,10 +34,10 @@ from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
 
 MIB = 2**20
 TIME_RATIO_MAX = 1.1
-ROOM_RATIO_MAX = 1.05
+DISK_RATIO_MAX = 1.05
 FILES = {"xz": "disk.qcow2.xz", "xz_block": "one-block.qcow2.xz", "ova": "disk.ova"}
 _UNPACK = "xz -dc ../{} > disk.qcow2; qemu-img convert -f qcow2 -O qcow2 disk.qcow2 out"
-BY_HAND = {
+BASELINE_COMMANDS = {
     "xz": _UNPACK.format(FILES["xz"]),
     "xz_block": _UNPACK.format(FILES["xz_block"]),
     "ova": "tar -xf ../disk.ova; qemu-img convert -f vmdk -O qcow2 disk.vmdk out",
@@ -54,7 +54,7 @@ tar -cf disk.ova -H ustar --remove-files disk.ovf disk.vmdk
 """
 
 
-class Taken(NamedTuple):
+class Cost(NamedTuple):
     """The time, CPU time and peak disk usage of one import."""
 
     seconds: float
@@ -89,7 +89,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results[f"{case}_cpu_ratio"] = blixard.cpu_seconds / baseline.cpu_seconds
         for what, ratio, limit in (
             ("seconds", blixard.seconds / baseline.seconds, TIME_RATIO_MAX),
-            ("room", blixard.room_mib / baseline.room_mib, ROOM_RATIO_MAX),
+            ("room", blixard.room_mib / baseline.room_mib, DISK_RATIO_MAX),
         ):
             words = f"{name}: {what}, Blixard relative to the manual commands"
             targets.append(Target(what=words, value=ratio, op="<=", target=limit))
@@ -109,12 +109,12 @@ def make_disk(path: Path, mebibytes: int) -> None:
         file.truncate(mebibytes * MIB)
 
 
-def _rounds(root: Path, runs: int, progress: Progress) -> dict[tuple[str, str], list[Taken]]:
+def _rounds(root: Path, runs: int, progress: Progress) -> dict[tuple[str, str], list[Cost]]:
     store, by_hand = root / "images", root / "by-hand"
     settings = {"images.import_dirs": str(root), "p2p.image_cache_dir": str(store)}
     daemon = DaemonProcess(root, name="bench", settings=settings)
     sums = {case: _sha256(root / name) for case, name in FILES.items()}
-    taken: dict[tuple[str, str], list[Taken]] = {}
+    taken: dict[tuple[str, str], list[Cost]] = {}
     try:
         daemon.start()
         with Client(daemon.endpoint) as client:
@@ -124,13 +124,13 @@ def _rounds(root: Path, runs: int, progress: Progress) -> dict[tuple[str, str], 
 
             for number in range(runs):
                 for case in FILES:
-                    blixard = _taken(partial(share, case), store, partial(_cpu_of, daemon.pid))
+                    blixard = _measure_cost(partial(share, case), store, partial(_process_cpu_seconds, daemon.pid))
                     image = client.image(case).sha256
                     _shell(root, f"qemu-img compare -q disk.raw {store}/sha256/{image[:2]}/{image}")
                     client.delete_image(case, "1")
                     by_hand.mkdir()
-                    work = partial(_shell, by_hand, f"{BY_HAND[case]}; sync -f out")
-                    baseline = _taken(work, by_hand, _cpu_of_children)
+                    work = partial(_shell, by_hand, f"{BASELINE_COMMANDS[case]}; sync -f out")
+                    baseline = _measure_cost(work, by_hand, _children_cpu_seconds)
                     shutil.rmtree(by_hand)
                     taken.setdefault((case, "ours"), []).append(blixard)
                     taken.setdefault((case, "theirs"), []).append(baseline)
@@ -143,13 +143,13 @@ def _rounds(root: Path, runs: int, progress: Progress) -> dict[tuple[str, str], 
     return taken
 
 
-def _taken(work: Callable[[], None], directory: Path, cpu: Callable[[], float]) -> Taken:
+def _measure_cost(work: Callable[[], None], directory: Path, cpu: Callable[[], float]) -> Cost:
     ended, peak = threading.Event(), 0
 
     def watch() -> None:
         nonlocal peak
         while not ended.wait(0.01):
-            peak = max(peak, _room(directory))
+            peak = max(peak, _disk_usage(directory))
 
     os.sync()
     watcher = threading.Thread(target=watch)
@@ -161,10 +161,10 @@ def _taken(work: Callable[[], None], directory: Path, cpu: Callable[[], float]) 
     finally:
         ended.set()
         watcher.join()
-    return Taken(seconds, cpu_seconds, max(peak, _room(directory)) / MIB)
+    return Cost(seconds, cpu_seconds, max(peak, _disk_usage(directory)) / MIB)
 
 
-def _room(directory: Path) -> int:
+def _disk_usage(directory: Path) -> int:
     """Return the bytes allocated under a directory. Hard links count once."""
     blocks = {}
     for parent, _, names in os.walk(directory):
@@ -175,19 +175,19 @@ def _room(directory: Path) -> int:
     return sum(blocks.values()) * 512
 
 
-def _cpu_of(pid: int) -> float:
+def _process_cpu_seconds(pid: int) -> float:
     """Return the CPU seconds of a process and its exited children (proc(5): utime to cstime)."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
-def _cpu_of_children() -> float:
+def _children_cpu_seconds() -> float:
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return used.ru_utime + used.ru_stime
 
 
-def _median(rounds: list[Taken]) -> Taken:
-    return Taken(*map(statistics.median, zip(*rounds, strict=True)))
+def _median(rounds: list[Cost]) -> Cost:
+    return Cost(*map(statistics.median, zip(*rounds, strict=True)))
 
 
 def _sha256(path: Path) -> str:

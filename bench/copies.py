@@ -17,7 +17,7 @@ from typing import NamedTuple
 from tests.support.sshd import sshd
 
 
-class Copied(NamedTuple):
+class CopyCost(NamedTuple):
     """The duration of one synced copy, and the CPU time of both sides."""
 
     seconds: float
@@ -27,15 +27,15 @@ class Copied(NamedTuple):
 Copy = Callable[[Path, Path], None]
 
 
-def copied(server: AbstractContextManager[Copy], source: Path, target: Path) -> Copied:
+def time_copy(server: AbstractContextManager[Copy], source: Path, target: Path) -> CopyCost:
     """Copy a file. The server runs only for this copy, so that its CPU time is counted."""
-    before = _children()
+    before = _children_cpu_seconds()
     with server as copy:
         begun = time.perf_counter()
         copy(source, target)
         subprocess.run(["sync", target], check=True)
         seconds = time.perf_counter() - begun
-    return Copied(seconds, _children() - before)
+    return CopyCost(seconds, _children_cpu_seconds() - before)
 
 
 @contextmanager
@@ -57,7 +57,7 @@ def rsync(home: Path) -> Iterator[Copy]:
         subprocess.run(["rsync", "--whole-file", url, target], check=True)
 
     try:
-        while daemon.poll() is None and not _listens(port):
+        while daemon.poll() is None and not _is_listening(port):
             time.sleep(0.01)
         yield copy
     finally:
@@ -97,7 +97,7 @@ def _ssh(home: Path) -> Iterator[tuple[list[str], str]]:
     keys.mkdir()
     with sshd(keys) as server:
         known = keys / "known"
-        known.write_text(server.known())
+        known.write_text(server.known_hosts_line())
         options = ["-q", "-o", f"Port={server.port}", "-i", str(server.key_file)]
         options += ["-o", f"UserKnownHostsFile={known}", "-o", "BatchMode=yes", "-F", "none"]
         yield options, f"{server.user}@127.0.0.1"
@@ -110,11 +110,11 @@ def versions() -> dict[str, str]:
     return {"rsync": output.stdout.split()[2], "openssh": ssh.stderr.split(",")[0]}
 
 
-def _listens(port: int) -> bool:
+def _is_listening(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-def _children() -> float:
+def _children_cpu_seconds() -> float:
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return used.ru_utime + used.ru_stime

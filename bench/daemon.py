@@ -36,11 +36,11 @@ def run(*, quick: bool, progress: Progress) -> Report:
     try:
         floor = _median(runs, _bare_interpreter)
         progress("first and second starts")
-        first, second = zip(*(_two_starts(backend) for _ in range(runs)), strict=True)
+        first, second = zip(*(_time_two_starts(backend) for _ in range(runs)), strict=True)
         progress(f"idle for {IDLE_SECONDS:g} s")
-        idle, cpu_seconds = _idle(backend)
+        idle, cpu_seconds = _measure_idle(backend)
         progress(f"restarts with {vms} VMs")
-        again, loaded = _restarts(runs, vms, progress)
+        again, loaded = _time_restarts(runs, vms, progress)
     except DaemonFailed as error:
         raise CannotMeasure(str(error)) from error
     return Report(
@@ -101,7 +101,7 @@ def _backend() -> tuple[str, str]:
     return "libvirt", f"libvirt {number // 10**6}.{number // 1000 % 1000}.{number % 1000}"
 
 
-def _timed(work: Callable[[], object]) -> float:
+def _time_call(work: Callable[[], object]) -> float:
     started = time.perf_counter()
     work()
     return time.perf_counter() - started
@@ -113,25 +113,25 @@ def _median(runs: int, measure: Callable[[], float]) -> float:
 
 def _bare_interpreter() -> float:
     """Time the baseline: an interpreter that starts and does nothing."""
-    return _timed(lambda: subprocess.run([sys.executable, "-c", "pass"], check=True))
+    return _time_call(lambda: subprocess.run([sys.executable, "-c", "pass"], check=True))
 
 
 def _daemon(root: Path, backend: str) -> DaemonProcess:
     return DaemonProcess(root, name="bench", settings={"vm.backend": backend})
 
 
-def _two_starts(backend: str) -> tuple[float, float]:
+def _time_two_starts(backend: str) -> tuple[float, float]:
     with scratch_directory() as root:
         daemon = _daemon(root, backend)
         try:
-            first = _timed(daemon.start)
+            first = _time_call(daemon.start)
             daemon.stop()
-            return first, _timed(daemon.start)
+            return first, _time_call(daemon.start)
         finally:
             daemon.close()
 
 
-def _idle(backend: str) -> tuple[Usage, float]:
+def _measure_idle(backend: str) -> tuple[Usage, float]:
     """Return the usage after an idle period, and the CPU seconds used in that period."""
     with scratch_directory() as root:
         daemon = _daemon(root, backend)
@@ -145,7 +145,7 @@ def _idle(backend: str) -> tuple[Usage, float]:
             daemon.close()
 
 
-def _restarts(runs: int, vms: int, progress: Progress) -> tuple[list[float], Usage]:
+def _time_restarts(runs: int, vms: int, progress: Progress) -> tuple[list[float], Usage]:
     """Return the seconds of each restart, and the usage after the last."""
     with scratch_directory() as root:
         daemon = _daemon(root, "fake")
@@ -153,26 +153,26 @@ def _restarts(runs: int, vms: int, progress: Progress) -> tuple[list[float], Usa
             daemon.start()
             disk = root / "disk.raw"
             disk.write_bytes(bytes(2**20))
-            asyncio.run(_fill(daemon.endpoint, disk, vms))
+            asyncio.run(_create_vms(daemon.endpoint, disk, vms))
             progress("filled")
             seconds = []
             for _ in range(runs):
                 daemon.stop()
-                seconds.append(_timed(daemon.start))
+                seconds.append(_time_call(daemon.start))
             time.sleep(1)  # let background startup work finish before measuring
             return seconds, usage(daemon.pid)
         finally:
             daemon.close()
 
 
-async def _fill(endpoint: str, disk: Path, vms: int) -> None:
+async def _create_vms(endpoint: str, disk: Path, vms: int) -> None:
     """Create the VMs, PARALLEL at a time."""
     names = iter([f"vm-{number}" for number in range(vms)])
     async with AsyncClient(endpoint) as client:
         await client.upload_image(disk, "disk", "1")
 
-        async def some() -> None:
+        async def worker() -> None:
             for name in names:
                 await client.create_vm(VmSpec(name=name, image="disk:1"))
 
-        await asyncio.gather(*(some() for _ in range(PARALLEL)))
+        await asyncio.gather(*(worker() for _ in range(PARALLEL)))

@@ -25,14 +25,14 @@ FORMATS = {
 }
 """The ``qemu-img convert`` options for each format. Raw images need no conversion."""
 
-_SMALL = ["openssl"]
-_LIKE_A_CLOUD_IMAGE = [
+_SMALL_PACKAGES = ["openssl"]
+_CLOUD_IMAGE_PACKAGES = [
     "ca-certificates", "curl", "linux-image-cloud-amd64", "locales", "openssh-server", "openssl",
     "python3", "qemu-guest-agent", "sudo", "systemd-sysv", "vim-tiny",
 ]  # fmt: skip
 
 
-def make(directory: Path, *, small: bool, progress: Progress) -> None:
+def build_images(directory: Path, *, small: bool, progress: Progress) -> None:
     """Build ``before.FORMAT`` and ``after.FORMAT`` in a directory, unless they exist.
 
     :param small: build a minimal system without a kernel.
@@ -47,12 +47,12 @@ def make(directory: Path, *, small: bool, progress: Progress) -> None:
     directory.mkdir(parents=True)
     root = directory / "root"
     progress(f"installing Debian {RELEASE} below {directory}; takes minutes")
-    packages = _SMALL if small else _LIKE_A_CLOUD_IMAGE
+    packages = _SMALL_PACKAGES if small else _CLOUD_IMAGE_PACKAGES
     _run(
         directory, "debootstrap", "--variant=minbase", f"--include={','.join(packages)}",
         RELEASE, root, ARCHIVE,
     )  # fmt: skip
-    _reach_the_archive(root)
+    _copy_network_settings(root)
     _empty_caches(directory, root)
     _make_image(directory, root, "before", small=small)
     progress("upgrading its packages")
@@ -75,7 +75,7 @@ def _run(directory: Path, *command: str | Path) -> None:
         raise CannotMeasure(f"{command[0]} failed, see {log}: {last}")
 
 
-def _reach_the_archive(root: Path) -> None:
+def _copy_network_settings(root: Path) -> None:
     shutil.copy("/etc/resolv.conf", root / "etc/resolv.conf")
     for file in Path("/etc/apt/apt.conf.d").iterdir():
         if "Acquire::" in file.read_text(errors="replace"):
@@ -88,7 +88,7 @@ def _upgrade(directory: Path, root: Path) -> None:
     sources.write_text(
         f"{before}\ndeb {ARCHIVE} {RELEASE}-updates main\ndeb {SECURITY} {RELEASE}-security main\n"
     )
-    with _proc(root):
+    with _mount_proc(root):
         _run(directory, "chroot", root, "apt-get", "-q", "update")
         _run(directory, "chroot", root, "apt-get", "-qy", "dist-upgrade")
     sources.write_text(before)
@@ -96,7 +96,7 @@ def _upgrade(directory: Path, root: Path) -> None:
 
 
 @contextlib.contextmanager
-def _proc(root: Path) -> Iterator[None]:
+def _mount_proc(root: Path) -> Iterator[None]:
     subprocess.run(["mount", "-t", "proc", "proc", root / "proc"], check=True)
     try:
         yield

@@ -14,31 +14,31 @@ import sys
 from pathlib import Path
 
 from bench import debian_versions
-from bench.delta_race import WIRE
+from bench.delta_race import BANDWIDTH
 from bench.report import CannotMeasure, Progress, Report, Target
 
-KEPT = Path(".cache/bench")
-PEERS = ("casync", "zsync", "rsync")
+CACHE_DIR = Path(".cache/bench")
+BASELINES = ("casync", "zsync", "rsync")
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """Run the benchmark. The images are cached in `KEPT`."""
-    for program in (*PEERS, "unshare", "tc"):
+    """Run the benchmark. The images are cached in `CACHE_DIR`."""
+    for program in (*BASELINES, "unshare", "tc"):
         if shutil.which(program) is None:
-            raise CannotMeasure(f"{program} is not installed: apt-get install {' '.join(PEERS)}")
+            raise CannotMeasure(f"{program} is not installed: apt-get install {' '.join(BASELINES)}")
     # The path must be absolute, because the movers have their own working directory.
-    directory = KEPT.absolute() / ("small-debian" if quick else "debian")
-    debian_versions.make(directory, small=quick, progress=progress)
+    directory = CACHE_DIR.absolute() / ("small-debian" if quick else "debian")
+    debian_versions.build_images(directory, small=quick, progress=progress)
     results: dict[str, dict[str, dict[str, float]]] = {}
     for form in debian_versions.FORMATS:
         progress(f"transferring the new version, {form}")
-        results[form] = _race(directory, form)
+        results[form] = _run_comparison(directory, form)
     return Report(
         name="delta",
         runs=1,
-        versions={program: _version(program) for program in PEERS},
+        versions={program: _version(program) for program in BASELINES},
         results={
-            "wire": WIRE,
+            "wire": BANDWIDTH,
             **{
                 f"{form}_{program}_{figure}": value
                 for form, programs in results.items()
@@ -48,17 +48,17 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=tuple(
             Target(
-                what=f"{form}: MB transferred, compared with the best of {', '.join(PEERS)}",
+                what=f"{form}: MB transferred, compared with the best of {', '.join(BASELINES)}",
                 value=results[form]["blixard"]["mb"],
                 op="<=",
-                target=min(results[form][peer]["mb"] for peer in PEERS if peer in results[form]),
+                target=min(results[form][peer]["mb"] for peer in BASELINES if peer in results[form]),
             )
             for form in results
         ),
     )
 
 
-def _race(directory: Path, form: str) -> dict[str, dict[str, float]]:
+def _run_comparison(directory: Path, form: str) -> dict[str, dict[str, float]]:
     done = subprocess.run(
         ["unshare", "--net", sys.executable, "-m", "bench.delta_race", str(directory), form],
         stdout=subprocess.PIPE, text=True, check=False,

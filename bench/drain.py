@@ -19,7 +19,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 
 from bench.migrate_hosts import MB, NAMES, Hosts, sent_bytes, two_hosts
-from bench.migrate_sides import FLAGS, INCREMENTAL, WAIT_SECONDS, Ours, Virsh, watching
+from bench.migrate_sides import FLAGS, INCREMENTAL, WAIT_SECONDS, BlixardGuest, VirshGuest, measure_downtime
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
@@ -29,65 +29,65 @@ GUESTS = 10
 MEMORY_MIB = 128
 IMAGE_MB = 100
 SECONDS_RATIO_MAX = 1.05
-STILL_RATIO_MAX = 1.2
+DOWNTIME_RATIO_MAX = 1.2
 BYTES_RATIO_MAX = 1.02
 
 
 @dataclass(frozen=True, kw_only=True)
-class Emptied:
-    """The cost of one drain. `still_seconds` is the longest downtime of any guest."""
+class DrainCost:
+    """The cost of one drain. `downtime_seconds` is the longest downtime of any guest."""
 
     seconds: float
-    still_seconds: float
+    downtime_seconds: float
     sent_bytes: int
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
     rounds = 2 if quick else 6
-    sides: dict[str, list[Emptied]] = {"ours": [], "virsh": []}
+    sides: dict[str, list[DrainCost]] = {"ours": [], "virsh": []}
     try:
         with two_hosts(progress, IMAGE_MB) as hosts, ExitStack() as made:
             versions = hosts.versions
             progress(f"starting {GUESTS} guests, and as many for virsh")
-            vms, twins = _guests(hosts, made)
-            ways: dict[str, Callable[[Host, Host], Emptied]] = {
+            vms, twins = _start_guests(hosts, made)
+            ways: dict[str, Callable[[Host, Host], DrainCost]] = {
                 "ours": lambda source, target: _drain(hosts, vms, source, target),
-                "virsh": lambda source, target: _loop(twins, source, target),
+                "virsh": lambda source, target: _drain_with_virsh(twins, source, target),
             }
             # The first round is not counted, because it transfers the image to the second host.
             for number in range(1 + rounds):
-                source, target = (hosts.hosts[name] for name in _there_and_back(number))
+                source, target = (hosts.hosts[name] for name in _direction_for_round(number))
                 for side, empty in ways.items():
                     drain = empty(source, target)
                     sides[side] += [drain] if number else []
                     progress(
                         f"round {number}, {side}: {drain.seconds:.2f} s, longest downtime "
-                        f"{drain.still_seconds * 1000:.0f} ms, {drain.sent_bytes / MB:.1f} MB"
+                        f"{drain.downtime_seconds * 1000:.0f} ms, {drain.sent_bytes / MB:.1f} MB"
                     )
     except (AssertionError, OSError, BlixardError) as error:  # lab failures are AssertionErrors
         raise CannotMeasure(str(error)) from error
     return _report(rounds, versions, sides)
 
 
-def _there_and_back(number: int) -> tuple[str, ...]:
+def _direction_for_round(number: int) -> tuple[str, ...]:
     return NAMES if number % 2 == 0 else NAMES[::-1]
 
 
-def _guests(hosts: Hosts, made: ExitStack) -> tuple[list[Ours], list[Virsh]]:
+def _start_guests(hosts: Hosts, made: ExitStack) -> tuple[list[BlixardGuest], list[VirshGuest]]:
     """Start all guests on the first host."""
-    vms, twins = list[Ours](), list[Virsh]()
+    vms, twins = list[BlixardGuest](), list[VirshGuest]()
     for number in range(GUESTS):
-        vms.append(Ours(hosts, f"bench-{number}", MEMORY_MIB, NAMES[0]))
+        vms.append(BlixardGuest(hosts, f"bench-{number}", MEMORY_MIB, NAMES[0]))
         made.callback(vms[-1].close)
-        twins.append(Virsh(hosts, vms[-1]))
+        twins.append(VirshGuest(hosts, vms[-1]))
         made.callback(twins[-1].close)
     return vms, twins
 
 
-def _drain(hosts: Hosts, vms: list[Ours], source: Host, target: Host) -> Emptied:
+def _drain(hosts: Hosts, vms: list[BlixardGuest], source: Host, target: Host) -> DrainCost:
     client, before = hosts.client, sent_bytes(source)
-    with watching(source, target, [vm.directory for vm in vms]) as still:
+    with measure_downtime(source, target, [vm.directory for vm in vms]) as still:
         begun = time.perf_counter()
         operation = client.drain_node(source.name).operation
         assert operation is not None, f"{source.name} is empty"
@@ -98,12 +98,12 @@ def _drain(hosts: Hosts, vms: list[Ours], source: Host, target: Host) -> Emptied
     client.uncordon_node(source.name)
     for vm in vms:
         vm.host = target
-    return Emptied(seconds=ended - begun, still_seconds=max(still()), sent_bytes=sent)
+    return DrainCost(seconds=ended - begun, downtime_seconds=max(still()), sent_bytes=sent)
 
 
-def _loop(twins: list[Virsh], source: Host, target: Host) -> Emptied:
+def _drain_with_virsh(twins: list[VirshGuest], source: Host, target: Host) -> DrainCost:
     for twin in twins:
-        twin.make_ready(target)
+        twin.prepare_target(target)
     uri = f"qemu+tcp://{target.name}/system"
     flags = " ".join((*FLAGS, INCREMENTAL))
     loop = (
@@ -111,26 +111,26 @@ def _loop(twins: list[Virsh], source: Host, target: Host) -> Emptied:
         f"virsh migrate {flags} $name {uri} && virsh -c {uri} resume $name || exit; done"
     )
     before = sent_bytes(source)
-    with watching(source, target, [twin.directory for twin in twins]) as still:
+    with measure_downtime(source, target, [twin.directory for twin in twins]) as still:
         begun = time.perf_counter()
         source.run("sh", "-c", loop, seconds=WAIT_SECONDS)
         ended = time.perf_counter()
     sent = sent_bytes(source) - before
     for twin in twins:
         twin.host = target
-    return Emptied(seconds=ended - begun, still_seconds=max(still()), sent_bytes=sent)
+    return DrainCost(seconds=ended - begun, downtime_seconds=max(still()), sent_bytes=sent)
 
 
-def _report(rounds: int, versions: dict[str, str], sides: dict[str, list[Emptied]]) -> Report:
+def _report(rounds: int, versions: dict[str, str], sides: dict[str, list[DrainCost]]) -> Report:
     results: dict[str, object] = {"guests": GUESTS, "memory_mib": MEMORY_MIB}
     for side, found in sides.items():
         results |= {
             f"{side}_seconds_median": statistics.median(drain.seconds for drain in found),
             f"{side}_seconds_all": [drain.seconds for drain in found],
             f"{side}_longest_still_ms_median": statistics.median(
-                drain.still_seconds * 1000 for drain in found
+                drain.downtime_seconds * 1000 for drain in found
             ),
-            f"{side}_longest_still_ms_all": [round(drain.still_seconds * 1000) for drain in found],
+            f"{side}_longest_still_ms_all": [round(drain.downtime_seconds * 1000) for drain in found],
             f"{side}_sent_mb_median": statistics.median(drain.sent_bytes for drain in found) / MB,
         }
 
@@ -142,7 +142,7 @@ def _report(rounds: int, versions: dict[str, str], sides: dict[str, list[Emptied
 
     wanted = {
         "duration relative to virsh": ("seconds", SECONDS_RATIO_MAX),
-        "longest downtime relative to virsh": ("longest_still_ms", STILL_RATIO_MAX),
+        "longest downtime relative to virsh": ("longest_still_ms", DOWNTIME_RATIO_MAX),
         "bytes transferred relative to virsh": ("sent_mb", BYTES_RATIO_MAX),
     }
     targets = tuple(

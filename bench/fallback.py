@@ -24,15 +24,15 @@ from blixard.schema.methods import method
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call
 from blixard.transport.admission import Admission
-from blixard.transport.calls import unobserved
+from blixard.transport.calls import null_observer
 from blixard.transport.limits import Limits
 from blixard.transport.quic.call_server import CallServer
 from blixard.transport.quic.engine import QuicEngine
 from blixard.transport.quic.families import ALPNS
-from blixard.transport.quic.members import QuicMembers
-from blixard.transport.quic.visitors import Visitors
-from blixard.transport.strategy.link import Patience
-from blixard.transport.strategy.peers import StrategicPeers
+from blixard.transport.quic.members import QuicPeers
+from blixard.transport.quic.visitors import QuicAuthenticator
+from blixard.transport.strategy.link import ProbeTimeouts
+from blixard.transport.strategy.peers import PeerRouter
 from blixard.transport.strategy.rules import Rules
 from tests.support.members import authority, member
 from tests.support.scripted import ScriptedDispatcher
@@ -41,8 +41,8 @@ from tests.transport.grpc.peer.rig import Net
 
 HOST = "127.0.0.1"
 CALLS = 10
-WARM = 50
-IDLE_SECONDS = Patience().fresh_seconds + 0.5
+WARM_UP_CALLS = 50
+IDLE_SECONDS = ProbeTimeouts().fresh_seconds + 0.5
 FIRST_SECONDS_MAX = 1.5
 TENTH_MS_MAX = 2.0
 GRPC, IROH = TransportKind.GRPC, TransportKind.IROH
@@ -50,7 +50,7 @@ LIST = Call(
     method=method("VmService", "ListVms"),
     request=r.ListVmsRequest(),
     principal=Principal(kind="token", name="bench", role=Role.VIEWER),
-    wire="http",
+    transport="http",
 )
 
 
@@ -58,37 +58,37 @@ LIST = Call(
 class Pair:
     """Two members. `peers` forwards calls from the first to the second."""
 
-    peers: StrategicPeers
+    peers: PeerRouter
     relay: UdpRelay
     close_quic: Callable[[], Awaitable[None]]
     close_grpc: Callable[[], Awaitable[None]]
 
 
-Break = Callable[[Pair], Awaitable[None]]
+Fault = Callable[[Pair], Awaitable[None]]
 
 
-async def _quic_ends(pair: Pair) -> None:
+async def _close_quic(pair: Pair) -> None:
     await pair.close_quic()
 
 
-async def _datagrams_lost(pair: Pair) -> None:
-    pair.relay.silent = True
+async def _drop_datagrams(pair: Pair) -> None:
+    pair.relay.drop_all = True
 
 
-async def _datagrams_lost_when_idle(pair: Pair) -> None:
+async def _drop_datagrams_when_idle(pair: Pair) -> None:
     await asyncio.sleep(IDLE_SECONDS)
-    pair.relay.silent = True
+    pair.relay.drop_all = True
 
 
-async def _grpc_ends(pair: Pair) -> None:
+async def _close_grpc(pair: Pair) -> None:
     await pair.close_grpc()
 
 
-CASES: dict[str, tuple[TransportKind, Break]] = {
-    "quic_closed": (IROH, _quic_ends),
-    "quic_silent": (IROH, _datagrams_lost),
-    "quic_silent_idle": (IROH, _datagrams_lost_when_idle),
-    "grpc_closed": (GRPC, _grpc_ends),
+CASES: dict[str, tuple[TransportKind, Fault]] = {
+    "quic_closed": (IROH, _close_quic),
+    "quic_silent": (IROH, _drop_datagrams),
+    "quic_silent_idle": (IROH, _drop_datagrams_when_idle),
+    "grpc_closed": (GRPC, _close_grpc),
 }
 
 
@@ -121,20 +121,20 @@ def run(*, quick: bool, progress: Progress) -> Report:
     return Report(name="fallback", runs=rounds, results=results, targets=tuple(targets))
 
 
-async def _measure(preferred: TransportKind, breaks: Break) -> tuple[float, float]:
+async def _measure(preferred: TransportKind, fault: Fault) -> tuple[float, float]:
     """Return the milliseconds added to the first and to the tenth call."""
     other = IROH if preferred is GRPC else GRPC
     async with _pair(other) as pair:
-        usual = statistics.median([await _timed(pair) for _ in range(WARM)])
+        usual = statistics.median([await _time_call(pair) for _ in range(WARM_UP_CALLS)])
     async with _pair(preferred) as pair:
-        for _ in range(WARM):
-            await _timed(pair)
-        await breaks(pair)
-        taken = [await _timed(pair) for _ in range(CALLS)]
+        for _ in range(WARM_UP_CALLS):
+            await _time_call(pair)
+        await fault(pair)
+        taken = [await _time_call(pair) for _ in range(CALLS)]
     return taken[0] - usual, taken[-1] - usual
 
 
-async def _timed(pair: Pair) -> float:
+async def _time_call(pair: Pair) -> float:
     begun = time.perf_counter()
     await pair.peers.unary(2, LIST)
     return (time.perf_counter() - begun) * 1000
@@ -143,28 +143,28 @@ async def _timed(pair: Pair) -> float:
 @asynccontextmanager
 async def _pair(preferred: TransportKind) -> AsyncIterator[Pair]:
     net, dispatcher, me = Net(), ScriptedDispatcher(), member(2)
-    admission = Admission(me, incarnation=1, admits=lambda *_: True, on_refusal=lambda _: None)
+    admission = Admission(me, incarnation=1, is_member=lambda *_: True, on_refusal=lambda _: None)
     server = CallServer(
-        dispatcher, Visitors(dispatcher, admission).admit, observer=unobserved, limits=Limits()
+        dispatcher, QuicAuthenticator(dispatcher, admission).admit, observer=null_observer, limits=Limits()
     )
     engine = QuicEngine(authority().issue(me))
     port = await engine.listen(HOST, 0, alpns=tuple(ALPNS.values()), accept=server.accept)
     async with net.node(1) as here, net.node(2) as remote, UdpRelay(port) as relay:
         remote.wire.serve(dispatcher)
-        quic = QuicMembers(
+        quic = QuicPeers(
             member(1),
             authority().issue(member(1)),
             incarnation=1,
             address=f"{HOST}:{net.ports[1]}",
-            find=lambda _: f"{HOST}:{relay.port}",
+            find_address=lambda _: f"{HOST}:{relay.port}",
         )
-        peers = StrategicPeers(
+        peers = PeerRouter(
             Rules(
                 mode=TransportMode.DUAL,
                 prefer_iroh_for=frozenset(ServiceGroup if preferred is IROH else ()),
             ),
             {GRPC: here.wire.forwarder, IROH: quic},
-            name=str,
+            name_of=str,
             metrics=Metrics(version="1", node="n1").transports,
         )
         try:

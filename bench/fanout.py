@@ -29,8 +29,8 @@ SIZE_MB, QUICK_MB = 512, 64
 MBITS = 100
 SLOW_MBITS = 10
 
-Side = Callable[[Sequence[NetHost], Path, Path, Sequence[float]], sides.Outcome]
-OTHERS: dict[str, Side] = {
+Distributor = Callable[[Sequence[NetHost], Path, Path, Sequence[float]], sides.Outcome]
+BASELINES: dict[str, Distributor] = {
     "libtorrent": sides.libtorrent,
     "aria2": sides.aria2,
     "http": sides.http,
@@ -42,7 +42,7 @@ class Case(NamedTuple):
 
     :param late: the delay between the receivers' starts, as a fraction of the ideal time.
     :param slow: whether an extra receiver has a `SLOW_MBITS` link. Its own time is not counted.
-    :param sick: the fault of an extra receiver after a quarter of the ideal time: its mover is
+    :param fault: the fault of an extra receiver after a quarter of the ideal time: its mover is
         ``frozen`` or ``killed``, or its link is ``cut``. Only Blixard is measured in that case.
     """
 
@@ -50,7 +50,7 @@ class Case(NamedTuple):
     target: float
     late: float = 0.0
     slow: bool = False
-    sick: sides.Sick = ""
+    fault: sides.Fault = ""
 
 
 CASES = {
@@ -60,9 +60,9 @@ CASES = {
     "12": Case(12, 1.20),
     "slow": Case(4, 1.25, slow=True),
     "late": Case(4, 1.25, late=0.125),
-    "frozen": Case(1, 1.15, sick="frozen"),
-    "killed": Case(1, 1.15, sick="killed"),
-    "cut": Case(1, 1.15, sick="cut"),
+    "frozen": Case(1, 1.15, fault="frozen"),
+    "killed": Case(1, 1.15, fault="killed"),
+    "cut": Case(1, 1.15, fault="cut"),
 }
 
 
@@ -81,12 +81,12 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES))
                 what=f"time of {name}, relative to ideal", value=ratio, op="<=", target=case.target
             )
         )
-        if case.sick:
+        if case.fault:
             continue
         if not (case.slow or case.late):
             what = f"image copies uploaded by the origin, {name} receivers"
             targets.append(Target(what=what, value=copies, op="<=", target=1.05))
-        for other, side in OTHERS.items():
+        for other, side in BASELINES.items():
             try:
                 less = size // (4 * case.receivers) if other == "http" else size
                 baseline, copies = _measure(side, case, less)
@@ -100,23 +100,23 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES))
     )
 
 
-def _measure(side: Side, case: Case, size: int) -> tuple[float, float]:
+def _measure(side: Distributor, case: Case, size: int) -> tuple[float, float]:
     """Return the slowest receiver's time ÷ the ideal time, and the copies sent by the origin."""
     ideal = size * 8 / (MBITS * MB)
-    mbits = [MBITS] * (case.receivers + 1 + bool(case.sick)) + [SLOW_MBITS] * case.slow
+    mbits = [MBITS] * (case.receivers + 1 + bool(case.fault)) + [SLOW_MBITS] * case.slow
     delays = [at * case.late * ideal for at in range(len(mbits) - 1)]
     with scratch_directory() as root, hosts(mbits) as nets:
         file = root / "origin" / "file"
         file.parent.mkdir()
-        _fill(file, size)
-        if case.sick:
-            outcome = sides.blixard(nets, root, file, delays, sick=case.sick, after=ideal / 4)
+        _write_random_file(file, size)
+        if case.fault:
+            outcome = sides.blixard(nets, root, file, delays, fault=case.fault, after=ideal / 4)
         else:
             outcome = side(nets, root, file, delays)
     return max(outcome.seconds) / ideal, outcome.origin_bytes / size
 
 
-def _fill(file: Path, size: int) -> None:
+def _write_random_file(file: Path, size: int) -> None:
     with Path("/dev/urandom").open("rb") as source, file.open("wb") as target:
         for _ in range(size // MB):
             target.write(source.read(MB))

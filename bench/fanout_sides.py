@@ -24,12 +24,12 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.images.mover import process
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError
-from tests.support.movers import Host
+from tests.support.movers import MoverHost
 
-PATIENCE_SECONDS = 560.0
+TIMEOUT_SECONDS = 560.0
 PORT = 6881
 
-Sick = Literal["", "frozen", "killed", "cut"]
+Fault = Literal["", "frozen", "killed", "cut"]
 
 Command = Callable[[Path, Path, Path], list[str]]
 """Builds a command from a torrent, the download directory, and a file to create on completion."""
@@ -46,26 +46,26 @@ class Outcome:
     origin_bytes: int
 
 
-class FarHost(Host):
+class NamespacedHost(MoverHost):
     """A node whose mover runs in its own network namespace."""
 
-    def __init__(self, root: Path, number: int, others: dict[str, Host], net: NetHost) -> None:
+    def __init__(self, root: Path, number: int, others: dict[str, MoverHost], net: NetHost) -> None:
         super().__init__(root, number, others)
         self.net = net
         self.address = net.address
 
     async def _start(self) -> process.MoverProcess:
         # Switching the event loop's thread is safe: nothing else in it needs the network.
-        with self.net.inside():
+        with self.net.enter_namespace():
             return await super()._start()
 
-    def fall(self, sick: Sick) -> None:
+    def inject_fault(self, fault: Fault) -> None:
         """Inject a fault."""
-        if sick == "cut":
+        if fault == "cut":
             self.net.cut()
         else:
             signals = {"frozen": signal.SIGSTOP, "killed": signal.SIGKILL}
-            os.kill(self.started[-1].pid, signals[sick])
+            os.kill(self.started[-1].pid, signals[fault])
 
     def thaw(self) -> None:
         """Resume the frozen mover."""
@@ -78,15 +78,15 @@ def blixard(
     file: Path,
     delays: Sequence[float],
     *,
-    sick: Sick = "",
+    fault: Fault = "",
     after: float = 0.0,
 ) -> Outcome:
     """Distribute with image movers, using mutual TLS, verification and sync to disk.
 
-    :param sick: the fault injected into the last receiver after `after` seconds. That receiver is
+    :param fault: the fault injected into the last receiver after `after` seconds. That receiver is
         not waited for.
     """
-    return asyncio.run(_blixard(nets, root, file, delays, sick, after))
+    return asyncio.run(_blixard(nets, root, file, delays, fault, after))
 
 
 async def _blixard(
@@ -94,11 +94,11 @@ async def _blixard(
     root: Path,
     file: Path,
     delays: Sequence[float],
-    sick: Sick,
+    fault: Fault,
     after: float,
 ) -> Outcome:
-    known: dict[str, Host] = {}
-    nodes = [FarHost(root, number, known, net) for number, net in enumerate(nets, 1)]
+    known: dict[str, MoverHost] = {}
+    nodes = [NamespacedHost(root, number, known, net) for number, net in enumerate(nets, 1)]
     origin, *receivers = nodes
     for node in nodes:
         await node.store.open()
@@ -106,7 +106,7 @@ async def _blixard(
         image = await origin.store.import_fd(opened.fileno())
     try:
         # Transfer a small image first, so that the movers are running, as in a busy daemon.
-        small = await origin.take_in(os.urandom(1 << 20))
+        small = await origin.import_image(os.urandom(1 << 20))
         await asyncio.gather(*(node.fetch(small, origin.peer.name) for node in receivers))
         # Movers lower their priority in favor of guests. Undo that, because the other programs do
         # not.
@@ -114,17 +114,17 @@ async def _blixard(
         before = origin.net.sent_bytes()
         fetching = [
             spawn(
-                _fetched(node, image, origin, receivers, delay),
+                _time_fetch(node, image, origin, receivers, delay),
                 name="fetch",
                 on_failure=lambda _: None,  # gather reports the failure
             )
             for node, delay in zip(receivers, delays, strict=True)
         ]
-        counted = _counted(nets) - bool(sick)
+        counted = _receiver_count(nets) - bool(fault)
         waiting = asyncio.gather(*fetching[:counted])
-        if sick:
+        if fault:
             await asyncio.sleep(after)
-            receivers[-1].fall(sick)
+            receivers[-1].inject_fault(fault)
         seconds = await waiting
         for slow in fetching[counted:]:
             slow.cancel()
@@ -132,13 +132,13 @@ async def _blixard(
     except BlixardError as error:
         raise CannotMeasure(str(error)) from error
     finally:
-        if sick == "frozen":
+        if fault == "frozen":
             receivers[-1].thaw()
         await asyncio.gather(*(node.mover.close() for node in nodes))
 
 
-async def _fetched(
-    node: Host, image: StoredImage, origin: Host, receivers: Sequence[Host], delay: float
+async def _time_fetch(
+    node: MoverHost, image: StoredImage, origin: MoverHost, receivers: Sequence[MoverHost], delay: float
 ) -> float:
     await asyncio.sleep(delay)
     order = FetchOrder(
@@ -154,7 +154,7 @@ async def _fetched(
     return time.monotonic() - begun
 
 
-def _counted(nets: Sequence[NetHost]) -> int:
+def _receiver_count(nets: Sequence[NetHost]) -> int:
     """Return the number of receivers to wait for."""
     return sum(net.mbit == nets[0].mbit for net in nets[1:])
 
@@ -199,17 +199,17 @@ def _torrent(
     torrent = root / "file.torrent"
     torrent.write_bytes(make_torrent(file, f"http://{nets[0].address}:8000/announce"))
     peers = [f"{net.address}:{PORT}" for net in nets]
-    with _running(nets[0].command(sys.executable, "-m", "bench.torrents", *peers)):
+    with _background_process(nets[0].command(sys.executable, "-m", "bench.torrents", *peers)):
         directories = [file.parent, *(root / f"peer{at}" for at in range(1, len(nets)))]
         marks = [root / f"done{at}" for at in range(len(nets))]
         commands = [
             net.command(*command(torrent, directory, done))
             for net, directory, done in zip(nets, directories, marks, strict=True)
         ]
-        with _running(commands[0]):
-            _wait_for(marks[0])  # the seeder has verified its file
+        with _background_process(commands[0]):
+            _wait_for_file(marks[0])  # the seeder has verified its file
             before = nets[0].sent_bytes()
-            seconds = _timed(commands[1:], marks[1:], delays, _counted(nets))
+            seconds = _time_commands(commands[1:], marks[1:], delays, _receiver_count(nets))
             return Outcome(seconds, nets[0].sent_bytes() - before)
 
 
@@ -225,40 +225,40 @@ def http(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float
         net.command("sh", "-c", script, "sh", str(done), url)
         for net, done in zip(nets[1:], marks, strict=True)
     ]
-    with _running(nets[0].command(*serve)):
+    with _background_process(nets[0].command(*serve)):
         time.sleep(1)
         before = nets[0].sent_bytes()
-        seconds = _timed(commands, marks, delays, _counted(nets))
+        seconds = _time_commands(commands, marks, delays, _receiver_count(nets))
         return Outcome(seconds, nets[0].sent_bytes() - before)
 
 
-def _timed(
-    commands: Sequence[list[str]], marks: Sequence[Path], delays: Sequence[float], counted: int
+def _time_commands(
+    commands: Sequence[list[str]], marks: Sequence[Path], delays: Sequence[float], receiver_count: int
 ) -> tuple[float, ...]:
     """Start each command after its delay.
 
-    Return how long the first `counted` commands took to create their marker files.
+    Return how long the first `receiver_count` commands took to create their marker files.
     """
     begun = time.monotonic()
     took: dict[int, float] = {}
     with ExitStack() as running:
         started = 0
-        while len(took) < counted:
+        while len(took) < receiver_count:
             now = time.monotonic() - begun
-            if now > PATIENCE_SECONDS:
-                raise CannotMeasure(f"{commands[0]} took longer than {PATIENCE_SECONDS:.0f} s")
+            if now > TIMEOUT_SECONDS:
+                raise CannotMeasure(f"{commands[0]} took longer than {TIMEOUT_SECONDS:.0f} s")
             while started < len(commands) and delays[started] <= now:
-                running.enter_context(_running(commands[started]))
+                running.enter_context(_background_process(commands[started]))
                 started += 1
-            for at, mark in enumerate(marks[:counted]):
+            for at, mark in enumerate(marks[:receiver_count]):
                 if at not in took and mark.exists():
                     took[at] = now - delays[at]
             time.sleep(0.02)
-    return tuple(took[at] for at in range(counted))
+    return tuple(took[at] for at in range(receiver_count))
 
 
-def _wait_for(mark: Path) -> None:
-    end = time.monotonic() + PATIENCE_SECONDS
+def _wait_for_file(mark: Path) -> None:
+    end = time.monotonic() + TIMEOUT_SECONDS
     while not mark.exists():
         if time.monotonic() > end:
             raise CannotMeasure(f"{mark.name} was never created")
@@ -266,7 +266,7 @@ def _wait_for(mark: Path) -> None:
 
 
 @contextmanager
-def _running(command: Sequence[str]) -> Iterator[None]:
+def _background_process(command: Sequence[str]) -> Iterator[None]:
     """Run a program for the duration of the block."""
     try:
         program = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)

@@ -16,7 +16,7 @@ from pathlib import Path
 from bench.report import CannotMeasure
 
 _PREFIX = "bench"
-CABLE = "cable0"
+INTERFACE = "cable0"
 _CLONE_NEWNET = 0x40000000
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -29,12 +29,12 @@ class NetHost:
     address: str
     mbit: int
 
-    def command(self, *words: str) -> list[str]:
+    def command(self, *arguments: str) -> list[str]:
         """Wrap a command so that it runs in this host's namespace."""
-        return ["ip", "netns", "exec", self.namespace, *words]
+        return ["ip", "netns", "exec", self.namespace, *arguments]
 
     @contextmanager
-    def inside(self) -> Iterator[None]:
+    def enter_namespace(self) -> Iterator[None]:
         """Move this thread into the host's namespace for the duration of the block."""
         with (
             Path("/proc/thread-self/ns/net").open("rb") as here,
@@ -48,7 +48,7 @@ class NetHost:
 
     def cut(self) -> None:
         """Take the host's link down."""
-        _ip("-n", self.namespace, "link", "set", CABLE, "down")
+        _ip("-n", self.namespace, "link", "set", INTERFACE, "down")
 
     def sent_bytes(self) -> int:
         """Return the bytes that the host's interface has sent, including headers."""
@@ -66,7 +66,7 @@ def hosts(mbits: Sequence[int]) -> Iterator[list[NetHost]]:
     """
     if os.geteuid():
         raise CannotMeasure("network namespaces need root")
-    _remove()
+    _remove_namespaces()
     try:
         switch = f"{_PREFIX}-{os.getpid()}-switch"
         _ip("netns", "add", switch)
@@ -74,7 +74,7 @@ def hosts(mbits: Sequence[int]) -> Iterator[list[NetHost]]:
         _ip("-n", switch, "link", "set", "bridge", "up")
         yield [_attach(switch, number, rate) for number, rate in enumerate(mbits)]
     finally:
-        _remove()
+        _remove_namespaces()
 
 
 def _attach(switch: str, number: int, mbit: int) -> NetHost:
@@ -91,23 +91,23 @@ def _attach(switch: str, number: int, mbit: int) -> NetHost:
         "veth",
         "peer",
         "name",
-        CABLE,
+        INTERFACE,
         "netns",
         host.namespace,
     )
     _ip("-n", switch, "link", "set", port, "master", "bridge", "up")
-    for namespace, device in ((switch, port), (host.namespace, CABLE)):
+    for namespace, device in ((switch, port), (host.namespace, INTERFACE)):
         _run(
             "tc", "-n", namespace, "qdisc", "add", "dev", device, "root",
             "tbf", "rate", f"{mbit}mbit", "burst", "128kb", "latency", "50ms",
         )  # fmt: skip
-    _ip("-n", host.namespace, "address", "add", f"{host.address}/24", "dev", CABLE)
-    for device in (CABLE, "lo"):
+    _ip("-n", host.namespace, "address", "add", f"{host.address}/24", "dev", INTERFACE)
+    for device in (INTERFACE, "lo"):
         _ip("-n", host.namespace, "link", "set", device, "up")
     return host
 
 
-def _remove() -> None:
+def _remove_namespaces() -> None:
     """Remove the namespaces of this process, and of benchmark processes that no longer exist."""
     for line in _ip("netns", "list").splitlines():
         name = line.split()[0]
@@ -119,14 +119,14 @@ def _remove() -> None:
                 _ip("netns", "delete", name)
 
 
-def _ip(*words: str) -> str:
-    return _run("ip", *words)
+def _ip(*arguments: str) -> str:
+    return _run("ip", *arguments)
 
 
-def _run(*words: str) -> str:
-    done = subprocess.run(words, capture_output=True, text=True, check=False)
+def _run(*arguments: str) -> str:
+    done = subprocess.run(arguments, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise CannotMeasure(f"{' '.join(words)}: {done.stderr.strip()}")
+        raise CannotMeasure(f"{' '.join(arguments)}: {done.stderr.strip()}")
     return done.stdout
 
 

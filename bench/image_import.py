@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.processes import forget_peak, peak_rss_mib
+from bench.processes import reset_peak_rss, peak_rss_mib
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
 from blixard.model.errors import BlixardError
@@ -31,7 +31,7 @@ PEAK_MIB_MAX = 150.0
 NAME, VERSION = "half-sparse", "1"
 
 
-class Imported(NamedTuple):
+class ImportCost(NamedTuple):
     """The duration of one import, and the daemon's peak RSS during it."""
 
     seconds: float
@@ -41,8 +41,8 @@ class Imported(NamedTuple):
 class Rounds(NamedTuple):
     """The measurements of each round."""
 
-    path: list[Imported]
-    upload: list[Imported]
+    path: list[ImportCost]
+    upload: list[ImportCost]
     coreutils: list[float]
 
 
@@ -98,7 +98,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
-def _seconds(imports: list[Imported]) -> list[float]:
+def _seconds(imports: list[ImportCost]) -> list[float]:
     return [result.seconds for result in imports]
 
 
@@ -144,14 +144,14 @@ async def _measure(daemon: DaemonProcess, source: Path, runs: int, progress: Pro
         for number in range(runs):
             rounds.path.append(await _import(daemon, client, share))
             digest = (await client.image(NAME)).sha256
-            await _forget(client)
+            await _delete_image(client)
             begun = time.perf_counter()
             assert await asyncio.to_thread(_coreutils, source, target) == digest
             rounds.coreutils.append(time.perf_counter() - begun)
             target.unlink()
             await asyncio.to_thread(os.sync)
             rounds.upload.append(await _import(daemon, client, upload))
-            await _forget(client)
+            await _delete_image(client)
             path, sent = rounds.path[-1], rounds.upload[-1]
             progress(
                 f"round {number}: by path {path.seconds:.2f} s, by upload {sent.seconds:.2f} s, "
@@ -162,14 +162,14 @@ async def _measure(daemon: DaemonProcess, source: Path, runs: int, progress: Pro
 
 async def _import(
     daemon: DaemonProcess, client: AsyncClient, work: Callable[[], Awaitable[None]]
-) -> Imported:
-    forget_peak(daemon.pid)
+) -> ImportCost:
+    reset_peak_rss(daemon.pid)
     begun = time.perf_counter()
     await work()
-    return Imported(time.perf_counter() - begun, peak_rss_mib(daemon.pid))
+    return ImportCost(time.perf_counter() - begun, peak_rss_mib(daemon.pid))
 
 
-async def _forget(client: AsyncClient) -> None:
+async def _delete_image(client: AsyncClient) -> None:
     await client.delete_image(NAME, VERSION)
     await asyncio.to_thread(os.sync)
 

@@ -85,7 +85,7 @@ def _measure(
 ) -> Mapping[str, list[float]]:
     spent: dict[str, list[float]] = defaultdict(list)
 
-    def listed(side: str) -> dict[str, Any]:
+    def time_listing(side: str) -> dict[str, Any]:
         began, used = time.perf_counter(), _cpu_seconds(daemon)
         printed = _list(daemon.root / SOURCES[side])
         spent[f"{side}_seconds"].append(time.perf_counter() - began)
@@ -96,15 +96,15 @@ def _measure(
         return dict(plain["_meta"]["hostvars"])
 
     for number in range(runs):
-        hosts = listed("plugin")
+        hosts = time_listing("plugin")
         if len(hosts) != vms:
             raise CannotMeasure(f"the plugin listed {len(hosts)} of {vms} VMs")
         if number == 0:
             _write(daemon, "static", {"all": {"hosts": hosts}})
             _write(daemon, "names_only", {"all": {"hosts": dict.fromkeys(hosts)}})
-        if listed("static") != hosts:
+        if time_listing("static") != hosts:
             raise CannotMeasure("the static file and the plugin list different hosts")
-        listed("names_only")
+        time_listing("names_only")
     return spent
 
 

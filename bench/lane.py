@@ -26,7 +26,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from bench.copies import Copied, copied, rsync, rsync_over_ssh, scp, versions
+from bench.copies import CopyCost, time_copy, rsync, rsync_over_ssh, scp, versions
 from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
@@ -41,7 +41,7 @@ from tests.support.cluster import Cluster
 from tests.support.daemon import DaemonFailed, scratch_directory
 
 MIB, GB = 2**20, 10**9
-OURS, LATER, RSYNC, RSYNC_SSH, SCP = "ours", "later", "rsync", "rsync_ssh", "scp"
+BLIXARD, LATER, RSYNC, RSYNC_SSH, SCP = "ours", "later", "rsync", "rsync_ssh", "scp"
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
@@ -78,7 +78,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 op=">=",
                 target=target,
             )
-            for variant, whom in ((OURS, "one node"), (LATER, "a later node"))
+            for variant, whom in ((BLIXARD, "one node"), (LATER, "a later node"))
             for way, what, target in (
                 (RSYNC, "rsync -W without encryption", 0.75),
                 (faster, "the faster of scp and rsync -W over ssh", 1.5),
@@ -87,24 +87,24 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
-def _median(copies: list[Copied], field: str) -> float:
+def _median(copies: list[CopyCost], field: str) -> float:
     return statistics.median(getattr(copy, field) for copy in copies)
 
 
 async def _measure(
     root: Path, mebibytes: int, runs: int, progress: Progress
-) -> dict[str, list[Copied]]:
+) -> dict[str, list[CopyCost]]:
     source, target = root / "source.raw", root / "copy.raw"
-    measured: dict[str, list[Copied]] = {OURS: [], LATER: [], RSYNC: [], RSYNC_SSH: [], SCP: []}
+    measured: dict[str, list[CopyCost]] = {BLIXARD: [], LATER: [], RSYNC: [], RSYNC_SSH: [], SCP: []}
     async with two_nodes(root, source, mebibytes) as (cluster, order):
         loop = asyncio.get_running_loop()
         # Child processes inherit the thread's priority.
         politely = ThreadPoolExecutor(1, initializer=os.nice, initargs=(NICENESS,))
         for number in range(runs):
-            measured[OURS].append(await fetched(cluster, order))
-            measured[LATER].append(await fetched(cluster, replace(order, is_confirmed=True)))
+            measured[BLIXARD].append(await time_fetch(cluster, order))
+            measured[LATER].append(await time_fetch(cluster, replace(order, is_confirmed=True)))
             for way, server in ((RSYNC, rsync), (RSYNC_SSH, rsync_over_ssh), (SCP, scp)):
-                copy = loop.run_in_executor(politely, copied, server(root), source, target)
+                copy = loop.run_in_executor(politely, time_copy, server(root), source, target)
                 measured[way].append(await copy)
                 target.unlink()
                 await asyncio.to_thread(os.sync)
@@ -136,14 +136,14 @@ async def two_nodes(
             *_, last = [step async for step in client.share_image(str(source), "bench", "1")]
         assert last.image is not None
         sha256, size = last.image.sha256, mebibytes * MIB
-        digest = manifests.digest_of(Layout(cluster.daemons["n1"].data_dir / "images"), sha256)
+        digest = manifests.manifest_digest(Layout(cluster.daemons["n1"].data_dir / "images"), sha256)
         order = FetchOrder(
             sha256=sha256, size_bytes=size, manifest_digest=digest, holders=("n1",), others=("n2",)
         )
         yield cluster, order
 
 
-async def fetched(cluster: Cluster, order: FetchOrder) -> Copied:
+async def time_fetch(cluster: Cluster, order: FetchOrder) -> CopyCost:
     """Time the transfer of the image to the second node, then remove that replica."""
     pids = [daemon.pid for daemon in cluster.daemons.values()]
     before, begun = sum(usage(pid).cpu_seconds for pid in pids), time.perf_counter()
@@ -155,4 +155,4 @@ async def fetched(cluster: Cluster, order: FetchOrder) -> Copied:
     store.image(order.sha256).unlink()
     manifests.remove(store, order.sha256)
     await asyncio.to_thread(os.sync)
-    return Copied(seconds, cpu_seconds)
+    return CopyCost(seconds, cpu_seconds)

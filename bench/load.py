@@ -19,24 +19,24 @@ class Load(NamedTuple):
     p99_ms: float
 
 
-async def drive(call: Callable[[int], Awaitable[object]], *, calls: int, outstanding: int) -> Load:
+async def run_load(call: Callable[[int], Awaitable[object]], *, calls: int, outstanding: int) -> Load:
     """Make `calls` calls, the n-th as ``call(n)``, keeping `outstanding` calls in flight."""
     numbers = iter(range(calls))
     seconds: list[float] = []
 
-    async def some() -> None:
+    async def worker() -> None:
         for number in numbers:
             begun = time.perf_counter()
             await call(number)
             seconds.append(time.perf_counter() - begun)
 
     begun = time.perf_counter()
-    await asyncio.gather(*(some() for _ in range(outstanding)))
+    await asyncio.gather(*(worker() for _ in range(outstanding)))
     elapsed = time.perf_counter() - begun
     cuts = statistics.quantiles(seconds, n=100)
     return Load(calls / elapsed, statistics.median(seconds) * 1000, cuts[P99] * 1000)
 
 
-def middle(loads: list[Load]) -> Load:
+def median_load(loads: list[Load]) -> Load:
     """Return the median of each figure over several runs."""
     return Load(*(statistics.median(figures) for figures in zip(*loads, strict=True)))

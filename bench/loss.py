@@ -11,11 +11,11 @@ from statistics import median
 
 from bench.quic_sides import Transfer, measure
 from bench.report import Progress, Report, Target
-from tests.support.udp_relay import Path
+from tests.support.udp_relay import LinkConditions
 
 MB = 1_000_000
-LOSSY = Path(delay_seconds=0.01, loss=0.01)
-NARROW = Path(delay_seconds=0.01, bytes_per_second=2 * MB, queue_bytes=80_000)
+LOSSY = LinkConditions(delay_seconds=0.01, loss=0.01)
+BOTTLENECK = LinkConditions(delay_seconds=0.01, bytes_per_second=2 * MB, queue_bytes=80_000)
 GAIN_MIN = 15.0
 
 
@@ -27,8 +27,8 @@ def run(*, quick: bool, progress: Progress) -> Report:
         "cubic": Transfer(size=times * 2 * MB, congestion=("cubic",), path=LOSSY),
     }
     pairs = {
-        "bbr_and_bbr": Transfer(size=times * 8 * MB, congestion=("bbr", "bbr"), path=NARROW),
-        "bbr_and_cubic": Transfer(size=times * 8 * MB, congestion=("bbr", "cubic"), path=NARROW),
+        "bbr_and_bbr": Transfer(size=times * 8 * MB, congestion=("bbr", "bbr"), path=BOTTLENECK),
+        "bbr_and_cubic": Transfer(size=times * 8 * MB, congestion=("bbr", "cubic"), path=BOTTLENECK),
     }
     rates: dict[str, list[float]] = {name: [] for name in alone}
     shares: dict[str, list[float]] = {name: [] for name in pairs}

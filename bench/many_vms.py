@@ -17,7 +17,7 @@ from blixard.model.vm import NicSpec, VmSpec, VmState
 from blixard.state import codec
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
-from tests.support.log import replayed
+from tests.support.log import replay_log
 
 HOSTS = 100
 _IMAGE_SHA256 = "5" * 64
@@ -37,14 +37,14 @@ def change_state(
     directory: Path, change: Callable[[ClusterState], ClusterState]
 ) -> tuple[float, int]:
     """Apply `change` to a stopped daemon's state. Return the same values as `add_vms`."""
-    state = change(replayed(directory, StateMachine()).state)
+    state = change(replay_log(directory, StateMachine()).state)
     store = RaftStore.open(directory)
     try:
-        newest, last = store.newest, store.last_index()
+        newest, last = store.newest_snapshot, store.last_index()
         assert newest is not None
         meta = SnapshotMeta(last, store.term(last), newest.meta.conf_state)
         begun = time.perf_counter()
-        saved = store.save_snapshot(meta, codec.pieces(state))
+        saved = store.save_snapshot(meta, codec.encode_parts(state))
         return time.perf_counter() - begun, saved.path.stat().st_size
     finally:
         store.close()

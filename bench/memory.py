@@ -16,7 +16,7 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError
 from tests.support.daemon import scratch_directory
-from tests.support.movers import Host
+from tests.support.movers import MoverHost
 
 PEAK_MIB_MAX = 150.0
 GB = 10**9
@@ -59,8 +59,8 @@ def make_sparse(path: Path, size_bytes: int) -> None:
 
 
 async def _measure(root: Path, source: Path, progress: Progress) -> dict[str, float]:
-    known: dict[str, Host] = {}
-    giving, fetching = (Host(root, number, known) for number in (1, 2))
+    known: dict[str, MoverHost] = {}
+    giving, fetching = (MoverHost(root, number, known) for number in (1, 2))
     try:
         for host in (giving, fetching):
             await host.store.open()
@@ -80,7 +80,7 @@ async def _measure(root: Path, source: Path, progress: Progress) -> dict[str, fl
         await asyncio.gather(giving.mover.close(), fetching.mover.close())
 
 
-async def _fetch(host: Host, image: StoredImage, holder: str) -> None:
+async def _fetch(host: MoverHost, image: StoredImage, holder: str) -> None:
     order = FetchOrder(
         sha256=image.sha256,
         size_bytes=image.size_bytes,

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 
 from bench.migrate_hosts import MB, Hosts, two_hosts
-from bench.migrate_sides import WHOLE, Move, Ours, Virsh, in_turn
+from bench.migrate_sides import FULL, MigrationCost, BlixardGuest, VirshGuest, run_rounds
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.model.errors import BlixardError
 
@@ -52,23 +52,23 @@ def _measure(
 ) -> tuple[dict[str, object], list[Target]]:
     """Return the figures and targets for one case."""
     memory_mib = CASES[case]
-    moves: tuple[list[Move], list[Move]] = [], []
+    moves: tuple[list[MigrationCost], list[MigrationCost]] = [], []
 
-    def told(number: int, place: int, move: Move) -> None:
-        moves[place].append(move)
+    def on_migrated(number: int, side_index: int, cost: MigrationCost) -> None:
+        moves[side_index].append(cost)
         progress(
-            f"{case}, round {number}, {('Blixard', 'virsh')[place]}: {move.seconds:.2f} s, "
-            f"downtime {move.still_seconds * 1000:.0f} ms, {move.sent_bytes / MB:.1f} MB"
+            f"{case}, round {number}, {('Blixard', 'virsh')[side_index]}: {cost.seconds:.2f} s, "
+            f"downtime {cost.downtime_seconds * 1000:.0f} ms, {cost.sent_bytes / MB:.1f} MB"
         )
 
     with ExitStack() as made:
-        vm = Ours(hosts, f"bench-{case}", memory_mib)
+        vm = BlixardGuest(hosts, f"bench-{case}", memory_mib)
         made.callback(vm.close)
-        virsh = Virsh(hosts, vm)
+        virsh = VirshGuest(hosts, vm)
         made.callback(virsh.close)
-        in_turn([vm, virsh], 1 + rounds, told)
+        run_rounds([vm, virsh], 1 + rounds, on_migrated)
         least = vm.disk_bytes() + memory_mib * MIB
-        whole = virsh.move(WHOLE).sent_bytes
+        whole = virsh.move(FULL).sent_bytes
     first, (mine, baseline) = moves[0][0], (side[1:] for side in moves)
     seconds = _ratio(mine, baseline, "seconds")
     still = _ratio(mine, baseline, "still_seconds")
@@ -77,7 +77,7 @@ def _measure(
         **_figures("ours", mine),
         **_figures("virsh", baseline),
         "ours_first_seconds": first.seconds,
-        "ours_ready_seconds_median": statistics.median(move.ready_seconds for move in mine),
+        "ours_ready_seconds_median": statistics.median(move.prepare_seconds for move in mine),
         "overlay_and_memory_mb": least / MB,
         "copy_storage_all_mb": whole / MB,
     }
@@ -93,18 +93,18 @@ def _measure(
     return {f"{case}_{name}": value for name, value in figures.items()}, targets
 
 
-def _ratio(mine: list[Move], theirs: list[Move], field: str) -> float:
-    blixard, others = ([getattr(move, field) for move in side] for side in (mine, theirs))
+def _ratio(blixard_costs: list[MigrationCost], baseline_costs: list[MigrationCost], field: str) -> float:
+    blixard, others = ([getattr(move, field) for move in side] for side in (blixard_costs, baseline_costs))
     return float(statistics.median(blixard) / statistics.median(others))
 
 
-def _figures(side: str, moves: list[Move]) -> dict[str, object]:
+def _figures(side: str, costs: list[MigrationCost]) -> dict[str, object]:
     return {
-        f"{side}_seconds_median": statistics.median(move.seconds for move in moves),
-        f"{side}_seconds_all": [move.seconds for move in moves],
+        f"{side}_seconds_median": statistics.median(move.seconds for move in costs),
+        f"{side}_seconds_all": [move.seconds for move in costs],
         f"{side}_downtime_ms_median": statistics.median(
-            move.still_seconds * 1000 for move in moves
+            move.downtime_seconds * 1000 for move in costs
         ),
-        f"{side}_downtime_ms_all": [round(move.still_seconds * 1000) for move in moves],
-        f"{side}_sent_mb_median": statistics.median(move.sent_bytes for move in moves) / MB,
+        f"{side}_downtime_ms_all": [round(move.downtime_seconds * 1000) for move in costs],
+        f"{side}_sent_mb_median": statistics.median(move.sent_bytes for move in costs) / MB,
     }

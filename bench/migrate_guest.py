@@ -7,7 +7,7 @@ from __future__ import annotations
 
 WRITTEN_MIB = 8
 """The amount that the guest writes to its disk at boot, after the first MiB."""
-WRITES_FROM_MIB = 512
+DIRTYING_THRESHOLD_MIB = 512
 """With this much memory or more, the guest dirties 2,000 pages per second, cycling through 62 MiB.
 """
 DOT = b"."

@@ -21,10 +21,10 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.lab.moves.host import Host
 
 WAIT_SECONDS = 300.0
-LOOK_SECONDS = 0.002
+POLL_SECONDS = 0.002
 BLOCK_BYTES = 512
 DISK, LOG = "root.qcow2", "console.log"
-INCREMENTAL, WHOLE = "--copy-storage-inc", "--copy-storage-all"
+INCREMENTAL, FULL = "--copy-storage-inc", "--copy-storage-all"
 FLAGS = (
     "--live", "--p2p", "--suspend", "--persistent", "--undefinesource", "--abort-on-error",
     "--auto-converge",
@@ -32,28 +32,28 @@ FLAGS = (
 
 
 @dataclass(frozen=True, kw_only=True)
-class Move:
+class MigrationCost:
     """The cost of one migration.
 
-    `still_seconds` is the downtime, from the guest's last dot on the source to its first on the
-    target. `ready_seconds` is the preparation time, which `seconds` excludes.
+    `downtime_seconds` is the downtime, from the guest's last dot on the source to its first on the
+    target. `prepare_seconds` is the preparation time, which `seconds` excludes.
     """
 
     seconds: float
-    still_seconds: float
+    downtime_seconds: float
     sent_bytes: int
-    ready_seconds: float
+    prepare_seconds: float
 
 
-class Side(Protocol):
+class MigratableGuest(Protocol):
     """A guest and the tool that migrates it."""
 
-    def move(self) -> Move:
+    def move(self) -> MigrationCost:
         """Migrate the guest to the other host."""
         ...
 
 
-class Ours:
+class BlixardGuest:
     """A VM of the cluster."""
 
     def __init__(self, hosts: Hosts, name: str, memory_mib: int, node: str = "") -> None:
@@ -65,14 +65,14 @@ class Ours:
         vm = hosts.client.vm(name)
         self.host = hosts.hosts[vm.node]
         self.directory = f"/var/lib/blixard/vms/{vm.uuid}"
-        _until_it_writes(self.host.path(self.directory))
+        _wait_for_initial_writes(self.host.path(self.directory))
 
-    def move(self) -> Move:
+    def move(self) -> MigrationCost:
         """See Side."""
         source, target = self.host, self._hosts.other(self.host)
         client, seen = self._hosts.client, dict[OperationState, float]()
         before = sent_bytes(source)
-        with watching(source, target, [self.directory]) as still:
+        with measure_downtime(source, target, [self.directory]) as still:
             begun = time.perf_counter()
             operation = client.migrate_vm(self.name, target.name, live=True)
             for update in client.follow_operation(operation.id):
@@ -82,12 +82,12 @@ class Ours:
             raise TimeoutError(f"VM {self.name} was not migrated: {operation.message}")
         ready = min(at for state, at in seen.items() if state is not OperationState.PREPARING)
         self.host = target
-        _until(lambda: not source.path(self.directory).exists(), f"{source.name} has cleaned up")
-        return Move(
+        _wait_until(lambda: not source.path(self.directory).exists(), f"{source.name} has cleaned up")
+        return MigrationCost(
             seconds=seen[OperationState.COMPLETED] - ready,
-            still_seconds=still()[0],
+            downtime_seconds=still()[0],
             sent_bytes=sent_bytes(source) - before,
-            ready_seconds=ready - begun,
+            prepare_seconds=ready - begun,
         )
 
     def disk_bytes(self) -> int:
@@ -99,49 +99,49 @@ class Ours:
         self._hosts.client.delete_vm(self.name, force=True)
 
 
-class Virsh:
+class VirshGuest:
     """A domain and disk modeled on a VM, but managed only with virsh."""
 
-    def __init__(self, hosts: Hosts, like: Ours) -> None:
+    def __init__(self, hosts: Hosts, template: BlixardGuest) -> None:
         self._hosts = hosts
-        self.host = like.host
-        self.name = f"{like.name}-virsh"
+        self.host = template.host
+        self.name = f"{template.name}-virsh"
         self._uuid = str(uuid.uuid4())
         self.directory = f"/var/lib/blixard-bench/{self._uuid}"
-        root = fromstring(like.host.run("virsh", "dumpxml", "--inactive", like.name))
+        root = fromstring(template.host.run("virsh", "dumpxml", "--inactive", template.name))
         backing = root.find("devices/disk/backingStore/source")
         assert backing is not None, "its root disk is built on an image"
         self._base = backing.get("file", "")
         root.remove(next(root.iter("metadata")))
         next(root.iter("name")).text = self.name
         old = next(root.iter("uuid")).text or ""
-        xml = tostring(root, encoding="unicode").replace(like.directory, self.directory)
+        xml = tostring(root, encoding="unicode").replace(template.directory, self.directory)
         xml = xml.replace(old, self._uuid)
-        self._seed = (like.host.path(like.directory) / "seed.iso").read_bytes()
-        self.make_ready(self.host)
+        self._seed = (template.host.path(template.directory) / "seed.iso").read_bytes()
+        self.prepare_target(self.host)
         (self.host.path(self.directory) / "domain.xml").write_text(xml)
         self.host.run("virsh", "define", f"{self.directory}/domain.xml")
         self.host.run("virsh", "start", self.name)
-        _until_it_writes(self.host.path(self.directory))
+        _wait_for_initial_writes(self.host.path(self.directory))
 
-    def move(self, storage: str = INCREMENTAL) -> Move:
+    def move(self, storage: str = INCREMENTAL) -> MigrationCost:
         """See Side."""
         source, target = self.host, self._hosts.other(self.host)
         begun = time.perf_counter()
-        self.make_ready(target)
+        self.prepare_target(target)
         ready = time.perf_counter()
         before = sent_bytes(source)
-        with watching(source, target, [self.directory]) as still:
+        with measure_downtime(source, target, [self.directory]) as still:
             uri = f"qemu+tcp://{target.name}/system"
             source.run("virsh", "migrate", *FLAGS, storage, self.name, uri)
             target.run("virsh", "resume", self.name)
             ended = time.perf_counter()
         self.host = target
-        return Move(
+        return MigrationCost(
             seconds=ended - ready,
-            still_seconds=still()[0],
+            downtime_seconds=still()[0],
             sent_bytes=sent_bytes(source) - before,
-            ready_seconds=ready - begun,
+            prepare_seconds=ready - begun,
         )
 
     def close(self) -> None:
@@ -151,7 +151,7 @@ class Virsh:
         for host in self._hosts.hosts.values():
             shutil.rmtree(host.path(self.directory), ignore_errors=True)
 
-    def make_ready(self, host: Host) -> None:
+    def prepare_target(self, host: Host) -> None:
         """Create an empty overlay on the same image, as each migration requires on its target."""
         directory = host.path(self.directory)
         shutil.rmtree(directory, ignore_errors=True)
@@ -163,15 +163,15 @@ class Virsh:
         )  # fmt: skip
 
 
-def in_turn(sides: Sequence[Side], rounds: int, told: Callable[[int, int, Move], None]) -> None:
+def run_rounds(sides: Sequence[MigratableGuest], rounds: int, on_migrated: Callable[[int, int, MigrationCost], None]) -> None:
     """Migrate each side once per round."""
     for number in range(rounds):
         for place, side in enumerate(sides):
-            told(number, place, side.move())
+            on_migrated(number, place, side.move())
 
 
 @contextmanager
-def watching(
+def measure_downtime(
     source: Host, target: Host, directories: Sequence[str]
 ) -> Iterator[Callable[[], list[float]]]:
     """Watch consoles during a migration.
@@ -180,9 +180,9 @@ def watching(
     """
     first, over = dict[str, float](), threading.Event()
 
-    def look() -> None:
+    def poll() -> None:
         waiting = {directory: target.path(directory) / LOG for directory in directories}
-        while waiting and not over.wait(LOOK_SECONDS):
+        while waiting and not over.wait(POLL_SECONDS):
             for directory, log in tuple(waiting.items()):
                 with suppress(OSError):  # the log does not exist yet
                     if log.stat().st_size:
@@ -191,14 +191,14 @@ def watching(
 
     # Open the source logs now, because the migration may remove them.
     files = [os.open(source.path(directory) / LOG, os.O_RDONLY) for directory in directories]
-    looks = threading.Thread(target=look, daemon=True)
+    looks = threading.Thread(target=poll, daemon=True)
     looks.start()
 
-    def still() -> list[float]:
+    def downtimes() -> list[float]:
         return [first[directory] - at for directory, at in zip(directories, last, strict=True)]
 
     try:
-        yield still
+        yield downtimes
         looks.join(WAIT_SECONDS)
         last = [os.fstat(file).st_mtime for file in files]
         if missing := set(directories) - set(first):
@@ -209,15 +209,15 @@ def watching(
             os.close(file)
 
 
-def _until_it_writes(directory: Path) -> None:
+def _wait_for_initial_writes(directory: Path) -> None:
     """Wait until the guest has finished its initial writes."""
     log = directory / LOG
-    _until(lambda: log.exists() and log.read_bytes().endswith(DOT * 9), "the guest has booted")
+    _wait_until(lambda: log.exists() and log.read_bytes().endswith(DOT * 9), "the guest has booted")
 
 
-def _until(holds: Callable[[], bool], what: str) -> None:
+def _wait_until(predicate: Callable[[], bool], description: str) -> None:
     deadline = time.monotonic() + WAIT_SECONDS
-    while not holds():
+    while not predicate():
         if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out after {WAIT_SECONDS:g} s waiting until {what}")
+            raise TimeoutError(f"timed out after {WAIT_SECONDS:g} s waiting until {description}")
         time.sleep(0.05)

@@ -22,10 +22,10 @@ from blixard.model.image import ImageFormat
 from blixard.model.placement import PlacementSpec
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.vm import DesiredState, Power, VmSpec, VmState
-from blixard.scheduler.plan import plan
-from blixard.scheduler.vm.update import Wish, given_fields
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.update import DesiredVm, given_fields
 from blixard.security.secretbox import SecretBox
-from blixard.services.base.generated_values import drawn
+from blixard.services.base.generated_values import with_generated_values
 from blixard.state.cluster import ClusterState
 from tests.support.cpus import cpu, machines
 from tests.support.daemon import scratch_directory
@@ -33,8 +33,8 @@ from tests.support.node import InProcessNode
 
 NODES = 1000
 VMS = 100_000
-HOLDERS = 100
-GROUP = 5
+IMAGE_REPLICAS = 100
+GROUP_SIZE = 5
 """The number of VMs in each anti-affinity group."""
 KINDS = ("anywhere", "apart")
 
@@ -71,13 +71,13 @@ async def _measure(count: int, progress: Progress) -> dict[str, list[float]]:
         await node.start(serve=False)
         await node.stop()
         progress(f"creating a cluster state with {NODES} nodes and {VMS} VMs")
-        change_state(root / "raft", _filled)
+        change_state(root / "raft", _populate_state)
         await node.start(serve=False)
         try:
             for name in KINDS:
                 progress(f"creating {count} VMs: {name}")
                 for at in range(count):
-                    rules = PlacementSpec(apart=(f"web-{at // GROUP}",) if name == "apart" else ())
+                    rules = PlacementSpec(apart=(f"web-{at // GROUP_SIZE}",) if name == "apart" else ())
                     await _create(node, f"{name}-{at}", rules, times[name], times["commit"])
         finally:
             await node.stop()
@@ -92,14 +92,14 @@ async def _create(
     commits: list[float],
 ) -> None:
     spec = VmSpec(name=name, image="debian:13", placement=rules)
-    desired = Wish(
-        spec=spec, given=given_fields(spec, ()), state=DesiredState.STARTED, asked="host-0"
+    desired = DesiredVm(
+        spec=spec, given=given_fields(spec, ()), state=DesiredState.STARTED, preferred_node="host-0"
     )
     began = time.thread_time()  # other threads may still be busy with the last commit
-    planned = plan(node.state, desired)
+    planned = plan_vm(node.state, desired)
     placements.append(time.thread_time() - began)
     assert planned.body is not None
-    body = drawn(planned.body, _BOX, os.urandom)
+    body = with_generated_values(planned.body, _BOX, os.urandom)
     began = time.process_time()
     outcome = await node.propose(body)
     commits.append(time.process_time() - began)
@@ -109,7 +109,7 @@ async def _create(
 _BOX = SecretBox(bytes(32))
 
 
-def _filled(state: ClusterState) -> ClusterState:
+def _populate_state(state: ClusterState) -> ClusterState:
     """Return the state with nodes that are almost equally loaded."""
     offer = HostOffer(machines=machines("debian12"), cpu=cpu("cascade_lake"))
     nodes = [
@@ -130,18 +130,18 @@ def _filled(state: ClusterState) -> ClusterState:
         format=ImageFormat.QCOW2,
         size_bytes=2**30,
         virtual_size_bytes=20 * 2**30,
-        holders=tuple(sorted(node.name for node in nodes[:: NODES // HOLDERS])),
+        holders=tuple(sorted(node.name for node in nodes[:: NODES // IMAGE_REPLICAS])),
     )
     return replace(
         state,
         level=FEATURE_LEVEL,
         nodes=HashTrieMap({node.name: node for node in nodes}),
         images=HashTrieMap({image.key: image}),
-        vms=HashTrieMap({vm.uuid: vm for vm in map(_running, range(VMS))}),
+        vms=HashTrieMap({vm.uuid: vm for vm in map(_running_vm, range(VMS))}),
     )
 
 
-def _running(number: int) -> VmRecord:
+def _running_vm(number: int) -> VmRecord:
     report = VmReport(state=VmState.RUNNING, power_generation=1, boot_revision=1)
     return replace(
         vm_record(number),

@@ -15,7 +15,7 @@ from bench.report import CannotMeasure
 from blixard.hypervisor.contract.backend import Accelerator, Domain, Nic, Overlay, Seed
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.seed import build_seed
-from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml
+from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
 from tests.support.daemon import ROOT
 
 URI = "qemu:///system"
@@ -59,7 +59,7 @@ class PlainLibvirt:
             "qemu_img": re.sub(r"^qemu-img version ", "", done.stdout.splitlines()[0]),
         }
 
-    def each(self, work: Callable[[str], None], names: Sequence[str]) -> None:
+    def run_concurrently(self, work: Callable[[str], None], names: Sequence[str]) -> None:
         """Run `work` for all names concurrently. Raise the first failure after all have ended."""
         if len(names) == 1:
             work(names[0])
@@ -67,7 +67,7 @@ class PlainLibvirt:
         with ThreadPoolExecutor(len(names)) as threads:
             list(threads.map(work, names))
 
-    def up(self, name: str) -> None:
+    def create_and_start(self, name: str) -> None:
         """Create the overlay and the seed, define and start the domain, and check that it runs."""
         domain = self._domain(name)
         Path(domain.directory).mkdir(mode=0o711)
@@ -82,7 +82,7 @@ class PlainLibvirt:
         virtual.create()
         assert virtual.state()[0] == self._libvirt.VIR_DOMAIN_RUNNING
 
-    def down(self, name: str) -> None:
+    def destroy_and_remove(self, name: str) -> None:
         """Destroy, undefine, and remove the files."""
         virtual = self._connect.lookupByName(name)
         virtual.destroy()
@@ -91,7 +91,7 @@ class PlainLibvirt:
 
     def xml(self, name: str) -> str:
         """Return the XML definition of a domain."""
-        return domain_xml(self._domain(name), Accelerator.TCG, Cache.NONE, OWNER)
+        return domain_xml(self._domain(name), Accelerator.TCG, CacheMode.NONE, OWNER)
 
     def names(self) -> set[str]:
         """Return the names of the domains with the prefix."""

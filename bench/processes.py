@@ -6,7 +6,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-KIB_A_MIB = 1024
+KIB_PER_MIB = 1024
 
 
 @dataclass(frozen=True)
@@ -28,8 +28,8 @@ def usage(pid: int) -> Usage:
     rollups = [_rollup(member) for member in pids]
     return Usage(
         processes=len(pids),
-        rss_mib=sum(rollup["Rss"] for rollup in rollups) / KIB_A_MIB,
-        pss_mib=sum(rollup["Pss"] for rollup in rollups) / KIB_A_MIB,
+        rss_mib=sum(rollup["Rss"] for rollup in rollups) / KIB_PER_MIB,
+        pss_mib=sum(rollup["Pss"] for rollup in rollups) / KIB_PER_MIB,
         cpu_seconds=sum(_cpu_seconds(member) for member in pids),
     )
 
@@ -62,12 +62,12 @@ def thread_seconds(pid: int) -> float:
 
 
 def peak_rss_mib(pid: int) -> float:
-    """Return a process's peak RSS in MiB, since it started or since `forget_peak`."""
+    """Return a process's peak RSS in MiB, since it started or since `reset_peak_rss`."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     (peak,) = (line for line in lines if line.startswith("VmHWM:"))
-    return int(peak.split()[1]) / KIB_A_MIB
+    return int(peak.split()[1]) / KIB_PER_MIB
 
 
-def forget_peak(pid: int) -> None:
+def reset_peak_rss(pid: int) -> None:
     """Reset a process's peak RSS to its current RSS."""
     Path(f"/proc/{pid}/clear_refs").write_text("5")

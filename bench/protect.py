@@ -22,19 +22,19 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from bench.migrate_hosts import NAMES, Hosts, sent_bytes, two_hosts
-from bench.protect_guests import IMAGE, MIB, Plain, Protected
+from bench.protect_guests import IMAGE, MIB, UnreplicatedGuest, ReplicatedGuest
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.model.errors import BlixardError
 from tests.support.daemon import ROOT
 
 CASES = ("wire", "rate", "stall")
 CHANGED_MIB = 20
-WIRE_RATIO_MAX = 1.3
+TRAFFIC_RATIO_MAX = 1.3
 RATE_RATIO_MIN = 0.9
 STALL_RATIO_MAX = 1.1
 STALL_WINDOW_SECONDS = 3.0
 
-Measured = tuple[dict[str, object], Target]
+CaseResult = tuple[dict[str, object], Target]
 
 
 def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Report:
@@ -50,13 +50,13 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
             versions = hosts.versions
             hosts.client.upload_image(image, *IMAGE.split(":"))
             progress("starting two guests")
-            replicated, plain = Protected(hosts, "protected"), Plain(hosts, "plain")
+            replicated, plain = ReplicatedGuest(hosts, "protected"), UnreplicatedGuest(hosts, "plain")
             replicated.prepare()
             plain.prepare()
-            measures: dict[str, Callable[[], Measured]] = {
-                "wire": partial(_wire, hosts, replicated, rounds, progress),
-                "rate": partial(_rate, replicated, plain, rounds, 4 if quick else 1, progress),
-                "stall": partial(_stall, replicated, plain, 3 * rounds, progress),
+            measures: dict[str, Callable[[], CaseResult]] = {
+                "wire": partial(_measure_traffic, hosts, replicated, rounds, progress),
+                "rate": partial(_measure_write_rate, replicated, plain, rounds, 4 if quick else 1, progress),
+                "stall": partial(_measure_stall, replicated, plain, 3 * rounds, progress),
             }
             for case in cases:
                 figures, target = measures[case]()
@@ -69,17 +69,17 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
     )
 
 
-def _wire(hosts: Hosts, ours: Protected, rounds: int, progress: Progress) -> Measured:
-    def renewal() -> tuple[int, float]:
+def _measure_traffic(hosts: Hosts, replicated: ReplicatedGuest, rounds: int, progress: Progress) -> CaseResult:
+    def measure_sync() -> tuple[int, float]:
         before, began = sent_bytes(hosts.hosts[NAMES[0]]), time.monotonic()
-        ours.renew()
+        replicated.sync_replica()
         return sent_bytes(hosts.hosts[NAMES[0]]) - before, time.monotonic() - began
 
     changed, unchanged = [], []
     for number in range(rounds):
-        ours.write(CHANGED_MIB)
-        changed.append(renewal())
-        unchanged.append(renewal())
+        replicated.write(CHANGED_MIB)
+        changed.append(measure_sync())
+        unchanged.append(measure_sync())
         progress(
             f"bytes transferred, round {number}: {changed[-1][0]} bytes, then {unchanged[-1][0]}"
         )
@@ -91,24 +91,24 @@ def _wire(hosts: Hosts, ours: Protected, rounds: int, progress: Progress) -> Mea
     }
     what = f"bytes transferred relative to {CHANGED_MIB} MiB of changes"
     return figures, Target(
-        what=what, value=sent / (CHANGED_MIB * MIB), op="<=", target=WIRE_RATIO_MAX
+        what=what, value=sent / (CHANGED_MIB * MIB), op="<=", target=TRAFFIC_RATIO_MAX
     )
 
 
-def _rate(ours: Protected, plain: Plain, rounds: int, part: int, progress: Progress) -> Measured:
-    every, region_mib = 60 // part, 256 // part
+def _measure_write_rate(replicated: ReplicatedGuest, plain: UnreplicatedGuest, rounds: int, divisor: int, progress: Progress) -> CaseResult:
+    every, region_mib = 60 // divisor, 256 // divisor
 
-    def protected() -> float:
-        with ours.writing(region_mib):
-            rate = ours.rate(every - 1, partial(ours.set_interval, every))
-        ours.renew()  # otherwise this transfer would fall into the other side's window
+    def replicated_rate() -> float:
+        with replicated.keep_writing(region_mib):
+            rate = replicated.write_rate(every - 1, partial(replicated.set_interval, every))
+        replicated.sync_replica()  # otherwise this transfer would fall into the other side's window
         return rate
 
-    def unprotected() -> float:
-        with plain.writing(region_mib):
-            return plain.rate(every - 1, lambda: None)
+    def unreplicated_rate() -> float:
+        with plain.keep_writing(region_mib):
+            return plain.write_rate(every - 1, lambda: None)
 
-    rates = _in_turn("rate, MiB/s", {"with": protected, "without": unprotected}, rounds, progress)
+    rates = _run_rounds("rate, MiB/s", {"with": replicated_rate, "without": unreplicated_rate}, rounds, progress)
     figures: dict[str, object] = {"rate_interval_seconds": every, "rate_region_mib": region_mib}
     figures |= {f"rate_{side}_mib_per_second_all": all_ for side, all_ in rates.items()}
     # Compare measurements adjacent in time, which saw similar machine load.
@@ -119,15 +119,15 @@ def _rate(ours: Protected, plain: Plain, rounds: int, part: int, progress: Progr
     )
 
 
-def _stall(ours: Protected, plain: Plain, rounds: int, progress: Progress) -> Measured:
+def _measure_stall(replicated: ReplicatedGuest, plain: UnreplicatedGuest, rounds: int, progress: Progress) -> CaseResult:
     window = STALL_WINDOW_SECONDS
     plain.back_up()  # the first backup is a full backup
     sides: dict[str, Callable[[], float]] = {
-        "ours": partial(ours.longest_stall_ms, CHANGED_MIB, window, ours.renew),
+        "ours": partial(replicated.longest_stall_ms, CHANGED_MIB, window, replicated.sync_replica),
         "virsh": partial(plain.longest_stall_ms, CHANGED_MIB, window, plain.back_up),
         "neither": partial(plain.longest_stall_ms, CHANGED_MIB, window, lambda: None),
     }
-    stalls = _in_turn("stall, ms", sides, rounds, progress)
+    stalls = _run_rounds("stall, ms", sides, rounds, progress)
     medians = {side: statistics.median(all_) for side, all_ in stalls.items()}
     figures: dict[str, object] = {f"stall_{side}_ms_median": ms for side, ms in medians.items()}
     figures |= {f"stall_{side}_ms_all": all_ for side, all_ in stalls.items()}
@@ -137,7 +137,7 @@ def _stall(ours: Protected, plain: Plain, rounds: int, progress: Progress) -> Me
     )
 
 
-def _in_turn(
+def _run_rounds(
     title: str, sides: dict[str, Callable[[], float]], rounds: int, progress: Progress
 ) -> dict[str, list[float]]:
     """Measure each side once per round, reversing the order in every other round."""

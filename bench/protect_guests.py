@@ -14,7 +14,7 @@ from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 IMAGE = "tiny-debian:1"
 MIB = 1 << 20
 _DATA_MIB = 32
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 _TRACE = "/sys/kernel/tracing"
 _PREPARE = f"""
 dd if=/dev/urandom of=/tmp/data bs=1M count={_DATA_MIB} iflag=fullblock
@@ -48,28 +48,28 @@ class _Guest:
 
     def write(self, mib: int) -> None:
         """Write `mib` MiB from the start of the volume."""
-        self._shell(_writes(mib))
+        self._shell(_write_script(mib))
 
     @contextmanager
-    def writing(self, mib: int) -> Iterator[None]:
+    def keep_writing(self, mib: int) -> Iterator[None]:
         """Write `mib` MiB once, then keep rewriting them for the duration of the block."""
         self.write(mib)
-        loop = f"while :; do {_writes(mib, '[ -e /tmp/on ] || break')}; done"
+        loop = f"while :; do {_write_script(mib, '[ -e /tmp/on ] || break')}; done"
         self._shell(f"touch /tmp/on; ({loop}; touch /tmp/off) >/dev/null 2>&1 &")
         yield
         self._shell("rm /tmp/on; until rm /tmp/off; do sleep 0.1; done")
 
-    def rate(self, seconds: float, begin: Callable[[], object]) -> float:
+    def write_rate(self, seconds: float, begin: Callable[[], object]) -> float:
         """Call `begin`, and return the guest's write rate in MiB/s over `seconds`."""
-        before, began = self._written()
+        before, began = self._bytes_written()
         begin()
         time.sleep(max(began + seconds - time.monotonic(), 0))
-        after, ended = self._written()
+        after, ended = self._bytes_written()
         return (after - before) / MIB / (ended - began)
 
     def longest_stall_ms(self, mib: int, seconds: float, action: Callable[[], object]) -> float:
         """Return the longest write stall during `action`, observing for at least `seconds`."""
-        with self.writing(mib):
+        with self.keep_writing(mib):
             self._shell(f": >{_TRACE}/trace; echo 1 >{_TRACE}/tracing_on")
             until = time.monotonic() + seconds
             action()
@@ -77,7 +77,7 @@ class _Guest:
             self._shell(f"echo 0 >{_TRACE}/tracing_on")
         return float(self._shell(_LONGEST_GAP))
 
-    def _written(self) -> tuple[int, float]:
+    def _bytes_written(self) -> tuple[int, float]:
         """Return the bytes written so far, and the time of that reading."""
         words = self.host.run("virsh", "domblkstat", self.uuid).split()
         return int(words[words.index("wr_bytes") + 1]), time.monotonic()
@@ -90,36 +90,36 @@ class _Guest:
         return b"".join(item.stdout for item in items).decode()
 
 
-class Protected(_Guest):
-    """A replicated guest. Changing the interval triggers a checkpoint, which `renew` relies on."""
+class ReplicatedGuest(_Guest):
+    """A replicated guest. Changing the interval triggers a checkpoint, which `sync_replica` relies on."""
 
-    _long = EVERY_SECONDS_MAX
+    _long_interval = EVERY_SECONDS_MAX
 
     def prepare(self) -> None:
         """Prepare the guest and wait for a complete replica."""
         super().prepare()
-        self.renew()
+        self.sync_replica()
 
     def set_interval(self, seconds: int) -> None:
         """Trigger a checkpoint now, and then at this interval."""
         spec = VmSpec(name=self.name, protect=Protect(copies=1, every_seconds=seconds))
         self.client.update_vm(spec, update_mask=("protect",))
 
-    def renew(self) -> None:
+    def sync_replica(self) -> None:
         """Wait until the replica has all earlier writes.
 
         The next checkpoint is far in the future.
         """
         now_ms, until = time.time() * 1000, time.monotonic() + CALL_SECONDS
-        self._long -= 1
-        self.set_interval(self._long)
+        self._long_interval -= 1
+        self.set_interval(self._long_interval)
         while (seen := self.client.vm(self.name).status.protection) and seen.taken_at_ms < now_ms:
             if time.monotonic() > until:
                 raise CannotMeasure(f"the replica is not being updated: {seen.message}")
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
 
 
-class Plain(_Guest):
+class UnreplicatedGuest(_Guest):
     """A guest without replication."""
 
     _backups = 0
@@ -138,7 +138,7 @@ class Plain(_Guest):
         self.host.run("sh", "-ec", script)
 
 
-def _writes(mib: int, after_each: str = ":") -> str:
+def _write_script(mib: int, after_each: str = ":") -> str:
     step = min(mib, _DATA_MIB)
     return "; ".join(
         f"dd if=/tmp/data of=/dev/volume bs=256k count={4 * step} seek={4 * at} oflag=direct; "

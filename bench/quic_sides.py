@@ -21,11 +21,11 @@ from blixard.security.pki import NodeCredentials
 from blixard.transport.quic.engine import QuicEngine, Settings
 from blixard.transport.quic.ports import Connection, PeerAddress, Reader, Stream
 from tests.support.members import Authority, member
-from tests.support.udp_relay import Path, UdpRelay
+from tests.support.udp_relay import LinkConditions, UdpRelay
 
 ALPN = "blixard/bench/1"
 BLOCK = bytes(256 * 1024)
-PATIENCE = 120.0
+TIMEOUT_SECONDS = 120.0
 _processes = multiprocessing.get_context("spawn")
 
 
@@ -42,7 +42,7 @@ class Transfer:
     stock: bool = False
     paced: bool = True
     datagram_bytes: int = 1452
-    path: Path | None = None
+    path: LinkConditions | None = None
 
 
 @dataclass(frozen=True)
@@ -77,14 +77,14 @@ def measure(transfer: Transfer) -> Outcome:
     receiver.start()
     relay = None
     try:
-        port = _told(results_pipe)
+        port = _receive_result(results_pipe)
         if transfer.path is not None:
             front, behind = _processes.Pipe()
             relay = _processes.Process(
                 target=_run, args=(_relay, transfer, port, behind), daemon=True
             )
             relay.start()
-            port = _told(front)
+            port = _receive_result(front)
         near, far = _processes.Pipe()
         sender = _processes.Process(
             target=_run, args=(_send, transfer, ca.issue(member(2)), far), daemon=True
@@ -92,8 +92,8 @@ def measure(transfer: Transfer) -> Outcome:
         sender.start()
         try:
             near.send(port)
-            rates, sent = _told(near)
-            received, arrived = _told(results_pipe)
+            rates, sent = _receive_result(near)
+            received, arrived = _receive_result(results_pipe)
         finally:
             sender.kill()
     finally:
@@ -105,9 +105,9 @@ def measure(transfer: Transfer) -> Outcome:
     return Outcome(tuple(rates), shares, sent / gigabytes, received / gigabytes)
 
 
-def _told(pipe: Pipe) -> Any:
-    if not pipe.poll(PATIENCE):
-        raise CannotMeasure(f"a transfer over QUIC took longer than {PATIENCE:.0f} s")
+def _receive_result(pipe: Pipe) -> Any:
+    if not pipe.poll(TIMEOUT_SECONDS):
+        raise CannotMeasure(f"a transfer over QUIC took longer than {TIMEOUT_SECONDS:.0f} s")
     return pipe.recv()
 
 
@@ -122,7 +122,7 @@ class _Sink:
         self._stream, self._counts, self._done = stream, counts, done
         self._flow: int | None = None
 
-    def received(self, data: bytes, end: bool) -> None:
+    def on_data(self, data: bytes, end: bool) -> None:
         if self._flow is None:
             self._flow = data[0]
         self._counts[self._flow] += len(data)
@@ -131,10 +131,10 @@ class _Sink:
             self._stream.write(b"thanks", end=True)
             self._done()
 
-    def writable(self) -> None:
+    def on_writable(self) -> None:
         pass
 
-    def broken(self, code: int) -> None:
+    def on_reset(self, code: int) -> None:
         raise CannotMeasure(f"a stream failed with code {code}")
 
 
@@ -142,26 +142,26 @@ class _Source:
     """Waits for the end of the receiver's acknowledgement."""
 
     def __init__(self) -> None:
-        self.room, self.answered = asyncio.Event(), asyncio.Event()
+        self.can_write, self.acknowledged = asyncio.Event(), asyncio.Event()
 
-    def received(self, data: bytes, end: bool) -> None:
+    def on_data(self, data: bytes, end: bool) -> None:
         if end:
-            self.answered.set()
+            self.acknowledged.set()
 
-    def writable(self) -> None:
-        self.room.set()
+    def on_writable(self) -> None:
+        self.can_write.set()
 
-    def broken(self, code: int) -> None:
+    def on_reset(self, code: int) -> None:
         raise CannotMeasure(f"a stream failed with code {code}")
 
 
-async def _receive(transfer: Transfer, credentials: NodeCredentials, told: Pipe) -> None:
+async def _receive(transfer: Transfer, credentials: NodeCredentials, pipe: Pipe) -> None:
     left = len(transfer.congestion)
     done = asyncio.Event()
     counts = [0] * left
     at_first_end: list[int] = []
 
-    def one_done() -> None:
+    def on_flow_done() -> None:
         nonlocal left
         left -= 1
         at_first_end.extend(() if at_first_end else counts)
@@ -169,32 +169,32 @@ async def _receive(transfer: Transfer, credentials: NodeCredentials, told: Pipe)
             done.set()
 
     if transfer.stock:
-        await _serve_stock(transfer, credentials, told, one_done)
+        await _serve_stock(transfer, credentials, pipe, on_flow_done)
     else:
 
         def accept(_: Connection) -> Callable[[Stream], Reader]:
-            return lambda stream: _Sink(stream, counts, one_done)
+            return lambda stream: _Sink(stream, counts, on_flow_done)
 
         engine = QuicEngine(credentials, settings=_settings(transfer, "bbr"))
-        told.send(await engine.listen("127.0.0.1", 0, alpns=[ALPN], accept=accept))
+        pipe.send(await engine.listen("127.0.0.1", 0, alpns=[ALPN], accept=accept))
     before = time.process_time()
     await done.wait()
-    told.send((time.process_time() - before, at_first_end if any(at_first_end) else [1]))
-    await asyncio.sleep(PATIENCE)  # keep sending the last packets until the process is killed
+    pipe.send((time.process_time() - before, at_first_end if any(at_first_end) else [1]))
+    await asyncio.sleep(TIMEOUT_SECONDS)  # keep sending the last packets until the process is killed
 
 
 async def _send(transfer: Transfer, credentials: NodeCredentials, pipe: Pipe) -> None:
     port = pipe.recv()
-    send = _send_stock if transfer.stock else _send_ours
+    send = _send_stock if transfer.stock else _send_blixard
     before = time.process_time()
     rates = await asyncio.gather(
         *(send(transfer, credentials, port, flow) for flow in range(len(transfer.congestion)))
     )
     pipe.send((rates, time.process_time() - before))
-    await asyncio.sleep(PATIENCE)
+    await asyncio.sleep(TIMEOUT_SECONDS)
 
 
-async def _send_ours(
+async def _send_blixard(
     transfer: Transfer, credentials: NodeCredentials, port: int, flow: int
 ) -> float:
     engine = QuicEngine(credentials, settings=_settings(transfer, transfer.congestion[flow]))
@@ -202,7 +202,7 @@ async def _send_ours(
         PeerAddress("127.0.0.1", port), alpn=ALPN, server_name=member(1).host
     )
     if not transfer.paced:
-        _unpace(connection._core)
+        _disable_pacing(connection._core)
     source = _Source()
     stream = connection.open(source)
     began, left = time.perf_counter(), transfer.size - 1
@@ -210,21 +210,21 @@ async def _send_ours(
     while left:
         block = BLOCK[:left]
         left -= len(block)
-        source.room.clear()
+        source.can_write.clear()
         if not stream.write(block, end=not left):
-            await source.room.wait()
-    await source.answered.wait()
+            await source.can_write.wait()
+    await source.acknowledged.wait()
     return transfer.size / (time.perf_counter() - began) / 1e6
 
 
 async def _send_stock(
     transfer: Transfer, credentials: NodeCredentials, port: int, flow: int
 ) -> float:
-    configuration = _stock(transfer, credentials, is_client=True)
+    configuration = _stock_configuration(transfer, credentials, is_client=True)
     configuration.congestion_control_algorithm = transfer.congestion[flow]
     async with connect("127.0.0.1", port, configuration=configuration) as client:
         if not transfer.paced:
-            _unpace(client._quic)
+            _disable_pacing(client._quic)
         reader, writer = await client.create_stream()
         began = time.perf_counter()
         for at in range(0, transfer.size, len(BLOCK)):
@@ -236,7 +236,7 @@ async def _send_stock(
 
 
 async def _serve_stock(
-    transfer: Transfer, credentials: NodeCredentials, told: Pipe, done: Callable[[], None]
+    transfer: Transfer, credentials: NodeCredentials, pipe: Pipe, done: Callable[[], None]
 ) -> None:
     async def sink(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while await reader.read(len(BLOCK)):
@@ -247,21 +247,21 @@ async def _serve_stock(
 
     tasks = set()
 
-    def begun(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def on_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         tasks.add(asyncio.get_running_loop().create_task(sink(reader, writer)))
 
     server = await serve(
         "127.0.0.1",
         0,
-        configuration=_stock(transfer, credentials, is_client=False),
+        configuration=_stock_configuration(transfer, credentials, is_client=False),
         create_protocol=QuicConnectionProtocol,
-        stream_handler=begun,
+        stream_handler=on_stream,
     )
     assert server._transport is not None
-    told.send(server._transport.get_extra_info("sockname")[1])
+    pipe.send(server._transport.get_extra_info("sockname")[1])
 
 
-def _stock(
+def _stock_configuration(
     transfer: Transfer, credentials: NodeCredentials, *, is_client: bool
 ) -> QuicConfiguration:
     return QuicConfiguration(
@@ -279,12 +279,12 @@ def _settings(transfer: Transfer, congestion: str) -> Settings:
     return Settings(datagram_bytes=transfer.datagram_bytes, congestion=congestion)
 
 
-def _unpace(connection: QuicConnection) -> None:
+def _disable_pacing(connection: QuicConnection) -> None:
     pacer: Any = connection._loss._pacer
     pacer.next_send_time = lambda now: None
 
 
-async def _relay(transfer: Transfer, port: int, told: Pipe) -> None:
+async def _relay(transfer: Transfer, port: int, pipe: Pipe) -> None:
     async with UdpRelay(port, transfer.path) as relay:
-        told.send(relay.port)
-        await asyncio.sleep(10 * PATIENCE)
+        pipe.send(relay.port)
+        await asyncio.sleep(10 * TIMEOUT_SECONDS)

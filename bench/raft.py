@@ -21,13 +21,13 @@ from importlib.metadata import version
 
 import grpc
 
-from bench.load import Load, drive, middle
+from bench.load import Load, run_load, median_load
 from bench.raft_member import KEY_BYTES, LEADS
-from bench.raft_sides import BATCHES, Put, Side, both_sides
+from bench.raft_sides import BATCHES, Put, BenchCluster, both_clusters
 from bench.report import Progress, Report, Target
 
 COMMAND_BYTES = 300
-COMMANDS_A_TURN = {1: 150, 64: 3000, 512: 6000}
+COMMANDS_PER_TURN = {1: 150, 64: 3000, 512: 6000}
 """Keyed by the number of outstanding commands."""
 
 RATIO_MIN = {
@@ -43,11 +43,11 @@ RATIO_MIN = {
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
     rounds = 3 if quick else 9
-    with both_sides() as (sides, etcd_version):
+    with both_clusters() as (sides, etcd_version):
         loads = asyncio.run(_measure(sides, rounds, progress))
     results: dict[str, object] = {"command_bytes": COMMAND_BYTES}
     for key, runs in loads.items():
-        results |= {f"{key}_{figure}": value for figure, value in middle(runs)._asdict().items()}
+        results |= {f"{key}_{figure}": value for figure, value in median_load(runs)._asdict().items()}
     return Report(
         name="raft",
         runs=rounds,
@@ -67,14 +67,14 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
-def _ratio(ours: Sequence[Load], theirs: Sequence[Load]) -> float:
+def _ratio(blixard_loads: Sequence[Load], etcd_loads: Sequence[Load]) -> float:
     """Return the median of the per-round ratios."""
-    pairs = zip(ours, theirs, strict=True)
+    pairs = zip(blixard_loads, etcd_loads, strict=True)
     return statistics.median(a.per_second / b.per_second for a, b in pairs)
 
 
 async def _measure(
-    sides: Mapping[str, Side], rounds: int, progress: Progress
+    sides: Mapping[str, BenchCluster], rounds: int, progress: Progress
 ) -> dict[str, list[Load]]:
     """Return the loads by ``SIDE_KIND_OUTSTANDING``."""
     loads: dict[str, list[Load]] = defaultdict(list)
@@ -85,7 +85,7 @@ async def _measure(
             channel = await stack.enter_async_context(grpc.aio.insecure_channel(address))
             puts |= {("one", name): side.put(channel), ("many", name): side.put_many(channel)}
             if name == "raft":
-                puts["one", "floor"] = _nothing(channel)
+                puts["one", "floor"] = _no_op_call(channel)
         for number in range(rounds + 1):
             for kind, outstanding in RATIO_MIN:
                 for (of_kind, name), put in puts.items():
@@ -97,7 +97,7 @@ async def _measure(
     return loads
 
 
-def _nothing(channel: grpc.aio.Channel) -> Put:
+def _no_op_call(channel: grpc.aio.Channel) -> Put:
     """Return a call that sends a value which the server discards."""
     method = channel.unary_unary(LEADS)
     return lambda values: method(values[0])
@@ -107,6 +107,6 @@ async def _load(put: Put, kind: str, outstanding: int) -> Load:
     """Measure commands per second and the latency per call."""
     at_once = outstanding if kind == "one" else BATCHES
     values = [os.urandom(COMMAND_BYTES - KEY_BYTES)] * (outstanding // at_once)
-    calls = COMMANDS_A_TURN[outstanding] // len(values)
-    load = await drive(lambda _: put(values), calls=calls, outstanding=at_once)
+    calls = COMMANDS_PER_TURN[outstanding] // len(values)
+    load = await run_load(lambda _: put(values), calls=calls, outstanding=at_once)
     return load._replace(per_second=load.per_second * len(values))

@@ -22,21 +22,21 @@ from bench.load import P99
 from bench.raft_member import KEY_BYTES, LEADS, OPTIONS, PUT, Table
 from bench.report import Progress, Report, Target
 from blixard.consensus.raft.engine import RaftEngine
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.store import RaftStore
-from blixard.transport.grpc.peer import Peers, PeerWire
+from blixard.transport.grpc.peer import PeerCallbacks, PeerNetwork
 from tests.support.daemon import scratch_directory
 from tests.support.engines import Engines, engines, free_ports
 from tests.support.members import CLUSTER, authority, member
 
 AGENTS = 100
-AT_ONCE = 10
-SEEN_SECONDS_MAX = 1.0
-EVERY_SECONDS = 0.1
+START_CONCURRENCY = 10
+PROPAGATION_SECONDS_MAX = 1.0
+INTERVAL_SECONDS = 0.1
 
 
-class Seen:
+class ApplyTimes:
     """An agent's state machine, which records when each key was applied."""
 
     def __init__(self) -> None:
@@ -82,7 +82,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 what=f"seconds until {AGENTS} agents have a change, p99",
                 value=p99,
                 op="<=",
-                target=SEEN_SECONDS_MAX,
+                target=PROPAGATION_SECONDS_MAX,
             ),
             Target(what="the leader is unchanged", value=float(leads), op=">=", target=1),
         ),
@@ -99,14 +99,14 @@ async def _measure(
     ):
         put = channel.unary_unary(PUT)
         await put(_key(0))
-        await _all_have(agents, _key(0))
+        await _wait_applied_by_all(agents, _key(0))
         progress(f"{AGENTS} agents follow the leader, member {leader}")
         acknowledged = {}
         for number in range(1, changes + 1):
             await put(_key(number))
             acknowledged[_key(number)] = time.perf_counter()
-            await asyncio.sleep(EVERY_SECONDS)
-        await _all_have(agents, _key(changes))
+            await asyncio.sleep(INTERVAL_SECONDS)
+        await _wait_applied_by_all(agents, _key(changes))
         seen = [
             max(0.0, agent.times[key] - at) for agent in agents for key, at in acknowledged.items()
         ]
@@ -117,7 +117,7 @@ def _key(number: int) -> bytes:
     return b"%016d" % number
 
 
-async def _all_have(agents: list[Seen], key: bytes) -> None:
+async def _wait_applied_by_all(agents: list[ApplyTimes], key: bytes) -> None:
     async with asyncio.timeout(120):
         while not all(key in agent.times for agent in agents):
             await asyncio.sleep(0.05)
@@ -133,22 +133,22 @@ async def _leader(cluster: Engines) -> int:
 
 
 @asynccontextmanager
-async def _agents(cluster: Engines, root: Path, leader: int) -> AsyncIterator[list[Seen]]:
-    """Start the agents, AT_ONCE at a time, and yield their state machines."""
-    running: list[tuple[RaftEngine, PeerWire]] = []
-    states = [Seen() for _ in range(AGENTS)]
-    turns = asyncio.Semaphore(AT_ONCE)
+async def _agents(cluster: Engines, root: Path, leader: int) -> AsyncIterator[list[ApplyTimes]]:
+    """Start the agents, START_CONCURRENCY at a time, and yield their state machines."""
+    running: list[tuple[RaftEngine, PeerNetwork]] = []
+    states = [ApplyTimes() for _ in range(AGENTS)]
+    turns = asyncio.Semaphore(START_CONCURRENCY)
 
-    async def start(number: int, state: Seen, port: int) -> None:
+    async def start(number: int, state: ApplyTimes, port: int) -> None:
         directory, address = root / f"agent-{number}", f"127.0.0.1:{port}"
         identity = Identity(cluster_id=CLUSTER, node_id=number, incarnation=1, agent=True)
         async with turns:
-            create_joiner(directory, identity, [leader])
+            create_for_join(directory, identity, [leader])
             who = member(number)
-            wire = PeerWire(
+            wire = PeerNetwork(
                 who,
                 authority().issue(who),
-                Peers(admits=lambda *_: True, address=lambda to: cluster.dial.get(to, "")),
+                PeerCallbacks(is_member=lambda *_: True, address=lambda to: cluster.dial.get(to, "")),
                 incarnation=1,
                 address=address,
             )

@@ -16,11 +16,11 @@ from contextlib import AsyncExitStack, suppress
 
 import grpc
 
-from bench.raft_sides import Put, Side, both_sides
+from bench.raft_sides import Put, BenchCluster, both_clusters
 from bench.report import Progress, Report, Target
 
 SECONDS_MAX = 2.0
-EVERY_SECONDS = 0.1
+INTERVAL_SECONDS = 0.1
 """The interval between the client's attempts."""
 
 VALUE = b"value"
@@ -35,7 +35,7 @@ OPTIONS = (
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
     rounds = 5 if quick else 15
-    with both_sides() as (sides, etcd_version):
+    with both_clusters() as (sides, etcd_version):
         seconds = asyncio.run(_measure(sides, rounds, progress))
     results: dict[str, object] = {}
     for name, timings in seconds.items():
@@ -58,29 +58,29 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 async def _measure(
-    sides: Mapping[str, Side], rounds: int, progress: Progress
+    sides: Mapping[str, BenchCluster], rounds: int, progress: Progress
 ) -> dict[str, list[float]]:
     seconds: dict[str, list[float]] = defaultdict(list)
     for side in sides.values():
-        await _written(side, [await side.leader()])
+        await _write_until_acknowledged(side, [await side.leader()])
     for number in range(1, rounds + 1):
         for name, side in sides.items():
             leader = await side.leader()
             side.kill(leader)
             killed = time.perf_counter()
-            await _written(side, [other for other in side.numbers if other != leader])
+            await _write_until_acknowledged(side, [other for other in side.numbers if other != leader])
             seconds[name].append(time.perf_counter() - killed)
             side.start(leader)
-            await _written(side, [leader])
-        progress(f"round {number} of {rounds}: " + _said(seconds))
+            await _write_until_acknowledged(side, [leader])
+        progress(f"round {number} of {rounds}: " + _format_latest(seconds))
     return seconds
 
 
-def _said(seconds: Mapping[str, list[float]]) -> str:
+def _format_latest(seconds: Mapping[str, list[float]]) -> str:
     return ", ".join(f"{name} {timings[-1]:.2f} s" for name, timings in seconds.items())
 
 
-async def _written(side: Side, numbers: Iterable[int]) -> None:
+async def _write_until_acknowledged(side: BenchCluster, numbers: Iterable[int]) -> None:
     """Write through these members until one of them acknowledges.
 
     Attempts overlap, because an attempt that was forwarded to a dead leader may hang for seconds.
@@ -96,7 +96,7 @@ async def _written(side: Side, numbers: Iterable[int]) -> None:
         while not acknowledged.is_set():
             attempts += [tasks.create_task(_attempt(put, acknowledged)) for put in puts]
             with suppress(TimeoutError):
-                async with asyncio.timeout(EVERY_SECONDS):
+                async with asyncio.timeout(INTERVAL_SECONDS):
                     await acknowledged.wait()
         for attempt in attempts:
             attempt.cancel()

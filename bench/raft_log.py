@@ -24,26 +24,26 @@ from typing import NamedTuple
 
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.consensus.core.messages import ConfState, Entry, EntryKind, HardState
-from blixard.consensus.storage.raft.creating import create_founder
+from blixard.consensus.storage.raft.creating import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.model.errors import BlixardError
 
 DATA = bytes(range(256)) + bytes(44)
 TURNS = 8
-BATCHES_A_TURN = {1: 50, 64: 20, 512: 4}
+BATCHES_PER_TURN = {1: 50, 64: 20, 512: 4}
 """For each batch size, the number of batches that a side writes per turn."""
 
 RATIO_MIN = 1.0
 
 
-class Ours:
+class BlixardLog:
     """Saves batches to a `RaftStore`."""
 
     def __init__(self, root: Path) -> None:
         directory = root / "raft"
         identity = Identity(cluster_id="bench", node_id=1, incarnation=1)
-        create_founder(directory, identity, ConfState(voters=(1,)), ())
+        create_for_bootstrap(directory, identity, ConfState(voters=(1,)), ())
         self._store = RaftStore.open(directory)
 
     def save(self, count: int) -> None:
@@ -58,7 +58,7 @@ class Ours:
         self._store.close()
 
 
-class Sqlite:
+class SqliteLog:
     """Saves batches to SQLite tables."""
 
     def __init__(self, root: Path) -> None:
@@ -76,7 +76,7 @@ class Sqlite:
             self._connection.execute(statement)
 
     def save(self, count: int) -> None:
-        """See `Ours.save`."""
+        """See `BlixardLog.save`."""
         last = self._last
         rows = [(index, 1, 0, DATA) for index in range(last + 1, last + count + 1)]
         self._connection.execute("begin")
@@ -94,11 +94,11 @@ def run(*, quick: bool, progress: Progress) -> Report:
     rounds = 5 if quick else 21
     try:
         with tempfile.TemporaryDirectory(prefix="bench-", dir="/var/tmp") as directory:
-            raft_store, sqlite = Ours(Path(directory)), Sqlite(Path(directory))
+            raft_store, sqlite = BlixardLog(Path(directory)), SqliteLog(Path(directory))
             try:
                 figures = {
                     batch: _compare(raft_store.save, sqlite.save, batch, rounds, progress)
-                    for batch in BATCHES_A_TURN
+                    for batch in BATCHES_PER_TURN
                 }
             finally:
                 raft_store.close()
@@ -130,7 +130,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
-class Spent(NamedTuple):
+class Cost(NamedTuple):
     """One side's cost per record in one round."""
 
     seconds: float
@@ -138,24 +138,24 @@ class Spent(NamedTuple):
 
 
 def _compare(
-    ours: Callable[[int], None],
-    theirs: Callable[[int], None],
+    save_blixard: Callable[[int], None],
+    save_sqlite: Callable[[int], None],
     batch: int,
     rounds: int,
     progress: Progress,
 ) -> dict[str, dict[str, float]]:
     """Return the records per second and CPU time of both sides, measured in turn."""
-    sides = {"file": ours, "sqlite": theirs}
-    spent: dict[str, list[Spent]] = {side: [] for side in sides}
+    sides = {"file": save_blixard, "sqlite": save_sqlite}
+    spent: dict[str, list[Cost]] = {side: [] for side in sides}
     for number in range(rounds + 1):
-        turns: dict[str, list[Spent]] = {side: [] for side in sides}
+        turns: dict[str, list[Cost]] = {side: [] for side in sides}
         for _ in range(TURNS):
             for side, save in sides.items():
-                turns[side].append(_turn(save, batch))
+                turns[side].append(_time_batches(save, batch))
         if number:  # the first round warms up
             for side, costs in turns.items():
                 spent[side].append(
-                    Spent(*(sum(column) / TURNS for column in zip(*costs, strict=True)))
+                    Cost(*(sum(column) / TURNS for column in zip(*costs, strict=True)))
                 )
     ratios = [b.seconds / a.seconds for a, b in zip(spent["file"], spent["sqlite"], strict=True)]
     figures = {
@@ -174,10 +174,10 @@ def _compare(
     return figures
 
 
-def _turn(save: Callable[[int], None], batch: int) -> Spent:
-    records = BATCHES_A_TURN[batch] * batch
+def _time_batches(save: Callable[[int], None], batch: int) -> Cost:
+    records = BATCHES_PER_TURN[batch] * batch
     begun, begun_cpu = time.perf_counter(), time.process_time()
-    for _ in range(BATCHES_A_TURN[batch]):
+    for _ in range(BATCHES_PER_TURN[batch]):
         save(batch)
     seconds, cpu_seconds = time.perf_counter() - begun, time.process_time() - begun_cpu
-    return Spent(seconds / records, cpu_seconds / records)
+    return Cost(seconds / records, cpu_seconds / records)

@@ -69,4 +69,4 @@ class Table(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
             yield b""
 
     async def _leads(self, _: bytes, __: Any) -> bytes:
-        return b"yes" if self.engine.standing().leads else b""
+        return b"yes" if self.engine.status().is_leader else b""

@@ -29,9 +29,9 @@ from tests.support.cluster import Cluster
 from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
 
 VMS = 100_000
-FOLLOWERS = 100
+WAITING_CLIENTS = 100
 MEMORY_MIB_MAX = 400.0
-SEEN_SECONDS_MAX = 1.0
+PROPAGATION_SECONDS_MAX = 1.0
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
@@ -45,7 +45,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     return Report(
         name="raft_scale",
         runs=changes,
-        results={"vms": vms, "followers": FOLLOWERS, **results},
+        results={"vms": vms, "followers": WAITING_CLIENTS, **results},
         targets=(
             Target(
                 what=f"highest memory use of any daemon, with {vms} VMs, MiB",
@@ -54,10 +54,10 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 target=MEMORY_MIB_MAX,
             ),
             Target(
-                what=f"seconds until {FOLLOWERS} clients have seen a change, p99",
+                what=f"seconds until {WAITING_CLIENTS} clients have seen a change, p99",
                 value=results["seen_seconds_p99"],
                 op="<=",
-                target=SEEN_SECONDS_MAX,
+                target=PROPAGATION_SECONDS_MAX,
             ),
         ),
     )
@@ -67,22 +67,22 @@ async def _measure(root: Path, vms: int, changes: int, progress: Progress) -> di
     results: dict[str, float] = {}
     started = 0.0
 
-    def fill(founder: DaemonProcess) -> None:
+    def fill(first_member: DaemonProcess) -> None:
         nonlocal started
-        founder.stop()
-        seconds, size = add_vms(founder.data_dir / "raft", vms)
+        first_member.stop()
+        seconds, size = add_vms(first_member.data_dir / "raft", vms)
         results["snapshot_seconds"], results["snapshot_mib"] = seconds, size / 2**20
         progress(f"a snapshot of {vms} VMs: {seconds:.2f} s")
         begun = time.perf_counter()
-        founder.start()
+        first_member.start()
         started = time.perf_counter()
         results["start_seconds"] = started - begun
-        results["start_cpu_seconds"] = usage(founder.pid).cpu_seconds
+        results["start_cpu_seconds"] = usage(first_member.pid).cpu_seconds
         progress(f"start from the snapshot: {results['start_seconds']:.2f} s")
 
-    async with Cluster(root, founded=fill) as cluster:
+    async with Cluster(root, on_bootstrapped=fill) as cluster:
         results["two_joins_seconds"] = time.perf_counter() - started
-        seen = await _changes(cluster, root, changes, progress)
+        seen = await _time_changes(cluster, root, changes, progress)
         results["seen_seconds_median"] = statistics.median(seen)
         results["seen_seconds_p99"] = statistics.quantiles(seen, n=100)[P99]
         pids = cluster.pids().values()
@@ -91,7 +91,7 @@ async def _measure(root: Path, vms: int, changes: int, progress: Progress) -> di
     return results
 
 
-async def _changes(cluster: Cluster, root: Path, changes: int, progress: Progress) -> list[float]:
+async def _time_changes(cluster: Cluster, root: Path, changes: int, progress: Progress) -> list[float]:
     """Return the time that each client took to see each change."""
     disk = root / "disk.raw"
     disk.write_bytes(bytes(2**20))
@@ -99,7 +99,7 @@ async def _changes(cluster: Cluster, root: Path, changes: int, progress: Progres
     async with AsyncExitStack() as stack:
         followers = [
             await stack.enter_async_context(AsyncClient(endpoint))
-            for _, endpoint in zip(range(FOLLOWERS), cycle(cluster.endpoints.values()))
+            for _, endpoint in zip(range(WAITING_CLIENTS), cycle(cluster.endpoints.values()))
         ]
         first = followers[0]
         await first.upload_image(disk, "disk", "1")
@@ -109,19 +109,19 @@ async def _changes(cluster: Cluster, root: Path, changes: int, progress: Progres
             on = number % 2 == 0
             condition = WaitCondition.RUNNING if on else WaitCondition.STOPPED
             async with asyncio.TaskGroup() as tasks:
-                waiting = [tasks.create_task(_waits(client, condition)) for client in followers]
+                waiting = [tasks.create_task(_wait_for_condition(client, condition)) for client in followers]
                 await asyncio.sleep(1)  # there is no signal that all clients are waiting
                 order = first.start_vm("watched") if on else first.stop_vm("watched", force=True)
                 await order
                 accepted = time.perf_counter()
             seen += [max(0.0, task.result() - accepted) for task in waiting]
             progress(
-                f"change {number + 1}: the last client saw it after {max(seen[-FOLLOWERS:]):.3f} s"
+                f"change {number + 1}: the last client saw it after {max(seen[-WAITING_CLIENTS:]):.3f} s"
             )
     return seen
 
 
-async def _waits(follower: AsyncClient, condition: WaitCondition) -> float:
+async def _wait_for_condition(client: AsyncClient, condition: WaitCondition) -> float:
     """Wait until the watched VM meets a condition, and return the time."""
-    await follower.wait_vm("watched", [condition])
+    await client.wait_vm("watched", [condition])
     return time.perf_counter()

@@ -30,7 +30,7 @@ Put = Callable[[Sequence[bytes]], Awaitable[object]]
 """Writes values under new keys, and returns when all are committed and applied."""
 
 
-class Side(Protocol):
+class BenchCluster(Protocol):
     """A cluster whose members have `numbers`."""
 
     numbers: Sequence[int]
@@ -60,7 +60,7 @@ class Side(Protocol):
         ...
 
 
-class Ours:
+class BlixardCluster:
     """The daemon's Raft engine and transport, with a key-value table."""
 
     def __init__(self, running: Engines) -> None:
@@ -103,7 +103,7 @@ class Ours:
         return put
 
 
-class Theirs:
+class EtcdCluster:
     """The etcd cluster."""
 
     def __init__(self, running: Etcd) -> None:
@@ -140,7 +140,7 @@ class Theirs:
 
 
 @contextmanager
-def both_sides() -> Iterator[tuple[Mapping[str, Side], str]]:
+def both_clusters() -> Iterator[tuple[Mapping[str, BenchCluster], str]]:
     """Run both clusters on the same disk. Yield the clusters by name, and etcd's version.
 
     :raises CannotMeasure: if etcd is not installed.
@@ -153,7 +153,7 @@ def both_sides() -> Iterator[tuple[Mapping[str, Side], str]]:
         blixard = stack.enter_context(engines(root, Table, size=SIZE, options=OPTIONS))
         baseline = stack.enter_context(etcd(root, members=SIZE))
         version = baseline.ctl("version").splitlines()[0].split()[-1]
-        yield {"raft": Ours(blixard), "etcd": Theirs(baseline)}, version
+        yield {"raft": BlixardCluster(blixard), "etcd": EtcdCluster(baseline)}, version
 
 
 def _key() -> bytes:

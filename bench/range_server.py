@@ -62,7 +62,7 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @contextlib.contextmanager
-def serving(root: Path) -> Iterator[str]:
+def serve_directory(root: Path) -> Iterator[str]:
     """Serve a directory on loopback for the duration of the block, and yield its URL."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(_Handler, root))
     thread = threading.Thread(target=server.serve_forever)

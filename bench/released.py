@@ -14,15 +14,15 @@ from contextlib import AsyncExitStack, ExitStack, closing
 from itertools import product
 from statistics import geometric_mean
 
-from bench.api import OUTSTANDING, VMS, ready_for_calls
+from bench.api import OUTSTANDING, VMS, prepare_calls
 from bench.bare_servers import Calls
-from bench.load import drive
+from bench.load import run_load
 from bench.processes import thread_seconds
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.model.errors import BlixardError
 from tests.compatibility.version import COMMIT
 from tests.support.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
-from tests.support.history import has, program_of
+from tests.support.history import has_commit, extract_version
 
 CALLS = 128
 REST_SECONDS = 0.01
@@ -31,11 +31,11 @@ REST_SECONDS = 0.01
 
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
-    if not has(COMMIT):
+    if not has_commit(COMMIT):
         raise CannotMeasure("version 0.5.0 is not in this clone's history: git fetch --unshallow")
     rounds = 3 if quick else 20
     with ExitStack() as stack:
-        old = program_of(COMMIT, stack.enter_context(scratch_directory()) / "old")
+        old = extract_version(COMMIT, stack.enter_context(scratch_directory()) / "old")
         daemons = {}
         try:
             for side, program in (("old", old), ("new", ROOT)):
@@ -74,14 +74,14 @@ async def _measure(
     async with AsyncExitStack() as stack:
         work: dict[str, dict[str, Calls]] = {}
         for side, daemon in daemons.items():
-            work[side] = await ready_for_calls(stack, daemon)
+            work[side] = await prepare_calls(stack, daemon)
             for call in work[side].values():
-                await drive(call, calls=VMS, outstanding=1)
+                await run_load(call, calls=VMS, outstanding=1)
         for number in range(rounds):
             sides = sorted(daemons, reverse=bool(number % 2))  # alternate which side goes first
             for outstanding, name, side in product(OUTSTANDING, work["new"], sides):
                 before = thread_seconds(daemons[side].pid)
-                await drive(work[side][name], calls=CALLS, outstanding=outstanding)
+                await run_load(work[side][name], calls=CALLS, outstanding=outstanding)
                 await asyncio.sleep(REST_SECONDS)
                 seconds = thread_seconds(daemons[side].pid) - before
                 spent[f"{name}_{outstanding}"][side] += seconds * 1000 / (rounds * CALLS)

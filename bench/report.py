@@ -13,7 +13,7 @@ from blixard import __version__
 Progress = Callable[[str], None]
 """Receives a one-line progress message. The command writes it to standard error."""
 
-_HOLDS: Mapping[str, Callable[[float, float], bool]] = {
+_COMPARISONS: Mapping[str, Callable[[float, float], bool]] = {
     "<=": operator.le,
     "<": operator.lt,
     ">=": operator.ge,
@@ -35,13 +35,13 @@ class Target:
     target: float
 
     def __post_init__(self) -> None:
-        if self.op not in _HOLDS:
-            raise ValueError(f"{self.op!r} is not a comparison operator: use {', '.join(_HOLDS)}")
+        if self.op not in _COMPARISONS:
+            raise ValueError(f"{self.op!r} is not a comparison operator: use {', '.join(_COMPARISONS)}")
 
     @property
-    def holds(self) -> bool:
+    def is_met(self) -> bool:
         """Whether the figure meets its target. NaN never does."""
-        return _HOLDS[self.op](self.value, self.target)
+        return _COMPARISONS[self.op](self.value, self.target)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,25 +70,25 @@ class Report:
                 **self.versions,
             },
             "runs": self.runs,
-            "results": {key: _plain(value) for key, value in self.results.items()},
+            "results": {key: _to_json_value(value) for key, value in self.results.items()},
             "targets": [
                 {
                     "what": target.what,
-                    "value": _plain(target.value),
+                    "value": _to_json_value(target.value),
                     "op": target.op,
                     "target": target.target,
-                    "holds": target.holds,
+                    "holds": target.is_met,
                 }
                 for target in self.targets
             ],
         }
 
 
-def _plain(value: object) -> object:
+def _to_json_value(value: object) -> object:
     if isinstance(value, float):
         return round(value, 4) if math.isfinite(value) else None
     if isinstance(value, Mapping):
-        return {str(key): _plain(item) for key, item in value.items()}
+        return {str(key): _to_json_value(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
-        return [_plain(item) for item in value]
+        return [_to_json_value(item) for item in value]
     return value

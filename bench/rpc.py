@@ -12,7 +12,7 @@ from collections import defaultdict
 from functools import partial
 from importlib.metadata import PackageNotFoundError, version
 
-from bench.load import Load, drive, middle
+from bench.load import Load, run_load, median_load
 from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.transport.endpoint import Endpoint
@@ -69,22 +69,22 @@ async def _measure(
 
     loads: dict[str, list[Load]] = defaultdict(list)
     cpu: dict[str, float] = defaultdict(float)
-    with sides.serving() as server:
+    with sides.run_server() as server:
         async with sides.clients(server) as clients:
             for client in clients.values():
-                await drive(partial(call, client), calls=500, outstanding=64)
+                await run_load(partial(call, client), calls=500, outstanding=64)
             for number in range(rounds):
                 for outstanding in OUTSTANDING:
                     for wire, client in clients.items():
                         key = f"{wire}_{outstanding}"
                         before = usage(server.pid).cpu_seconds
-                        load = await drive(
+                        load = await run_load(
                             partial(call, client), calls=calls, outstanding=outstanding
                         )
                         loads[key].append(load)
                         cpu[key] += (usage(server.pid).cpu_seconds - before) * 1e6
                 progress(f"round {number}")
     return (
-        {key: middle(runs) for key, runs in loads.items()},
+        {key: median_load(runs) for key, runs in loads.items()},
         {key: spent / (rounds * calls) for key, spent in cpu.items()},
     )

@@ -20,18 +20,18 @@ from blixard.schema.methods import method
 from blixard.security.pki import NodeCredentials
 from blixard.services.base.call import Call, Dispatcher
 from blixard.transport.admission import Admission
-from blixard.transport.calls import Origin, authenticate, unobserved
+from blixard.transport.calls import Origin, authenticate, null_observer
 from blixard.transport.endpoint import Endpoint
 from blixard.transport.grpc import GrpcClient, GrpcServer
-from blixard.transport.grpc.handlers import Methods
+from blixard.transport.grpc.handlers import MethodHandlers
 from blixard.transport.limits import Limits
 from blixard.transport.quic.call_client import QuicClient
 from blixard.transport.quic.call_server import CallServer
-from blixard.transport.quic.connections import Connections
+from blixard.transport.quic.connections import ConnectionPool
 from blixard.transport.quic.engine import QuicEngine
 from blixard.transport.quic.families import ALPNS
 from blixard.transport.quic.ports import PeerAddress
-from blixard.transport.quic.visitors import Visitors
+from blixard.transport.quic.visitors import QuicAuthenticator
 from tests.support.certificates import Certificates, certificates
 from tests.support.members import authority, member
 from tests.support.scripted import TOKEN, ScriptedDispatcher
@@ -52,7 +52,7 @@ class Server(NamedTuple):
     pid: int
 
 
-class _Answering(ScriptedDispatcher):
+class _FixedReplyDispatcher(ScriptedDispatcher):
     """Replies immediately."""
 
     async def unary(self, call: Call) -> Value:
@@ -60,7 +60,7 @@ class _Answering(ScriptedDispatcher):
 
 
 @contextmanager
-def serving() -> Iterator[Server]:
+def run_server() -> Iterator[Server]:
     """Run a server with Blixard's gRPC and QUIC transports, and grpcio's own server."""
     context = get_context("spawn")
     ready, sender = context.Pipe(duplex=False)
@@ -80,7 +80,7 @@ def serving() -> Iterator[Server]:
 async def clients(server: Server) -> AsyncIterator[Mapping[str, Endpoint]]:
     """Yield a client for each transport, all with the same token."""
     engine = QuicEngine(authority().issue(member(2)))
-    connections = Connections(engine, PeerAddress(HOST, server.quic), server_name=member(1).host)
+    connections = ConnectionPool(engine, PeerAddress(HOST, server.quic), server_name=member(1).host)
     made: dict[str, Endpoint] = {
         "grpc": GrpcClient.tls(HOST, server.grpc, token=TOKEN, ca=certificates().ca),
         "grpcio": GrpcClient.tls(HOST, server.grpcio, token=TOKEN, ca=certificates().ca),
@@ -97,16 +97,16 @@ async def clients(server: Server) -> AsyncIterator[Mapping[str, Endpoint]]:
 def _serve(credentials: NodeCredentials, pem: Certificates, ready: Connection) -> None:
     sys.stdin.close()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        runner.run(_all(credentials, pem, ready))
+        runner.run(_serve_all_transports(credentials, pem, ready))
 
 
-async def _all(credentials: NodeCredentials, pem: Certificates, ready: Connection) -> None:
-    dispatcher = _Answering()
+async def _serve_all_transports(credentials: NodeCredentials, pem: Certificates, ready: Connection) -> None:
+    dispatcher = _FixedReplyDispatcher()
     blixard = GrpcServer(dispatcher)
     ours_port = await blixard.listen_tls(HOST, 0, certificate=pem.server, key=pem.key)
     library = grpc.aio.server()
-    methods = Methods(
-        dispatcher, partial(_identified, dispatcher), observer=unobserved, limits=Limits()
+    methods = MethodHandlers(
+        dispatcher, partial(_identify_caller, dispatcher), observer=null_observer, limits=Limits()
     )
     library.add_generic_rpc_handlers((methods,))
     theirs_port = library.add_secure_port(
@@ -114,9 +114,9 @@ async def _all(credentials: NodeCredentials, pem: Certificates, ready: Connectio
     )
     await library.start()
     admission = Admission(
-        member(1), incarnation=1, admits=lambda *_: True, on_refusal=lambda _: None
+        member(1), incarnation=1, is_member=lambda *_: True, on_refusal=lambda _: None
     )
-    quic = CallServer(dispatcher, Visitors(dispatcher, admission).admit)
+    quic = CallServer(dispatcher, QuicAuthenticator(dispatcher, admission).admit)
     engine = QuicEngine(credentials)
     alpns = tuple(ALPNS.values())
     quic_port = await engine.listen(HOST, 0, alpns=alpns, accept=quic.accept)
@@ -124,6 +124,6 @@ async def _all(credentials: NodeCredentials, pem: Certificates, ready: Connectio
     await asyncio.Event().wait()
 
 
-def _identified(dispatcher: Dispatcher, context: Any) -> Origin:
+def _identify_caller(dispatcher: Dispatcher, context: Any) -> Origin:
     token = dict(context.invocation_metadata()).get("authorization")
     return Origin(authenticate(dispatcher, token))

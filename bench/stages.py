@@ -21,18 +21,18 @@ from blixard.model.governing import PolicyRecord
 from blixard.model.image import ImageFormat
 from blixard.model.record import ImageRecord, NodeRecord
 from blixard.model.vm import DesiredState, VmSpec
-from blixard.scheduler.plan import plan
-from blixard.scheduler.vm.update import Plan, Wish, given_fields
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.update import VmPlan, DesiredVm, given_fields
 from blixard.schema.methods import BY_KEY
 from blixard.security.cedar import PolicySet
 from blixard.security.policy import CLUSTER, Permission
 from blixard.security.principal import Principal
 from blixard.security.secretbox import SecretBox
-from blixard.services.authz.authorizer import Judge
+from blixard.services.authz.authorizer import Authorizer
 from blixard.services.base.call import Call
-from blixard.services.base.generated_values import drawn
-from blixard.services.base.resources import resources
-from blixard.services.registry import check
+from blixard.services.base.generated_values import with_generated_values
+from blixard.services.base.resources import call_resources
+from blixard.services.registry import validate_request
 from blixard.services.views import records as views
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
@@ -57,30 +57,30 @@ SECRETS = SecretBox(bytes(32))
 
 def measure(*, batches: int, calls: int) -> Mapping[str, float]:
     """Return the microseconds of each stage of ApplyVm, on a state with 1,000 VMs."""
-    state = filled(VMS)
+    state = populated_state(VMS)
     request = r.ApplyVmRequest(spec=SPEC, state=DesiredState.STOPPED)
-    unchanged, changing = _wish(SPEC), _wish(CHANGED)
-    body = plan(state, changing).body
+    unchanged, changing = _desired_vm(SPEC), _desired_vm(CHANGED)
+    body = plan_vm(state, changing).body
     assert body is not None
-    assert plan(state, unchanged).body is None
+    assert plan_vm(state, unchanged).body is None
     command = _command(body)
     # Add a custom policy, so that Cedar decides instead of the role table.
-    ruled = _applied(state, c.PutPolicy(policy=PolicyRecord(name="night", text=POLICY)))
-    call = Call(method=METHOD, request=request, principal=PRINCIPAL, wire="bench")
-    judge, compiled = Judge(lambda: 0), PolicySet(ruled.policies.values())
+    ruled = _apply_command(state, c.PutPolicy(policy=PolicyRecord(name="night", text=POLICY)))
+    call = Call(method=METHOD, request=request, principal=PRINCIPAL, transport="bench")
+    judge, compiled = Authorizer(lambda: 0), PolicySet(ruled.policies.values())
     record = state.vm(SPEC.name)
     assert record is not None
     stages: dict[str, Callable[[], object]] = {
         "policy": lambda: judge.check(
-            ruled, PRINCIPAL, _right(), resources(call, ruled), METHOD.key
+            ruled, PRINCIPAL, _permission(), call_resources(call, ruled), METHOD.key
         ),
-        "policy_of_roles": lambda: judge.check(state, PRINCIPAL, _right(), (CLUSTER,), METHOD.key),
+        "policy_of_roles": lambda: judge.check(state, PRINCIPAL, _permission(), (CLUSTER,), METHOD.key),
         "policy_first": lambda: compiled.decide.__wrapped__(
-            PRINCIPAL, METHOD.key, METHOD.permission, resources(call, ruled)[0]
+            PRINCIPAL, METHOD.key, METHOD.permission, call_resources(call, ruled)[0]
         ),
-        "validation": lambda: check(request),
-        "decide_unchanged": lambda: _told(plan(state, unchanged)),
-        "decide_changing": lambda: _told(plan(state, changing)),
+        "validation": lambda: validate_request(request),
+        "decide_unchanged": lambda: _diff_texts(plan_vm(state, unchanged)),
+        "decide_changing": lambda: _diff_texts(plan_vm(state, changing)),
         "apply": lambda: apply(state, command),
         "view": lambda: views.vm(record, state),
         "encode_command": lambda: c.encode(command),
@@ -91,11 +91,11 @@ def measure(*, batches: int, calls: int) -> Mapping[str, float]:
     }
 
 
-def _right() -> Permission:
+def _permission() -> Permission:
     return Permission(METHOD.permission)
 
 
-def filled(vms: int) -> ClusterState:
+def populated_state(vms: int) -> ClusterState:
     """Return the state of a single-node cluster with `vms` VMs, built by applying commands."""
     node = NodeRecord(name=NODE, version="1", cpus=8, memory_mib=2**20, accelerator="kvm")
     image = ImageRecord(
@@ -113,29 +113,29 @@ def filled(vms: int) -> ClusterState:
         c.PutNode(node=node),
         c.PutImage(image=image),
     ):
-        state = _applied(state, body)
+        state = _apply_command(state, body)
     for number in range(vms):
-        desired = _wish(replace(SPEC, name=f"vm-{number}"))
-        made = plan(state, desired).body
+        desired = _desired_vm(replace(SPEC, name=f"vm-{number}"))
+        made = plan_vm(state, desired).body
         assert made is not None
-        state = _applied(state, drawn(made, SECRETS, os.urandom))
+        state = _apply_command(state, with_generated_values(made, SECRETS, os.urandom))
     return state
 
 
-def _wish(spec: VmSpec) -> Wish:
-    return Wish(
+def _desired_vm(spec: VmSpec) -> DesiredVm:
+    return DesiredVm(
         spec=spec,
         given=given_fields(spec, ()),
         state=DesiredState.STOPPED,
-        asked=NODE,
+        preferred_node=NODE,
         user_data=SECRETS.fingerprint(spec.user_data),
     )
 
 
-def _told(planned: Plan) -> tuple[str, str]:
+def _diff_texts(planned: VmPlan) -> tuple[str, str]:
     """Return the texts of the diff, which ApplyVm computes as part of its decision."""
-    before = views.vm_text(planned.before)
-    return before, before if planned.after is planned.before else views.vm_text(planned.after)
+    before = views.vm_yaml(planned.before)
+    return before, before if planned.after is planned.before else views.vm_yaml(planned.after)
 
 
 def _command(body: c.Body) -> c.Command:
@@ -151,7 +151,7 @@ def _command(body: c.Body) -> c.Command:
     )
 
 
-def _applied(state: ClusterState, body: c.Body) -> ClusterState:
+def _apply_command(state: ClusterState, body: c.Body) -> ClusterState:
     done = apply(state, _command(body))
     if done.outcome.code is not None:
         raise BlixardError(done.outcome.code, done.outcome.message)

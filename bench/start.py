@@ -90,13 +90,13 @@ def _image(path: Path, data_mib: int, progress: Progress) -> Path:
 
 
 async def _measure(
-    root: Path, image: Path, peer: PlainLibvirt, prefix: str, runs: int, progress: Progress
+    root: Path, image: Path, plain_libvirt: PlainLibvirt, prefix: str, runs: int, progress: Progress
 ) -> tuple[list[float], list[tuple[float, float]]]:
     """Return Blixard's seconds, and the baseline's seconds for the copy and the boot."""
     blixard, baseline = [], []
     booting = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
     async with (
-        Cluster(root, size=2, each={"n2": booting}) as cluster,
+        Cluster(root, size=2, member_settings={"n2": booting}) as cluster,
         AsyncClient(cluster.endpoint("n1")) as client,
     ):
         # Disable prediction. After two starts the node would otherwise prefetch the image.
@@ -104,9 +104,9 @@ async def _measure(
         await client.upload_image(image, "guest", "1")
         with scp(root) as copy:
             for number in range(runs):
-                blixard.append(await _ours(client, f"{prefix}{number}"))
+                blixard.append(await _time_blixard(client, f"{prefix}{number}"))
                 baseline.append(
-                    await asyncio.to_thread(_theirs, peer, copy, image, f"{prefix}peer{number}")
+                    await asyncio.to_thread(_time_baseline, plain_libvirt, copy, image, f"{prefix}peer{number}")
                 )
                 copied, booted = baseline[-1]
                 progress(
@@ -116,7 +116,7 @@ async def _measure(
     return blixard, baseline
 
 
-async def _ours(client: AsyncClient, name: str) -> float:
+async def _time_blixard(client: AsyncClient, name: str) -> float:
     spec = VmSpec(name=name, image="guest:1", memory_mib=MEMORY_MIB)
     begun = time.perf_counter()
     await client.create_vm(spec, power=Power.RUNNING, on_node="n2")
@@ -130,17 +130,17 @@ async def _ours(client: AsyncClient, name: str) -> float:
     return seconds
 
 
-def _theirs(peer: PlainLibvirt, copy: Copy, image: Path, name: str) -> tuple[float, float]:
+def _time_baseline(baseline: PlainLibvirt, copy: Copy, image: Path, name: str) -> tuple[float, float]:
     begun = time.perf_counter()
-    copy(image, peer.base)
+    copy(image, baseline.base)
     copied = time.perf_counter()
-    peer.up(name)
-    log = peer.console_log(name)
+    baseline.create_and_start(name)
+    log = baseline.console_log(name)
     while PROMPT.encode() not in log.read_bytes():
         if time.perf_counter() - copied > WAIT_SECONDS:
             raise TimeoutError(f"the guest of plain libvirt had no prompt after {WAIT_SECONDS} s")
         time.sleep(0.01)  # poll often, because Blixard's side is notified of each change
     seconds = copied - begun, time.perf_counter() - copied
-    peer.down(name)
-    peer.base.unlink()
+    baseline.destroy_and_remove(name)
+    baseline.base.unlink()
     return seconds

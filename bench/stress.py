@@ -30,9 +30,9 @@ from tests.support.daemon import scratch_directory
 OUTSTANDING = 1000
 TIMEOUT_SECONDS = 600.0
 LEADER = "n2"
-ASKED = ("n1", "n3")
+CALLED_NODES = ("n1", "n3")
 SETTINGS = {"transport.mode": "dual", "cluster.advertise_address": None}
-ALL = ",".join(ServiceGroup)
+ALL_GROUPS = ",".join(ServiceGroup)
 MIB = 2**20
 
 
@@ -64,15 +64,15 @@ async def _measure(
     rounds: int,
     seconds: list[float],
     errors: Counter[str],
-    carried: Counter[str],
+    calls_by_transport: Counter[str],
     progress: Progress,
 ) -> float:
     """Record call durations and errors in the arguments, and return the total elapsed seconds."""
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         root = stack.enter_context(scratch_directory())
-        per_member = {"n3": {"transport.strategy.prefer_iroh_for": ALL}}
-        cluster = await enter(Cluster(root, settings=SETTINGS, each=per_member))
+        per_member = {"n3": {"transport.strategy.prefer_iroh_for": ALL_GROUPS}}
+        cluster = await enter(Cluster(root, settings=SETTINGS, member_settings=per_member))
         clients = {
             name: await enter(AsyncClient(at, retry=NEVER, timeout=TIMEOUT_SECONDS))
             for name, at in cluster.endpoints.items()
@@ -92,8 +92,8 @@ async def _measure(
             else:
                 seconds.append(time.perf_counter() - begun)
 
-        async def life(number: int) -> None:
-            client, name = clients[ASKED[number % len(ASKED)]], f"vm{number}"
+        async def run_vm_lifecycle(number: int) -> None:
+            client, name = clients[CALLED_NODES[number % len(CALLED_NODES)]], f"vm{number}"
             spec = VmSpec(name=name, image="disk:1", memory_mib=32)
             await timed(lambda: client.create_vm(spec, power=Power.STOPPED))
             await timed(lambda: client.update_vm(VmSpec(name=name, description="changed")))
@@ -105,15 +105,15 @@ async def _measure(
         for number in range(1, rounds + 1):
             begun = time.perf_counter()
             ids = range((number - 1) * OUTSTANDING, number * OUTSTANDING)
-            await asyncio.gather(*map(life, ids))
+            await asyncio.gather(*map(run_vm_lifecycle, ids))
             elapsed += time.perf_counter() - begun
             progress(f"round {number} of {rounds}: {len(seconds)} done, {errors.total()} failed")
-        for name in ASKED:
+        for name in CALLED_NODES:
             for use in (await clients[name].transport_status()).uses:
                 kind = use.transport.value
-                carried[f"{kind}_calls"] += use.calls
-                carried[f"{kind}_as_fallback"] += use.fallbacks
-                carried[f"{kind}_lost"] += use.errors
+                calls_by_transport[f"{kind}_calls"] += use.calls
+                calls_by_transport[f"{kind}_as_fallback"] += use.fallbacks
+                calls_by_transport[f"{kind}_lost"] += use.errors
     return elapsed
 
 

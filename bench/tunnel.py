@@ -15,8 +15,8 @@ import statistics
 import time
 from pathlib import Path
 
-from bench.copies import Copied
-from bench.lane import GB, MIB, fetched, two_nodes
+from bench.copies import CopyCost
+from bench.lane import GB, MIB, time_fetch, two_nodes
 from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.model.errors import BlixardError
@@ -24,7 +24,7 @@ from blixard.model.member import MemberRecord
 from tests.support.daemon import DaemonFailed, scratch_directory
 from tests.support.tunnels import TunnelHost
 
-TUNNEL, LANE = "tunnel", "lane"
+TUNNEL, DATA_CHANNEL = "tunnel", "lane"
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
@@ -54,7 +54,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         targets=(
             Target(
                 what="tunnel throughput relative to an image transfer over a data channel",
-                value=seconds[LANE] / seconds[TUNNEL],
+                value=seconds[DATA_CHANNEL] / seconds[TUNNEL],
                 op=">=",
                 target=1.0,
             ),
@@ -64,16 +64,16 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 async def _measure(
     root: Path, mebibytes: int, runs: int, progress: Progress
-) -> dict[str, list[Copied]]:
-    measured: dict[str, list[Copied]] = {TUNNEL: [], LANE: []}
+) -> dict[str, list[CopyCost]]:
+    measured: dict[str, list[CopyCost]] = {TUNNEL: [], DATA_CHANNEL: []}
     members: dict[str, MemberRecord] = {}
     (root / "tunnel").mkdir(mode=0o711)
     source, target = (TunnelHost(root / "tunnel", number, members) for number in (1, 2))
     async with two_nodes(root, root / "source.raw", mebibytes) as (cluster, order):
         try:
             for number in range(runs):
-                measured[TUNNEL].append(await _carried(source, target, mebibytes))
-                measured[LANE].append(await fetched(cluster, order))
+                measured[TUNNEL].append(await _time_tunnel(source, target, mebibytes))
+                measured[DATA_CHANNEL].append(await time_fetch(cluster, order))
                 progress(
                     f"round {number}: "
                     + ", ".join(
@@ -86,7 +86,7 @@ async def _measure(
     return measured
 
 
-async def _carried(source: TunnelHost, target: TunnelHost, mebibytes: int) -> Copied:
+async def _time_tunnel(source: TunnelHost, target: TunnelHost, mebibytes: int) -> CopyCost:
     """Time sending `mebibytes` through one stream of a new tunnel."""
     target.vm.mkdir(exist_ok=True)
     Path(target.sockets.memory).unlink(missing_ok=True)
@@ -105,7 +105,7 @@ async def _carried(source: TunnelHost, target: TunnelHost, mebibytes: int) -> Co
         cpu_seconds = sum(usage(host.pid).cpu_seconds for host in (source, target)) - before
         assert count == mebibytes * MIB
         await tunnel.close()
-    return Copied(seconds, cpu_seconds)
+    return CopyCost(seconds, cpu_seconds)
 
 
 def _send(path: str, mebibytes: int) -> None:

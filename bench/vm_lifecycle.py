@@ -30,13 +30,13 @@ from blixard.model.placement import PlacementRules
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
 
-ONE_RATIO_MAX = 1.15
+SINGLE_RATIO_MAX = 1.15
 MANY_RATIO_MAX = 1.1
 MEMORY_MIB = 64
 WAIT_SECONDS = 300.0
 
 
-class Life(NamedTuple):
+class LifecycleTimes(NamedTuple):
     """The seconds from the first call until all VMs run, and from then until all are removed."""
 
     up: float
@@ -47,22 +47,22 @@ class Life(NamedTuple):
         return self.up + self.down
 
 
-class Pairs(NamedTuple):
+class Timings(NamedTuple):
     """The timings of each round, for Blixard and for the baseline."""
 
-    ours: list[Life]
-    theirs: list[Life]
+    blixard: list[LifecycleTimes]
+    baseline: list[LifecycleTimes]
 
     def ratio(self) -> float:
         """Return Blixard's median total divided by the baseline's."""
-        return _median_total(self.ours) / _median_total(self.theirs)
+        return _median_total(self.blixard) / _median_total(self.baseline)
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
     runs, rounds, many = (3, 3, 4) if quick else (11, 3, 50)
     prefix = f"bench-{os.getpid()}-"
-    with scratch_directory() as root, _peer(root, prefix) as peer, _daemon(root) as daemon:
+    with scratch_directory() as root, _baseline(root, prefix) as peer, _daemon(root) as daemon:
         try:
             single, cpu_seconds = asyncio.run(_compare(daemon, peer, prefix, 1, runs, progress))
             crowd, _ = asyncio.run(_compare(daemon, peer, prefix, many, rounds, progress))
@@ -85,7 +85,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 what="one VM: duration relative to libvirt-python and qemu-img",
                 value=single.ratio(),
                 op="<=",
-                target=ONE_RATIO_MAX,
+                target=SINGLE_RATIO_MAX,
             ),
             Target(
                 what=f"{many} VMs at once: duration relative to the baseline",
@@ -97,9 +97,9 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
-def _figures(title: str, pairs: Pairs) -> dict[str, object]:
+def _figures(title: str, timings: Timings) -> dict[str, object]:
     figures: dict[str, object] = {}
-    for side, lives in (("ours", pairs.ours), ("libvirt", pairs.theirs)):
+    for side, lives in (("ours", timings.blixard), ("libvirt", timings.baseline)):
         figures[f"{title}_{side}_seconds_median"] = _median_total(lives)
         figures[f"{title}_{side}_up_seconds_median"] = statistics.median(life.up for life in lives)
         figures[f"{title}_{side}_down_seconds_median"] = statistics.median(
@@ -109,12 +109,12 @@ def _figures(title: str, pairs: Pairs) -> dict[str, object]:
     return figures
 
 
-def _median_total(lives: list[Life]) -> float:
-    return statistics.median(life.total for life in lives)
+def _median_total(times: list[LifecycleTimes]) -> float:
+    return statistics.median(life.total for life in times)
 
 
 @contextmanager
-def _peer(root: Path, prefix: str) -> Iterator[PlainLibvirt]:
+def _baseline(root: Path, prefix: str) -> Iterator[PlainLibvirt]:
     """Yield the baseline, and always remove the domains with the prefix afterwards."""
     base = root / "base.raw"
     base.write_bytes(BOOT_DISK)
@@ -141,28 +141,28 @@ def _daemon(root: Path) -> Iterator[DaemonProcess]:
 
 async def _compare(
     daemon: DaemonProcess,
-    peer: PlainLibvirt,
+    plain_libvirt: PlainLibvirt,
     prefix: str,
     count: int,
     rounds: int,
     progress: Progress,
-) -> tuple[Pairs, float]:
+) -> tuple[Timings, float]:
     """Time both sides in turn with `count` VMs at once. Also return the daemon's CPU seconds."""
-    pairs, cpu_seconds = Pairs([], []), 0.0
+    pairs, cpu_seconds = Timings([], []), 0.0
     async with AsyncClient(daemon.endpoint) as client:
         if not await client.images():
             # Disable capacity limits: the guests halt, and the baseline enforces none.
             await client.set_placement_rules(PlacementRules(enforced=False), ["enforced"])
-            await client.upload_image(peer.base, "halt", "1")
-            await _ours(client, (f"{prefix}warm",))
-            await asyncio.to_thread(_theirs, peer, (f"{prefix}warm",))
+            await client.upload_image(plain_libvirt.base, "halt", "1")
+            await _time_blixard(client, (f"{prefix}warm",))
+            await asyncio.to_thread(_time_baseline, plain_libvirt, (f"{prefix}warm",))
         for number in range(rounds):
             names = tuple(f"{prefix}{number}-{index}" for index in range(count))
             before = usage(daemon.pid).cpu_seconds
-            pairs.ours.append(await _ours(client, names))
+            pairs.blixard.append(await _time_blixard(client, names))
             cpu_seconds += usage(daemon.pid).cpu_seconds - before
-            pairs.theirs.append(await asyncio.to_thread(_theirs, peer, names))
-            blixard, baseline = pairs.ours[-1].total, pairs.theirs[-1].total
+            pairs.baseline.append(await asyncio.to_thread(_time_baseline, plain_libvirt, names))
+            blixard, baseline = pairs.blixard[-1].total, pairs.baseline[-1].total
             progress(
                 f"{count} at once, round {number}: "
                 f"Blixard {blixard:.3f} s, baseline {baseline:.3f} s"
@@ -170,7 +170,7 @@ async def _compare(
     return pairs, cpu_seconds
 
 
-async def _ours(client: AsyncClient, names: tuple[str, ...]) -> Life:
+async def _time_blixard(client: AsyncClient, names: tuple[str, ...]) -> LifecycleTimes:
     async def up(name: str) -> None:
         spec = VmSpec(name=name, image="halt:1", memory_mib=MEMORY_MIB)
         await client.create_vm(spec, power=Power.RUNNING)
@@ -184,12 +184,12 @@ async def _ours(client: AsyncClient, names: tuple[str, ...]) -> Life:
     await asyncio.gather(*(up(name) for name in names))
     running = time.perf_counter()
     await asyncio.gather(*(down(name) for name in names))
-    return Life(running - begun, time.perf_counter() - running)
+    return LifecycleTimes(running - begun, time.perf_counter() - running)
 
 
-def _theirs(peer: PlainLibvirt, names: tuple[str, ...]) -> Life:
+def _time_baseline(baseline: PlainLibvirt, names: tuple[str, ...]) -> LifecycleTimes:
     begun = time.perf_counter()
-    peer.each(peer.up, names)
+    baseline.run_concurrently(baseline.create_and_start, names)
     running = time.perf_counter()
-    peer.each(peer.down, names)
-    return Life(running - begun, time.perf_counter() - running)
+    baseline.run_concurrently(baseline.destroy_and_remove, names)
+    return LifecycleTimes(running - begun, time.perf_counter() - running)

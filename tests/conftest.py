@@ -17,7 +17,7 @@ import structlog
 from hypothesis import HealthCheck, settings
 
 from tests.support import command
-from tests.support.daemon import DaemonProcess, forking, scratch_directory
+from tests.support.daemon import DaemonProcess, use_fork_servers, scratch_directory
 
 # Hundreds of processes, including every daemon, import the same code. Always cache bytecode for
 # them, even if the environment disables the cache.
@@ -138,8 +138,8 @@ def forked_programs(pytestconfig: pytest.Config) -> Iterator[None]:
     """Start daemons and commands from fork servers, unless --long is given."""
     with ExitStack() as stack:
         if not pytestconfig.getoption("--long"):
-            stack.enter_context(forking())
-            stack.enter_context(command.forking())
+            stack.enter_context(use_fork_servers())
+            stack.enter_context(command.use_fork_server())
         yield
 
 

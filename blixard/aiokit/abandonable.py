@@ -10,7 +10,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-async def abandonable(call: Callable[[], T], *, undo: Callable[[T], object], name: str) -> T:
+async def run_abandonable(call: Callable[[], T], *, undo: Callable[[T], object], name: str) -> T:
     """Run ``call`` in a dedicated thread and return its result.
 
     Neither a cancelled caller nor process exit waits for the thread. Use this function for calls

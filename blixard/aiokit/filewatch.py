@@ -16,8 +16,8 @@ _IN_CREATE = 0x100
 _IN_DELETE_SELF = 0x400
 _IN_MOVE_SELF = 0x800
 _IN_IGNORED = 0x8000
-_INTEREST = _IN_MODIFY | _IN_MOVED_TO | _IN_CREATE | _IN_DELETE_SELF | _IN_MOVE_SELF
-_HEADER = struct.Struct("iIII")
+_WATCH_MASK = _IN_MODIFY | _IN_MOVED_TO | _IN_CREATE | _IN_DELETE_SELF | _IN_MOVE_SELF
+_EVENT_HEADER = struct.Struct("iIII")
 _BUFFER_BYTES = 64 * 1024
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -33,18 +33,18 @@ class FileWatch:
         self._directory = directory
         self._fd = -1
         self._wake = asyncio.Event()
-        self._gone = False
+        self._directory_gone = False
 
     async def __aenter__(self) -> Self:
         """Start watching.
 
         :raises OSError: if the directory does not exist.
         """
-        self._fd = _checked(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC), self._directory)
+        self._fd = _check_result(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC), self._directory)
         try:
             path = os.fsencode(self._directory)
-            _checked(_libc.inotify_add_watch(self._fd, path, _INTEREST), self._directory)
-            asyncio.get_running_loop().add_reader(self._fd, self._readable)
+            _check_result(_libc.inotify_add_watch(self._fd, path, _WATCH_MASK), self._directory)
+            asyncio.get_running_loop().add_reader(self._fd, self._on_readable)
         except BaseException:
             os.close(self._fd)
             raise
@@ -58,9 +58,9 @@ class FileWatch:
         """Wait for the next change. Return False if the directory was deleted or moved."""
         await self._wake.wait()
         self._wake.clear()
-        if self._gone:
+        if self._directory_gone:
             self._wake.set()
-        return not self._gone
+        return not self._directory_gone
 
     def wake(self) -> None:
         """Wake the consumer as if a file had changed."""
@@ -73,17 +73,17 @@ class FileWatch:
         if not await self.changed():
             raise StopAsyncIteration
 
-    def _readable(self) -> None:
+    def _on_readable(self) -> None:
         data = os.read(self._fd, _BUFFER_BYTES)
         position = 0
         while position < len(data):
-            _, mask, _, name_bytes = _HEADER.unpack_from(data, position)
-            position += _HEADER.size + name_bytes
-            self._gone |= bool(mask & (_IN_DELETE_SELF | _IN_MOVE_SELF | _IN_IGNORED))
+            _, mask, _, name_bytes = _EVENT_HEADER.unpack_from(data, position)
+            position += _EVENT_HEADER.size + name_bytes
+            self._directory_gone |= bool(mask & (_IN_DELETE_SELF | _IN_MOVE_SELF | _IN_IGNORED))
         self._wake.set()
 
 
-def _checked(result: int, path: Path) -> int:
+def _check_result(result: int, path: Path) -> int:
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), str(path))

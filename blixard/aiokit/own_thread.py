@@ -10,7 +10,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-class OwnThread:
+class DedicatedThread:
     """Runs one call at a time and always waits for the call to finish.
 
     Unlike the shared threads of `blixard.aiokit.blocking.in_thread`, this thread can wait for a

@@ -23,12 +23,12 @@ def spawn(
     task = asyncio.get_running_loop().create_task(work, name=name)
     _running.add(task)
 
-    def ended(done: asyncio.Task[T]) -> None:
+    def on_done(done: asyncio.Task[T]) -> None:
         _running.discard(done)
         if not done.cancelled() and (error := done.exception()) is not None:
             on_failure(error)
 
-    task.add_done_callback(ended)
+    task.add_done_callback(on_done)
     return task
 
 

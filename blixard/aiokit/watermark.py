@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from operator import is_
 from typing import Protocol, TypeAlias
 
-Minded: TypeAlias = Callable[[], tuple[object, ...]]
+WatchedValues: TypeAlias = Callable[[], tuple[object, ...]]
 """Returns the immutable values that a watcher depends on. Values are compared by identity.
 
 The function is called synchronously on every advance, so it must be fast and must not raise.
@@ -17,7 +17,7 @@ The function is called synchronously on every advance, so it must be fast and mu
 class Watch(Protocol):
     """The signature of `Watermark.watch`."""
 
-    def __call__(self, minded: Minded | None = None, /) -> AsyncIterator[int]: ...
+    def __call__(self, watched: WatchedValues | None = None, /) -> AsyncIterator[int]: ...
 
 
 class Watermark:
@@ -32,7 +32,7 @@ class Watermark:
         # Created by the first waiter and replaced after each wake-up, because a waiter could miss
         # an event that is set and then cleared.
         self._changed: asyncio.Event | None = None
-        self._minding: dict[asyncio.Future[None], tuple[Minded, tuple[object, ...]]] = {}
+        self._watchers: dict[asyncio.Future[None], tuple[WatchedValues, tuple[object, ...]]] = {}
 
     @property
     def value(self) -> int:
@@ -50,7 +50,7 @@ class Watermark:
         self._closed = True
         self._wake()
 
-    async def reach(self, value: int) -> bool:
+    async def wait_for(self, value: int) -> bool:
         """Wait until the counter is at least ``value``. Return False if it is closed first."""
         while self._value < value and not self._closed:
             if self._changed is None:
@@ -58,43 +58,43 @@ class Watermark:
             await self._changed.wait()
         return self._value >= value
 
-    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
+    def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """Yield the current value, then the latest value after each increase, until closed.
 
-        If `minded` is given, yield only when its result has changed too. Calling `minded` is
+        If `watched` is given, yield only when its result has changed too. Calling `watched` is
         cheaper than waking a task.
         """
-        return self._all() if minded is None else self._some(minded)
+        return self._watch_all() if watched is None else self._watch_values(watched)
 
-    async def _all(self) -> AsyncIterator[int]:
+    async def _watch_all(self) -> AsyncIterator[int]:
         seen = self._value
         yield seen
-        while await self.reach(seen + 1):
+        while await self.wait_for(seen + 1):
             seen = self._value
             yield seen
 
-    async def _some(self, minded: Minded) -> AsyncIterator[int]:
+    async def _watch_values(self, watched: WatchedValues) -> AsyncIterator[int]:
         while True:
-            value, seen = self._value, minded()
+            value, seen = self._value, watched()
             yield value
-            while self._value == value or _same(seen, minded()):
+            while self._value == value or _are_identical(seen, watched()):
                 if self._closed:
                     return
                 woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-                self._minding[woken] = minded, seen
+                self._watchers[woken] = watched, seen
                 try:
                     await woken
                 finally:
-                    del self._minding[woken]
+                    del self._watchers[woken]
 
     def _wake(self) -> None:
         changed, self._changed = self._changed, None
         if changed is not None:
             changed.set()
-        for woken, (minded, seen) in self._minding.items():
-            if (self._closed or not _same(seen, minded())) and not woken.done():
+        for woken, (minded, seen) in self._watchers.items():
+            if (self._closed or not _are_identical(seen, minded())) and not woken.done():
                 woken.set_result(None)
 
 
-def _same(seen: tuple[object, ...], now: tuple[object, ...]) -> bool:
-    return len(seen) == len(now) and all(map(is_, seen, now))
+def _are_identical(seen: tuple[object, ...], current: tuple[object, ...]) -> bool:
+    return len(seen) == len(current) and all(map(is_, seen, current))

@@ -7,7 +7,7 @@ and `blixard.backups.stores` (entry point). See also docs/guides/backups.md.
 
 Writing a backup proceeds as follows:
 
-1. `Stores.visit` opens the store with its own thread; `blixard.backups.store_io` does the file IO.
+1. `Stores.open_store` opens the store with its own thread; `blixard.backups.store_io` does the file IO.
 2. The writer takes a lease (`blixard.backups.lease`), which protects the packs that it reuses.
 3. `blixard.backups.disk_copy` reads the changed blocks of each disk and updates the block lists.
 4. `blixard.backups.pieces` skips chunks that the store has and writes the rest to new packs.

@@ -11,41 +11,41 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.backups import marks
-from blixard.backups.manifest import Label, label_of
-from blixard.backups.packs import Damaged
-from blixard.backups.pruning import Freed
-from blixard.backups.stores import Stores
-from blixard.backups.visit import Store
+from blixard.backups.manifest import BackupLabel, label_of
+from blixard.backups.packs import CorruptDataError
+from blixard.backups.pruning import PruneResult
+from blixard.backups.stores import BackupStores
+from blixard.backups.visit import OpenStore
 from blixard.model.vm_backup import VmBackup
 
 
-class Found(NamedTuple):
+class BackupListing(NamedTuple):
     """The readable backups, oldest first, and the labels of unreadable backups with the reason."""
 
     backups: tuple[VmBackup, ...]
-    unreadable: dict[Label, str]
+    unreadable: dict[BackupLabel, str]
 
 
-async def find(stores: Stores, store: str, wanted: Callable[[Label], bool]) -> Found:
+async def find_backups(stores: BackupStores, store: str, predicate: Callable[[BackupLabel], bool]) -> BackupListing:
     """Return the backups whose label matches.
 
-    :param wanted: the filter, which runs in another thread.
+    :param predicate: the filter, which runs in another thread.
     :raises BlixardError: if the store cannot be read.
     """
-    async with stores.visit(store) as visit:
-        return await visit.run(partial(_found, wanted=wanted))
+    async with stores.open_store(store) as visit:
+        return await visit.run(partial(_read_listing, predicate=predicate))
 
 
-async def backups_of(stores: Stores, uuid: str = "", *, store: str) -> tuple[VmBackup, ...]:
-    """Return the backups of one VM or all VMs, oldest first. :raises BlixardError: as `find`."""
-    return (await find(stores, store, lambda label: uuid in {"", label.uuid})).backups
+async def list_backups(stores: BackupStores, uuid: str = "", *, store: str) -> tuple[VmBackup, ...]:
+    """Return the backups of one VM or all VMs, oldest first. :raises BlixardError: as `find_backups`."""
+    return (await find_backups(stores, store, lambda label: uuid in {"", label.uuid})).backups
 
 
 async def with_damage(
-    stores: Stores, backups: Sequence[VmBackup], *, store: str
+    stores: BackupStores, backups: Sequence[VmBackup], *, store: str
 ) -> tuple[VmBackup, ...]:
-    """Return the backups with `damage` set from their marks. :raises BlixardError: as `find`."""
-    async with stores.visit(store) as visit:
+    """Return the backups with `damage` set from their marks. :raises BlixardError: as `find_backups`."""
+    async with stores.open_store(store) as visit:
         return await visit.run(partial(_with_damage, backups=backups))
 
 
@@ -61,30 +61,30 @@ def damage_warning(name: str, count: int) -> str:
     return f"{subject} damaged and cannot be restored: see 'blixard vm backup list {name}'"
 
 
-async def delete_backups(stores: Stores, backups: Sequence[VmBackup], *, store: str) -> Freed:
+async def delete_backups(stores: BackupStores, backups: Sequence[VmBackup], *, store: str) -> PruneResult:
     """Delete backups and free unreferenced chunks. :raises BlixardError: if the store fails."""
-    async with stores.visit(store) as visit:
+    async with stores.open_store(store) as visit:
         own_bytes = await visit.run(
-            partial(_delete, labels=[label_of(backup) for backup in backups])
+            partial(_delete_manifests, labels=[label_of(backup) for backup in backups])
         )
     freed = await stores.prune(store)
     return freed._replace(freed_bytes=freed.freed_bytes + own_bytes)
 
 
-def _found(store: Store, wanted: Callable[[Label], bool]) -> Found:
+def _read_listing(store: OpenStore, predicate: Callable[[BackupLabel], bool]) -> BackupListing:
     backups, unreadable = [], {}
-    for label in filter(wanted, store.directory.labels()):
+    for label in filter(predicate, store.directory.labels()):
         try:
-            backups.append(replace(store.directory.head(label).backup, store=store.name))
+            backups.append(replace(store.directory.read_head(label).backup, store=store.name))
         except FileNotFoundError:
             continue  # deleted meanwhile
-        except Damaged as error:
+        except CorruptDataError as error:
             unreadable[label] = f"the manifest {error}"
     backups.sort(key=lambda backup: (backup.created_at_ms, backup.id))
-    return Found(tuple(backups), unreadable)
+    return BackupListing(tuple(backups), unreadable)
 
 
-def _with_damage(store: Store, backups: Sequence[VmBackup]) -> tuple[VmBackup, ...]:
+def _with_damage(store: OpenStore, backups: Sequence[VmBackup]) -> tuple[VmBackup, ...]:
     directory = store.directory
     marked = marks.damaged_backups(directory) & set(map(label_of, backups))
     reasons = {label: marks.backup_damage(directory, label) for label in marked}
@@ -93,12 +93,12 @@ def _with_damage(store: Store, backups: Sequence[VmBackup]) -> tuple[VmBackup, .
     )
 
 
-def _delete(store: Store, labels: Sequence[Label]) -> int:
+def _delete_manifests(store: OpenStore, labels: Sequence[BackupLabel]) -> int:
     """Delete manifests durably, so that none reappears without its chunks. Return their size."""
     size = 0
     paths = [store.directory.manifest_path(label) for label in labels]
     for path in paths:
-        store.tick()
+        store.report_progress()
         try:
             size += path.lstat().st_size
             path.unlink()

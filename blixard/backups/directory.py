@@ -25,8 +25,8 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from blixard.backups import manifest, packs
-from blixard.backups.manifest import Head, Label, Manifest
-from blixard.backups.packs import Damaged, Entry
+from blixard.backups.manifest import ManifestHead, BackupLabel, Manifest
+from blixard.backups.packs import CorruptDataError, PackEntry
 from blixard.backups.store_io.path import StoreFile, StorePath
 from blixard.model.errors import BlixardError, Code
 
@@ -34,10 +34,10 @@ T = TypeVar("T")
 
 FORMAT = 1
 MARKER = "blixard-store.json"
-PACK = re.compile(r"[0-9a-f]{16}-[0-9a-f]{6}")
+PACK_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{6}")
 _MARKER_BYTES_MAX = 4096
-_USUAL_HEAD_BYTES = 8192
-_SIZES_AT_ONCE = 64
+_INITIAL_READ_BYTES = 8192
+_SIZES_BATCH = 64
 
 
 class _Marker(msgspec.Struct):
@@ -45,30 +45,30 @@ class _Marker(msgspec.Struct):
     id: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{12}\Z")]
 
 
-class Directory:
+class StoreDirectory:
     """An existing store directory.
 
-    :param tick: called between the steps of long work; it may raise to abort the work.
+    :param heartbeat: called between the steps of long work; it may raise to abort the work.
     :raises BlixardError: FAILED_PRECONDITION if the store is missing or has an unusable marker.
     """
 
-    def __init__(self, name: str, path: StorePath, tick: Callable[[], None]) -> None:
-        self.name, self.path, self.tick = name, path, tick
+    def __init__(self, name: str, path: StorePath, heartbeat: Callable[[], None]) -> None:
+        self.name, self.path, self.heartbeat = name, path, heartbeat
         self.work, self._backups, self._packs = path / "work", path / "backups", path / "packs"
         try:
             marker = msgspec.json.decode((path / MARKER).read(_MARKER_BYTES_MAX), type=_Marker)
         except FileNotFoundError:
-            raise self._unusable(
+            raise self._unusable_error(
                 f"has no {MARKER}: mount the store or, if it is new, run 'blixard vm backup init "
                 f"{name}'"
             ) from None
-        except (Damaged, msgspec.MsgspecError, UnicodeError, RecursionError) as error:
-            raise self._unusable(
+        except (CorruptDataError, msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+            raise self._unusable_error(
                 f"has a damaged {MARKER}: remove that file, then run 'blixard vm backup init "
                 f"{name}' to recreate it"
             ) from error
         if marker.format != FORMAT:
-            raise self._unusable(
+            raise self._unusable_error(
                 f"has format {marker.format}, but this version supports only format {FORMAT}"
             )
         self.id = marker.id
@@ -77,22 +77,22 @@ class Directory:
         """Return the free space, or None if the file system does not report it."""
         return self.path.free_bytes()
 
-    def labels(self) -> list[Label]:
+    def labels(self) -> list[BackupLabel]:
         """Return the labels of all backups, ordered by ID."""
-        found = (manifest.read_label(name) for name in self._backups.names())
+        found = (manifest.read_label(name) for name in self._backups.list_names())
         return sorted(filter(None, found), key=lambda label: (label.id, label.uuid))
 
-    def manifest_path(self, label: Label) -> StorePath:
+    def manifest_path(self, label: BackupLabel) -> StorePath:
         """Return the path of a backup's manifest, whether or not it exists."""
-        return self._backups / label.file
+        return self._backups / label.file_name
 
-    def head(self, label: Label) -> Head:
+    def read_head(self, label: BackupLabel) -> ManifestHead:
         """Read the head of a manifest. :raises Damaged:"""
-        return self._read(self.manifest_path(label), partial(_head, label))
+        return self._read(self.manifest_path(label), partial(_parse_head, label))
 
-    def manifest(self, label: Label) -> Manifest:
+    def read_manifest(self, label: BackupLabel) -> Manifest:
         """Read a complete manifest. :raises Damaged:"""
-        return self._read(self.manifest_path(label), partial(_manifest, label))
+        return self._read(self.manifest_path(label), partial(_parse_manifest, label))
 
     def pack_path(self, pack: str) -> StorePath:
         """Return the path of a pack, whether or not it exists."""
@@ -101,31 +101,31 @@ class Directory:
     def pack_names(self) -> list[str]:
         """Return the names of all packs, sorted."""
         found: list[str] = []
-        for part in self._packs.names():
+        for part in self._packs.list_names():
             if re.fullmatch("[0-9a-f]{2}", part):
-                self.tick()
-                found += filter(PACK.fullmatch, (self._packs / part).names())
+                self.heartbeat()
+                found += filter(PACK_NAME.fullmatch, (self._packs / part).list_names())
         return sorted(found)
 
     def packs(self) -> dict[str, int]:
         """Return the size of every pack, by name."""
         return self.pack_sizes(self.pack_names())
 
-    def pack_sizes(self, wanted: Iterable[str]) -> dict[str, int]:
+    def pack_sizes(self, pack_names: Iterable[str]) -> dict[str, int]:
         """Return the sizes of the given packs. Missing packs are omitted."""
         found: dict[str, int] = {}
-        for part, group in groupby(sorted(wanted), key=lambda pack: pack[:2]):
+        for part, group in groupby(sorted(pack_names), key=lambda pack: pack[:2]):
             names = list(group)
-            for start in range(0, len(names), _SIZES_AT_ONCE):
-                self.tick()
-                found |= (self._packs / part).sizes(names[start : start + _SIZES_AT_ONCE])
+            for start in range(0, len(names), _SIZES_BATCH):
+                self.heartbeat()
+                found |= (self._packs / part).sizes(names[start : start + _SIZES_BATCH])
         return found
 
-    def entries(self, pack: str) -> list[Entry]:
+    def read_pack_table(self, pack: str) -> list[PackEntry]:
         """Read a pack's table of chunks. :raises Damaged:"""
-        return self._read(self.pack_path(pack), _entries)
+        return self._read(self.pack_path(pack), _parse_pack_table)
 
-    def retrying(self, read: Callable[[], T]) -> T:
+    def retry_on_eio(self, read: Callable[[], T]) -> T:
         """Call `read`, and call it again if it fails with EIO.
 
         EIO can mean a bad sector, but a soft NFS mount also reports a timeout that way. So it
@@ -134,32 +134,32 @@ class Directory:
         :raises Damaged: in that case.
         """
         for _ in range(2):
-            self.tick()
+            self.heartbeat()
             try:
                 return read()
             except OSError as error:
                 if error.errno != errno.EIO:
                     raise
-            self.tick()
+            self.heartbeat()
             self.path.free_bytes()  # NFS always asks the server for this
             (self.path / MARKER).read(_MARKER_BYTES_MAX)
-        raise Damaged(f"cannot be read: {os.strerror(errno.EIO)}")
+        raise CorruptDataError(f"cannot be read: {os.strerror(errno.EIO)}")
 
     def _read(self, path: StorePath, parse: Callable[[StoreFile], T]) -> T:
         def read() -> T:
             with path.open() as file:
                 return parse(file)
 
-        return self.retrying(read)
+        return self.retry_on_eio(read)
 
-    def _unusable(self, problem: str) -> BlixardError:
+    def _unusable_error(self, problem: str) -> BlixardError:
         message = f"backup store {self.name} ({self.path}) {problem}"
         return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
 
 
 def initialise(path: StorePath) -> bool:
     """Make a directory a store; return False if it already is one. The parent must exist."""
-    make(path)
+    ensure_directory(path)
     if (path / MARKER).exists():
         return False
     marker = _Marker(FORMAT, os.urandom(6).hex())
@@ -173,28 +173,28 @@ def initialise(path: StorePath) -> bool:
     return True
 
 
-def make(directory: StorePath) -> None:
+def ensure_directory(directory: StorePath) -> None:
     """Durably create a directory if it is missing, but never its parents."""
     with suppress(FileExistsError):
         directory.mkdir()
         directory.parent.sync()
 
 
-def _entries(file: StoreFile) -> list[Entry]:
+def _parse_pack_table(file: StoreFile) -> list[PackEntry]:
     end = max(0, file.size - packs.TRAILER.size)
     trailer = file.read(end, packs.TRAILER.size)
     length = packs.table_bytes(trailer, file.size)
-    return packs.entries_of(file.read(end - length, length), trailer, file.size)
+    return packs.decode_table(file.read(end - length, length), trailer, file.size)
 
 
-def _manifest(label: Label, file: StoreFile) -> Manifest:
-    head = _head(label, file)
+def _parse_manifest(label: BackupLabel, file: StoreFile) -> Manifest:
+    head = _parse_head(label, file)
     body = file.read(file.size - head.body_bytes, head.body_bytes)
     return Manifest(head.backup, manifest.read_body(head, body))
 
 
-def _head(label: Label, file: StoreFile) -> Head:
-    start = file.read(0, _USUAL_HEAD_BYTES)
+def _parse_head(label: BackupLabel, file: StoreFile) -> ManifestHead:
+    start = file.read(0, _INITIAL_READ_BYTES)
     if start.count(b"\n") < 2:
         start = file.read(0, 65 + manifest.HEAD_BYTES_MAX)
     lines = io.BytesIO(start)

@@ -6,12 +6,12 @@ import re
 from collections.abc import Callable, Iterator
 
 from blixard.backups import contents
-from blixard.backups.manifest import LIST_BLOCKS, Content
-from blixard.backups.packs import PIECE_BYTES
-from blixard.backups.visit import Visit
+from blixard.backups.manifest import LIST_BLOCKS, StoredContent
+from blixard.backups.packs import CHUNK_BYTES
+from blixard.backups.visit import StoreHandle
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, READ_BYTES_MAX, DiskReader, Extent
 
-assert BLOCK_BYTES == PIECE_BYTES, "the format stores one chunk per block"
+assert BLOCK_BYTES == CHUNK_BYTES, "the format stores one chunk per block"
 
 _RUN = re.compile(f"1{{1,{READ_BYTES_MAX // BLOCK_BYTES}}}")
 
@@ -19,63 +19,63 @@ _RUN = re.compile(f"1{{1,{READ_BYTES_MAX // BLOCK_BYTES}}}")
 class DiskCopy:
     """The stored part of a disk, and the dirty ("owed") blocks that still have to be copied.
 
-    :param had: the stored disk at the checkpoint that the first read is relative to, or None.
+    :param previous: the stored disk at the checkpoint that the first read is relative to, or None.
     """
 
-    def __init__(self, had: Content | None) -> None:
-        self._size_bytes = None if had is None else had.size_bytes
-        self._lists = {} if had is None else dict(had.lists)
+    def __init__(self, previous: StoredContent | None) -> None:
+        self._size_bytes = None if previous is None else previous.size_bytes
+        self._lists = {} if previous is None else dict(previous.lists)
         # By block list index, two bitmaps: the blocks to read, and the blocks that are zeros.
-        self._owed: dict[int, tuple[int, int]] = {}
-        self.incremental = had is not None
+        self._dirty: dict[int, tuple[int, int]] = {}
+        self.incremental = previous is not None
 
     @property
-    def content(self) -> Content:
+    def content(self) -> StoredContent:
         """The stored disk. Valid only when no block is dirty."""
         assert self._size_bytes is not None
-        assert not self._owed
-        return Content(self._size_bytes, dict(self._lists))
+        assert not self._dirty
+        return StoredContent(self._size_bytes, dict(self._lists))
 
     @property
-    def places(self) -> list[int]:
+    def dirty_lists(self) -> list[int]:
         """The indexes of the block lists that have dirty blocks."""
-        return sorted(self._owed)
+        return sorted(self._dirty)
 
     @property
-    def owed_bytes(self) -> int:
+    def dirty_bytes(self) -> int:
         """The number of bytes still to read."""
-        return sum(data.bit_count() for data, _ in self._owed.values()) * BLOCK_BYTES
+        return sum(data.bit_count() for data, _ in self._dirty.values()) * BLOCK_BYTES
 
-    def begin(self, reader: DiskReader) -> None:
+    def add_changes(self, reader: DiskReader) -> None:
         """Mark the blocks that changed up to a new checkpoint as dirty too."""
         old, size = self._size_bytes, reader.size_bytes
         self._size_bytes = size
         if not reader.incremental or old is None or old > size:
-            self._lists, self._owed, self.incremental = {}, {}, False
+            self._lists, self._dirty, self.incremental = {}, {}, False
             if reader.incremental:  # relative to a base that the store does not have
-                self._owe(Extent(0, size))
+                self._mark_dirty(Extent(0, size))
         elif old < size and old % BLOCK_BYTES:  # the last block has grown
-            self._owe(Extent(old - old % BLOCK_BYTES, 1))
+            self._mark_dirty(Extent(old - old % BLOCK_BYTES, 1))
         for extent in reader.extents:
-            self._owe(extent)
+            self._mark_dirty(extent)
 
-    async def pay(
-        self, place: int, reader: DiskReader, visit: Visit, read: Callable[[int], None]
+    async def copy_dirty(
+        self, list_index: int, reader: DiskReader, handle: StoreHandle, on_read: Callable[[int], None]
     ) -> None:
         """Copy the dirty blocks of one block list. If interrupted, all of them stay dirty."""
-        data, zeros = self._owed[place]
+        data, zeros = self._dirty[list_index]
         runs = {}
         for first, count in _runs(data):
-            offset = (place * LIST_BLOCKS + first) * BLOCK_BYTES
+            offset = (list_index * LIST_BLOCKS + first) * BLOCK_BYTES
             length = min(count * BLOCK_BYTES, reader.size_bytes - offset)
             runs[first] = await reader.read(offset, length)
-        old = self._lists.get(place, "")
-        new = await visit.run(lambda store: contents.patched(store.pieces, old, runs, zeros))
-        self._lists[place] = new
-        del self._owed[place]
-        read(sum(map(len, runs.values())))
+        old = self._lists.get(list_index, "")
+        new = await handle.run(lambda store: contents.update_block_list(store.chunks, old, runs, zeros))
+        self._lists[list_index] = new
+        del self._dirty[list_index]
+        on_read(sum(map(len, runs.values())))
 
-    def _owe(self, extent: Extent) -> None:
+    def _mark_dirty(self, extent: Extent) -> None:
         block, end = (
             extent.offset // BLOCK_BYTES,
             -(-(extent.offset + extent.length) // BLOCK_BYTES),
@@ -84,11 +84,11 @@ class DiskCopy:
             place, first = divmod(block, LIST_BLOCKS)
             count = min(end - block, LIST_BLOCKS - first)
             bits = ((1 << count) - 1) << first
-            data, zeros = self._owed.get(place, (0, 0))
+            data, zeros = self._dirty.get(place, (0, 0))
             if extent.zero:
-                self._owed[place] = (data & ~bits, zeros | bits)
+                self._dirty[place] = (data & ~bits, zeros | bits)
             else:
-                self._owed[place] = (data | bits, zeros & ~bits)
+                self._dirty[place] = (data | bits, zeros & ~bits)
             block += count
 
 

@@ -11,10 +11,10 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from blixard.backups import marks
-from blixard.backups.directory import PACK, Directory
+from blixard.backups.directory import PACK_NAME, StoreDirectory
 from blixard.backups.lease import Lease
-from blixard.backups.manifest import Label
-from blixard.backups.packs import Damaged
+from blixard.backups.manifest import BackupLabel
+from blixard.backups.packs import CorruptDataError
 
 _SCRUB_FILE = "scrub.json"
 _SCRUB_BYTES_MAX = 4096
@@ -35,31 +35,31 @@ class ScrubState(msgspec.Struct, frozen=True):
     assessed_packs: str = ""
 
 
-class Health(NamedTuple):
+class StoreHealth(NamedTuple):
     """The backups and packs that exist and are known to be damaged."""
 
-    damaged_backups: frozenset[Label] = frozenset()
+    damaged_backups: frozenset[BackupLabel] = frozenset()
     damaged_packs: frozenset[str] = frozenset()
     scrub: ScrubState = ScrubState()
 
 
-def read_health(directory: Directory) -> Health:
+def read_health(directory: StoreDirectory) -> StoreHealth:
     """Return the store's health. Reads no pack, and lists backups only if any is marked."""
     backups = marks.damaged_backups(directory)
     if backups:
         backups &= set(directory.labels())
-    packs = directory.pack_sizes(filter(PACK.fullmatch, marks.damaged(directory)))
-    return Health(frozenset(backups), frozenset(packs), _read_scrub_state(directory))
+    packs = directory.pack_sizes(filter(PACK_NAME.fullmatch, marks.damaged_packs(directory)))
+    return StoreHealth(frozenset(backups), frozenset(packs), _read_scrub_state(directory))
 
 
-def write_scrub_state(directory: Directory, lease: Lease, state: ScrubState) -> None:
+def write_scrub_state(directory: StoreDirectory, lease: Lease, state: ScrubState) -> None:
     """Replace the file atomically."""
     lease.publish(directory.work / _SCRUB_FILE, [msgspec.json.encode(state)])
 
 
-def _read_scrub_state(directory: Directory) -> ScrubState:
+def _read_scrub_state(directory: StoreDirectory) -> ScrubState:
     try:
         data = (directory.work / _SCRUB_FILE).read(_SCRUB_BYTES_MAX)
         return msgspec.json.decode(data, type=ScrubState)
-    except (FileNotFoundError, Damaged, msgspec.MsgspecError, UnicodeError, RecursionError):
+    except (FileNotFoundError, CorruptDataError, msgspec.MsgspecError, UnicodeError, RecursionError):
         return ScrubState()  # the scrub starts again from the first pack

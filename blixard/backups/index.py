@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from blixard.backups.packs import Entry
+from blixard.backups.packs import PackEntry
 
 _SCHEMA = """
 PRAGMA journal_mode = WAL;
@@ -26,22 +26,22 @@ CREATE TABLE IF NOT EXISTS pieces (
 CREATE TEMP TABLE noted (digest BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TEMP TABLE chosen (pack INTEGER PRIMARY KEY);
 """
-_AT_ONCE = 512
+_QUERY_BATCH = 512
 _BUSY_SECONDS = 100.0
 
 
-class Index:
+class ChunkIndex:
     """One connection to the index. Its methods raise sqlite3.Error.
 
     :param path: None for a temporary index that starts empty and is discarded by `close`.
-    :param alive: called periodically during a long query.
+    :param heartbeat: called periodically during a long query.
     """
 
-    def __init__(self, path: Path | None, alive: Callable[[], None]) -> None:
+    def __init__(self, path: Path | None, heartbeat: Callable[[], None]) -> None:
         if path is not None:
             path.parent.mkdir(mode=0o700, exist_ok=True)
         self._db = sqlite3.connect(path or "", timeout=_BUSY_SECONDS)
-        self._db.set_progress_handler(alive, 1_000_000)
+        self._db.set_progress_handler(heartbeat, 1_000_000)
         try:
             self._db.executescript(_SCHEMA)
         except BaseException:
@@ -56,7 +56,7 @@ class Index:
         """Return the size of each indexed pack, by name."""
         return dict(self._db.execute("SELECT name, size FROM packs"))
 
-    def add(self, pack: str, size: int, entries: Iterable[Entry]) -> None:
+    def add(self, pack: str, size: int, entries: Iterable[PackEntry]) -> None:
         """Add a pack's table, unless another connection has already added it."""
         with self._db:
             row = self._db.execute("INSERT OR IGNORE INTO packs VALUES (NULL, ?, ?)", (pack, size))
@@ -64,34 +64,34 @@ class Index:
                 rows = [(entry[0], row.lastrowid, *entry[1:]) for entry in entries]
                 self._db.executemany("INSERT OR IGNORE INTO pieces VALUES (?, ?, ?, ?, ?)", rows)
 
-    def forget(self, packs: Iterable[str]) -> None:
+    def remove_packs(self, packs: Iterable[str]) -> None:
         """Remove packs that no longer exist from the index."""
         with self._db:
             self._db.executemany("DELETE FROM packs WHERE name = ?", [(pack,) for pack in packs])
             self._db.execute("DELETE FROM pieces WHERE pack NOT IN (SELECT id FROM packs)")
 
-    def find(self, digests: Sequence[bytes]) -> Iterator[tuple[str, Entry]]:
+    def find(self, digests: Sequence[bytes]) -> Iterator[tuple[str, PackEntry]]:
         """Yield every pack and entry that holds one of these chunks."""
         select = (
             "SELECT name, digest, offset, length, compressed "
             "FROM pieces CROSS JOIN packs ON id = pack"
         )
-        for row in self._among(select, digests):
-            yield row[0], Entry(*row[1:])
+        for row in self._query_digests(select, digests):
+            yield row[0], PackEntry(*row[1:])
 
-    def note(self, digests: Iterable[bytes]) -> None:
+    def mark_needed(self, digests: Iterable[bytes]) -> None:
         """Add chunks to the noted set, a temporary table private to this connection."""
         with self._db:
             rows = [(digest,) for digest in digests]
             self._db.executemany("INSERT OR IGNORE INTO noted VALUES (?)", rows)
 
-    def noted(self, digests: Sequence[bytes]) -> set[bytes]:
+    def filter_needed(self, digests: Sequence[bytes]) -> set[bytes]:
         """Return the given digests that are in the noted set."""
-        return {row[0] for row in self._among("SELECT digest FROM noted", digests)}
+        return {row[0] for row in self._query_digests("SELECT digest FROM noted", digests)}
 
-    def noted_bytes(self, packs: Iterable[str]) -> dict[str, int]:
+    def needed_bytes(self, packs: Iterable[str]) -> dict[str, int]:
         """Return the noted bytes per pack. A chunk counts only in the first pack that has it."""
-        self._choose(packs)
+        self._select_packs(packs)
         return dict(
             self._db.execute(
                 "SELECT first, sum(length) FROM (SELECT min(name) AS first, length FROM noted "
@@ -100,24 +100,24 @@ class Index:
             )
         )
 
-    def lacks_none(self, packs: Iterable[str]) -> bool:
+    def has_all_needed(self, packs: Iterable[str]) -> bool:
         """Return whether these packs contain every noted chunk."""
-        self._choose(packs)
+        self._select_packs(packs)
         lacking = self._db.execute(
             "SELECT 1 FROM noted WHERE NOT EXISTS (SELECT 1 FROM pieces CROSS JOIN chosen "
             "USING (pack) WHERE pieces.digest = noted.digest) LIMIT 1"
         )
         return not lacking.fetchall()
 
-    def _choose(self, packs: Iterable[str]) -> None:
+    def _select_packs(self, packs: Iterable[str]) -> None:
         with self._db:
             self._db.execute("DELETE FROM chosen")
             choose = "INSERT INTO chosen SELECT id FROM packs WHERE name = ?"
             self._db.executemany(choose, [(pack,) for pack in packs])
 
-    def _among(self, select: str, digests: Sequence[bytes]) -> Iterator[Any]:
-        for at in range(0, len(digests), _AT_ONCE):
-            some = digests[at : at + _AT_ONCE]
+    def _query_digests(self, select: str, digests: Sequence[bytes]) -> Iterator[Any]:
+        for at in range(0, len(digests), _QUERY_BATCH):
+            some = digests[at : at + _QUERY_BATCH]
             query = f"{select} WHERE digest IN ({','.join('?' * len(some))})"
             yield from self._db.execute(query, some).fetchall()
 

@@ -15,18 +15,18 @@ from contextlib import suppress
 from enum import StrEnum
 
 from blixard.backups import directory as files
-from blixard.backups.directory import Directory
+from blixard.backups.directory import StoreDirectory
 from blixard.backups.store_io.path import StorePath
 from blixard.model.errors import BlixardError, Code
 
 RENEW_SECONDS = 60.0
-EXPIRES_SECONDS = 900.0
+EXPIRY_SECONDS = 900.0
 
 _LEASE = re.compile(r"(write|prune|scrub|ended)-([0-9a-f]{8})-([0-9a-f]{16})")
-_ALIVE = "alive"
+_HEARTBEAT_FILE = "alive"
 
 
-class Purpose(StrEnum):
+class LeasePurpose(StrEnum):
     """What a lease is for."""
 
     WRITE = "write"  # the holder relies on the packs that it has found
@@ -38,18 +38,18 @@ class Lease:
     """A lease, held until `release`.
 
     :param owner: 8 hex digits that identify the node.
-    :param held: the names of this process's leases; this lease adds itself while it is held.
+    :param held_leases: the names of this process's leases; this lease adds itself while it is held.
     """
 
-    def __init__(self, directory: Directory, purpose: Purpose, owner: str, held: set[str]) -> None:
-        self._directory, self._owner, self._held = directory, owner, held
+    def __init__(self, directory: StoreDirectory, purpose: LeasePurpose, owner: str, held_leases: set[str]) -> None:
+        self._directory, self._owner, self._held_leases = directory, owner, held_leases
         self.purpose = purpose
         self.token = os.urandom(8).hex()
         self.name = f"{purpose}-{owner}-{self.token}"
         self._path = directory.work / self.name
-        self._renewed = 0.0
-        files.make(directory.work)
-        held.add(self.name)
+        self._renewed_at = 0.0
+        files.ensure_directory(directory.work)
+        held_leases.add(self.name)
         try:
             self._path.mkdir()
             self._renew()
@@ -57,16 +57,16 @@ class Lease:
             self.release()
             raise
 
-    def keep(self) -> None:
+    def renew_if_due(self) -> None:
         """Renew the lease if due. A lost lease is reported by the next operation that uses it."""
-        if time.monotonic() - self._renewed >= RENEW_SECONDS:
+        if time.monotonic() - self._renewed_at >= RENEW_SECONDS:
             with suppress(OSError):
                 self._renew()
 
     def release(self) -> None:
         """Release the lease. If its directory cannot be removed now, the lease expires later."""
         self._path.remove_tree()
-        self._held.discard(self.name)
+        self._held_leases.discard(self.name)
 
     def publish(self, path: StorePath, parts: Sequence[bytes | bytearray]) -> None:
         """Write a file atomically and durably."""
@@ -75,10 +75,10 @@ class Lease:
             draft.create(parts)
             place = self._directory.path
             for part in path.parent.location.relative_to(place.location).parts:
-                files.make(place := place / part)
+                files.ensure_directory(place := place / part)
             draft.rename(path)
         except OSError:
-            self._check()
+            self._check_held()
             draft.unlink(missing_ok=True)
             raise
         path.parent.sync()
@@ -89,43 +89,43 @@ class Lease:
         try:
             path.rename(gone)
         except FileNotFoundError:
-            self._check()
+            self._check_held()
         else:
             gone.unlink()
 
-    def others(self, purpose: Purpose) -> set[str]:
+    def other_leases(self, purpose: LeasePurpose) -> set[str]:
         """Return the other live leases for a purpose, and remove the leases of dead holders."""
-        self._check()
+        self._check_held()
         self._renew()
-        now = (self._path / _ALIVE).lstat().st_mtime  # the store's clock, as for other leases
+        now = (self._path / _HEARTBEAT_FILE).lstat().st_mtime  # the store's clock, as for other leases
         found = set()
-        for name in self._directory.work.names():
+        for name in self._directory.work.list_names():
             if name == self.name or (match := _LEASE.fullmatch(name)) is None:
                 continue
-            crashed = match[2] == self._owner and name not in self._held
-            if match[1] == "ended" or crashed or now - self._last_sign(name) > EXPIRES_SECONDS:
-                self._end(name, f"ended-{match[2]}-{match[3]}")
+            crashed = match[2] == self._owner and name not in self._held_leases
+            if match[1] == "ended" or crashed or now - self._last_heartbeat(name) > EXPIRY_SECONDS:
+                self._revoke(name, f"ended-{match[2]}-{match[3]}")
             elif match[1] == purpose:
                 found.add(name)
         return found
 
-    def _last_sign(self, name: str) -> float:
-        for path in (self._directory.work / name / _ALIVE, self._directory.work / name):
+    def _last_heartbeat(self, name: str) -> float:
+        for path in (self._directory.work / name / _HEARTBEAT_FILE, self._directory.work / name):
             with suppress(FileNotFoundError, NotADirectoryError):
                 return path.lstat().st_mtime
         return 0.0
 
-    def _end(self, name: str, ended: str) -> None:
+    def _revoke(self, name: str, ended_name: str) -> None:
         work = self._directory.work
         with suppress(FileNotFoundError):
-            (work / name).rename(work / ended)
-        (work / ended).remove_tree()
+            (work / name).rename(work / ended_name)
+        (work / ended_name).remove_tree()
 
     def _renew(self) -> None:
-        self._renewed = time.monotonic()
-        (self._path / _ALIVE).touch()
+        self._renewed_at = time.monotonic()
+        (self._path / _HEARTBEAT_FILE).touch()
 
-    def _check(self) -> None:
+    def _check_held(self) -> None:
         if not self._path.is_dir():
             raise BlixardError(
                 Code.UNAVAILABLE,
@@ -134,6 +134,6 @@ class Lease:
             )
 
 
-def wrote(pack: str, leases: Collection[str]) -> bool:
+def is_written_under(pack: str, leases: Collection[str]) -> bool:
     """Return whether a pack was written under one of these leases."""
     return any(name.endswith(pack.partition("-")[0]) for name in leases)

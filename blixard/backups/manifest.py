@@ -1,6 +1,6 @@
 """Encodes and decodes the manifest, the file that describes one backup. Pure.
 
-A manifest has three lines: the BLAKE3 (hex) of the second line, a `Head` as JSON, and a `Body` as
+A manifest has three lines: the BLAKE3 (hex) of the second line, a `ManifestHead` as JSON, and a `ManifestBody` as
 JSON. Listing backups reads only the first two lines.
 """
 
@@ -13,7 +13,7 @@ from typing import Annotated, Any, NamedTuple, TypeVar
 import msgspec
 from msgspec import Meta
 
-from blixard.backups.packs import PIECE_BYTES, Damaged, digest_of
+from blixard.backups.packs import CHUNK_BYTES, CorruptDataError, digest_of
 from blixard.model import validate
 from blixard.model.base import Value
 from blixard.model.boot_state import STATE_MAX
@@ -29,7 +29,7 @@ HEAD_BYTES_MAX = 1 << 20
 BODY_BYTES_MAX = 512 << 20
 LIST_BLOCKS = 256
 """Number of consecutive blocks whose digests make up one block list, itself a chunk."""
-LIST_SPAN = LIST_BLOCKS * PIECE_BYTES
+LIST_SPAN_BYTES = LIST_BLOCKS * CHUNK_BYTES
 UNWRITTEN = bytes(32)
 """Block list entry: the block comes from the image, or is zeros if there is no image."""
 ZEROS = b"\xff" * 32
@@ -41,7 +41,7 @@ _YEAR_9999_MS = 253_370_764_800_000
 _Hex = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 
 
-class Label(NamedTuple):
+class BackupLabel(NamedTuple):
     """The fields of a manifest's file name: the VM's name and UUID, and the backup's ID."""
 
     name: str
@@ -49,12 +49,12 @@ class Label(NamedTuple):
     id: str
 
     @property
-    def file(self) -> str:
+    def file_name(self) -> str:
         """The manifest's file name."""
         return ".".join(self)
 
 
-class Content(Value, frozen=True):
+class StoredContent(Value, frozen=True):
     """A stored disk or file.
 
     `lists` maps the index of each block list to its digest. All blocks of an omitted list are
@@ -74,7 +74,7 @@ class Image(Value, frozen=True):
     format: ImageFormat
     virtual_size_bytes: Annotated[int, Meta(ge=0, le=SIZE_MIB_MAX * MIB)]
     metadata: dict[str, str]
-    content: Content
+    content: StoredContent
 
 
 class Volume(Value, frozen=True):
@@ -82,10 +82,10 @@ class Volume(Value, frozen=True):
 
     name: str
     uuid: str
-    content: Content
+    content: StoredContent
 
 
-class Body(Value, frozen=True):
+class ManifestBody(Value, frozen=True):
     """The complete description of a VM. `spec` is a VmSpec, which is decoded only for a restore.
 
     `discs` maps each CD-ROM field of the spec to the SHA-256 of the inserted image. `checkpoint` is
@@ -97,12 +97,12 @@ class Body(Value, frozen=True):
     discs: dict[str, _Hex]
     checkpoint: str
     image: Image
-    root: Content
+    root: StoredContent
     volumes: tuple[Volume, ...]
-    variables: Content
-    tpm: Content
+    variables: StoredContent
+    tpm: StoredContent
 
-    def contents(self) -> Iterator[tuple[str, Content]]:
+    def contents(self) -> Iterator[tuple[str, StoredContent]]:
         """Yield each stored disk or file with a description for messages."""
         yield "its image", self.image.content
         yield "its root disk", self.root
@@ -111,7 +111,7 @@ class Body(Value, frozen=True):
         yield "its TPM state", self.tpm
 
 
-class Head(Value, frozen=True):
+class ManifestHead(Value, frozen=True):
     """The summary shown in listings, and the length and checksum of the body."""
 
     backup: VmBackup
@@ -123,38 +123,38 @@ class Manifest(NamedTuple):
     """A decoded manifest."""
 
     backup: VmBackup
-    body: Body
+    body: ManifestBody
 
 
-def label_of(backup: VmBackup) -> Label:
+def label_of(backup: VmBackup) -> BackupLabel:
     """Return the label under which a backup is stored."""
-    return Label(backup.name, backup.uuid, backup.id)
+    return BackupLabel(backup.name, backup.uuid, backup.id)
 
 
-def read_label(file: str) -> Label | None:
+def read_label(file: str) -> BackupLabel | None:
     """Parse a manifest's file name; return None for any other file name."""
     match = _FILE.fullmatch(file)
-    return None if match is None else Label(*match.groups())
+    return None if match is None else BackupLabel(*match.groups())
 
 
-def written(manifest: Manifest) -> bytes:
+def encode_manifest(manifest: Manifest) -> bytes:
     """Return the content of the manifest's file."""
     body = msgspec.json.encode(manifest.body) + b"\n"
-    head = Head(manifest.backup, len(body), digest_of(body).hex())
+    head = ManifestHead(manifest.backup, len(body), digest_of(body).hex())
     line = msgspec.json.encode(head) + b"\n"
     return digest_of(line).hex().encode() + b"\n" + line + body
 
 
-def read_head(label: Label, first: bytes, second: bytes, size: int) -> Head:
+def read_head(label: BackupLabel, first: bytes, second: bytes, size: int) -> ManifestHead:
     """Decode the head from the first two lines of a file of `size` bytes. :raises Damaged:"""
     if first != digest_of(second).hex().encode() + b"\n":
-        raise Damaged("has a damaged header")
-    head = _decoded(second, Head)
+        raise CorruptDataError("has a damaged header")
+    head = _decode(second, ManifestHead)
     if size != len(first) + len(second) + head.body_bytes:
-        raise Damaged("does not have the length that its header specifies")
+        raise CorruptDataError("does not have the length that its header specifies")
     backup = head.backup
     if label_of(backup) != label:
-        raise Damaged("belongs to another backup")
+        raise CorruptDataError("belongs to another backup")
     try:
         names = (backup.name, backup.tenant, backup.node, *backup.volumes)
         for name in (*names, *filter(None, [backup.schedule])):
@@ -163,42 +163,42 @@ def read_head(label: Label, first: bytes, second: bytes, size: int) -> Head:
         validate.text("cluster_id", backup.cluster_id, 64)
         validate.SPEC["labels"].check(backup.labels, "labels")
     except BlixardError as error:
-        raise Damaged(f"is invalid: {error.message}") from error
+        raise CorruptDataError(f"is invalid: {error.message}") from error
     numbers = (backup.size_bytes, backup.read_bytes, backup.written_bytes)
     if not 0 <= backup.created_at_ms < _YEAR_9999_MS or not all(0 <= n < 1 << 63 for n in numbers):
-        raise Damaged("has an invalid time or size")
+        raise CorruptDataError("has an invalid time or size")
     return head
 
 
-def read_body(head: Head, data: bytes) -> Body:
+def read_body(head: ManifestHead, data: bytes) -> ManifestBody:
     """Decode the body from the third line. :raises Damaged:"""
     if digest_of(data).hex() != head.body_blake3:
-        raise Damaged("is damaged")
-    body = _decoded(data, Body)
+        raise CorruptDataError("is damaged")
+    body = _decode(data, ManifestBody)
     if tuple(volume.name for volume in body.volumes) != head.backup.volumes:
-        raise Damaged("lists different volumes in its header and its body")
+        raise CorruptDataError("lists different volumes in its header and its body")
     for what, content in body.contents():
-        if not all(0 <= place * LIST_SPAN < content.size_bytes for place in content.lists):
-            raise Damaged(f"has blocks beyond the end of {what}")
+        if not all(0 <= place * LIST_SPAN_BYTES < content.size_bytes for place in content.lists):
+            raise CorruptDataError(f"has blocks beyond the end of {what}")
     if max(body.variables.size_bytes, body.tpm.size_bytes) > 4 * STATE_MAX:
-        raise Damaged("has firmware variables or a TPM state that exceed the maximum size")
+        raise CorruptDataError("has firmware variables or a TPM state that exceed the maximum size")
     return body
 
 
-def names_in(piece: bytes) -> list[bytes]:
+def split_block_list(chunk: bytes) -> list[bytes]:
     """Split a block list into its entries, one per block. :raises Damaged:"""
-    if len(piece) != LIST_BLOCKS * len(ZEROS):
-        raise Damaged("has an invalid block list")
-    return [piece[at : at + len(ZEROS)] for at in range(0, len(piece), len(ZEROS))]
+    if len(chunk) != LIST_BLOCKS * len(ZEROS):
+        raise CorruptDataError("has an invalid block list")
+    return [chunk[at : at + len(ZEROS)] for at in range(0, len(chunk), len(ZEROS))]
 
 
-def pieces_in(piece: bytes) -> list[bytes]:
+def referenced_chunks(chunk: bytes) -> list[bytes]:
     """Return the digests of the chunks that a block list refers to. :raises Damaged:"""
-    return [name for name in names_in(piece) if name not in {UNWRITTEN, ZEROS}]
+    return [name for name in split_block_list(chunk) if name not in {UNWRITTEN, ZEROS}]
 
 
-def _decoded(data: bytes, kind: type[T]) -> T:
+def _decode(data: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
-        raise Damaged(f"cannot be parsed: {validate.shown(str(error))}") from error
+        raise CorruptDataError(f"cannot be parsed: {validate.shown(str(error))}") from error

@@ -15,10 +15,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from blixard.backups import directory as files
-from blixard.backups.directory import PACK, Directory
+from blixard.backups.directory import PACK_NAME, StoreDirectory
 from blixard.backups.lease import Lease
-from blixard.backups.manifest import Label, read_label
-from blixard.backups.packs import Damaged
+from blixard.backups.manifest import BackupLabel, read_label
+from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_io.path import StorePath
 
 _RETIRED = re.compile(r"retired-([0-9a-f]{16})")
@@ -28,89 +28,89 @@ _BYTES_MAX = 64 << 20
 _REASON_BYTES_MAX = 1024
 
 
-def damaged(directory: Directory) -> set[str]:
+def damaged_packs(directory: StoreDirectory) -> set[str]:
     """Return the packs that are marked as damaged."""
-    names = directory.work.names()
+    names = directory.work.list_names()
     return {name.removeprefix(_DAMAGED) for name in names if name.startswith(_DAMAGED)}
 
 
-def note_damage(directory: Directory, pack: str) -> None:
+def mark_pack_damaged(directory: StoreDirectory, pack: str) -> None:
     """Mark a pack so that the next backup rewrites its chunks. No effect on a read-only store."""
     with suppress(OSError):
-        files.make(directory.work)
+        files.ensure_directory(directory.work)
         damage_path(directory, pack).create(())
 
 
-def damage_path(directory: Directory, pack: str) -> StorePath:
+def damage_path(directory: StoreDirectory, pack: str) -> StorePath:
     """Return the path of a pack's damage mark."""
     return directory.work / f"{_DAMAGED}{pack}"
 
 
-def damaged_backups(directory: Directory) -> set[Label]:
+def damaged_backups(directory: StoreDirectory) -> set[BackupLabel]:
     """Return the backups marked as damaged, including deleted backups whose mark remains."""
-    names = (name for name in directory.work.names() if name.startswith(_UNRESTORABLE))
+    names = (name for name in directory.work.list_names() if name.startswith(_UNRESTORABLE))
     return set(filter(None, (read_label(name.removeprefix(_UNRESTORABLE)) for name in names)))
 
 
-def backup_damage(directory: Directory, label: Label) -> str:
+def backup_damage(directory: StoreDirectory, label: BackupLabel) -> str:
     """Return why a backup is marked as damaged; '' if it is not."""
     try:
         text = _backup_mark(directory, label).read(_REASON_BYTES_MAX).decode("ascii", "replace")
-    except (FileNotFoundError, Damaged):
+    except (FileNotFoundError, CorruptDataError):
         return ""
     return "".join(filter(str.isprintable, text)) or "chunks are missing or damaged"
 
 
-def set_backup_damage(directory: Directory, label: Label, reason: str) -> None:
+def set_backup_damage(directory: StoreDirectory, label: BackupLabel, reason: str) -> None:
     """Mark a backup as damaged, or unmark it if `reason` is ''. A read-only store gets no mark."""
     path = _backup_mark(directory, label)
     with suppress(OSError):
         if backup_damage(directory, label) != reason:
             path.unlink(missing_ok=True)
             if reason:
-                files.make(directory.work)
+                files.ensure_directory(directory.work)
                 path.create([reason.encode()])
 
 
-def retired(directory: Directory) -> dict[str, set[str]]:
+def retired_packs(directory: StoreDirectory) -> dict[str, set[str]]:
     """Return the retired packs, by the token of their mark."""
-    found = (_RETIRED.fullmatch(name) for name in directory.work.names())
+    found = (_RETIRED.fullmatch(name) for name in directory.work.list_names())
     return {
-        match[1]: set(filter(PACK.fullmatch, _lines(directory.work / match[0]) or ()))
+        match[1]: set(filter(PACK_NAME.fullmatch, _read_lines(directory.work / match[0]) or ()))
         for match in found
         if match is not None
     }
 
 
-def retire(directory: Directory, lease: Lease, token: str, packs: Iterable[str]) -> None:
+def retire(directory: StoreDirectory, lease: Lease, token: str, packs: Iterable[str]) -> None:
     """Mark packs as retired."""
     lease.publish(directory.work / f"retired-{token}", ["\n".join(sorted(packs)).encode()])
 
 
-def is_ripe(directory: Directory, lease: Lease, token: str, writers: set[str]) -> bool:
+def have_writers_ended(directory: StoreDirectory, lease: Lease, token: str, writers: set[str]) -> bool:
     """Return whether all writers that may rely on the packs of a retirement mark have ended.
 
     :param writers: the write leases that exist, listed after the mark was created.
     """
     path = directory.work / f"waiting-{token}"
-    waiting = _lines(path)
+    waiting = _read_lines(path)
     if waiting is None and writers:
         lease.publish(path, ["\n".join(sorted(writers)).encode()])
     return not (writers if waiting is None else waiting & writers)
 
 
-def lift(directory: Directory, lease: Lease, token: str) -> None:
+def remove_retirement(directory: StoreDirectory, lease: Lease, token: str) -> None:
     """Remove a retirement mark."""
     for kind in ("waiting", "retired"):
         lease.remove(directory.work / f"{kind}-{token}")
 
 
-def _backup_mark(directory: Directory, label: Label) -> StorePath:
-    return directory.work / f"{_UNRESTORABLE}{label.file}"
+def _backup_mark(directory: StoreDirectory, label: BackupLabel) -> StorePath:
+    return directory.work / f"{_UNRESTORABLE}{label.file_name}"
 
 
-def _lines(path: StorePath) -> set[str] | None:
+def _read_lines(path: StorePath) -> set[str] | None:
     try:
         return set(path.read(_BYTES_MAX).decode("ascii", "replace").split())
-    except (FileNotFoundError, Damaged):
+    except (FileNotFoundError, CorruptDataError):
         return None

@@ -19,21 +19,21 @@ import zstandard
 from blake3 import blake3
 
 MAGIC = b"BLXPACK1"
-PIECE_BYTES = 64 << 10
+CHUNK_BYTES = 64 << 10
 PACK_BYTES = 32 << 20
 """A pack is closed when it reaches this size."""
-PIECES_MAX = 1 << 16
+CHUNKS_MAX = 1 << 16
 TRAILER = struct.Struct("<I32s")
 
 _ENTRY = struct.Struct("<32sI")
 _COMPRESSED = 1 << 31
 
 
-class Damaged(Exception):
+class CorruptDataError(Exception):
     """Stored data is corrupt. The message is a predicate that follows the object's name."""
 
 
-class Entry(NamedTuple):
+class PackEntry(NamedTuple):
     """The location of a chunk in its pack."""
 
     digest: bytes
@@ -47,31 +47,31 @@ def digest_of(data: bytes | memoryview) -> bytes:
     return blake3(data).digest()
 
 
-class Pack:
+class PackBuilder:
     """A pack that is being filled."""
 
     def __init__(self) -> None:
         self._compressor = zstandard.ZstdCompressor(level=3)
         self._data = bytearray(MAGIC)
-        self.entries: dict[bytes, Entry] = {}
+        self.entries: dict[bytes, PackEntry] = {}
 
     @property
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         """Whether the pack has reached its size or chunk limit."""
-        return len(self._data) >= PACK_BYTES or len(self.entries) >= PIECES_MAX
+        return len(self._data) >= PACK_BYTES or len(self.entries) >= CHUNKS_MAX
 
-    def add(self, digest: bytes, piece: bytes | memoryview) -> None:
+    def add(self, digest: bytes, chunk: bytes | memoryview) -> None:
         """Add a chunk that is not in the pack yet."""
-        small = self._compressor.compress(piece)
-        pays = len(small) < len(piece) - len(piece) // 32
-        stored = small if pays else piece
-        self.entries[digest] = Entry(digest, len(self._data), len(stored), pays)
+        small = self._compressor.compress(chunk)
+        pays = len(small) < len(chunk) - len(chunk) // 32
+        stored = small if pays else chunk
+        self.entries[digest] = PackEntry(digest, len(self._data), len(stored), pays)
         self._data += stored
 
-    def piece(self, digest: bytes) -> bytes:
+    def chunk(self, digest: bytes) -> bytes:
         """Return a chunk that was added to this pack."""
         entry = self.entries[digest]
-        return unpacked(entry, bytes(self._data[entry.offset : entry.offset + entry.length]))
+        return decode_chunk(entry, bytes(self._data[entry.offset : entry.offset + entry.length]))
 
     def parts(self) -> tuple[bytearray, bytes]:
         """Return the file's content: the chunk data, and the table with the trailer."""
@@ -86,37 +86,37 @@ def table_bytes(trailer: bytes, size: int) -> int:
     """Return the length of a pack's table, from its trailer and file size. :raises Damaged:"""
     if len(trailer) == TRAILER.size:
         count: int = TRAILER.unpack(trailer)[0]
-        if count <= PIECES_MAX and len(MAGIC) + count * _ENTRY.size + TRAILER.size <= size:
+        if count <= CHUNKS_MAX and len(MAGIC) + count * _ENTRY.size + TRAILER.size <= size:
             return count * _ENTRY.size
-    raise Damaged("is truncated or is not a pack file")
+    raise CorruptDataError("is truncated or is not a pack file")
 
 
-def entries_of(table: bytes, trailer: bytes, size: int) -> list[Entry]:
+def decode_table(table: bytes, trailer: bytes, size: int) -> list[PackEntry]:
     """Decode and check a pack's table. :raises Damaged:"""
     if digest_of(table) != TRAILER.unpack(trailer)[1] or len(table) % _ENTRY.size:
-        raise Damaged("has a damaged chunk table")
+        raise CorruptDataError("has a damaged chunk table")
     found, offset = [], len(MAGIC)
     for digest, word in _ENTRY.iter_unpack(table):
         length = word & ~_COMPRESSED
-        if not 0 < length <= PIECE_BYTES:
-            raise Damaged(f"has a chunk with an invalid length of {length} bytes")
-        found.append(Entry(digest, offset, length, word != length))
+        if not 0 < length <= CHUNK_BYTES:
+            raise CorruptDataError(f"has a chunk with an invalid length of {length} bytes")
+        found.append(PackEntry(digest, offset, length, word != length))
         offset += length
     if offset + len(table) + TRAILER.size != size:
-        raise Damaged("does not have the length that its chunk table specifies")
+        raise CorruptDataError("does not have the length that its chunk table specifies")
     return found
 
 
-def unpacked(entry: Entry, stored: bytes) -> bytes:
+def decode_chunk(entry: PackEntry, stored: bytes) -> bytes:
     """Return a chunk, decompressed and verified against its digest. :raises Damaged:"""
     piece = stored
     if entry.compressed:
         try:
             # Check the declared size first, because the decompressor allocates that much.
-            fits = 0 < zstandard.frame_content_size(stored) <= PIECE_BYTES
+            fits = 0 < zstandard.frame_content_size(stored) <= CHUNK_BYTES
             piece = zstandard.decompress(stored) if fits else b""
         except zstandard.ZstdError:
             piece = b""
     if not piece or digest_of(piece) != entry.digest:
-        raise Damaged("has a damaged chunk")
+        raise CorruptDataError("has a damaged chunk")
     return piece

@@ -16,14 +16,14 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
-from blixard.backups.health import Health, ScrubState, read_health, write_scrub_state
-from blixard.backups.lease import Purpose
-from blixard.backups.manifest import Label
+from blixard.backups.health import StoreHealth, ScrubState, read_health, write_scrub_state
+from blixard.backups.lease import LeasePurpose
+from blixard.backups.manifest import BackupLabel
 from blixard.backups.pack_reader import PackReader
 from blixard.backups.packs import digest_of
-from blixard.backups.stores import Stores
-from blixard.backups.verifying import Assessor
-from blixard.backups.visit import Store, Visit
+from blixard.backups.stores import BackupStores
+from blixard.backups.verifying import DamageAssessor
+from blixard.backups.visit import OpenStore, StoreHandle
 from blixard.model.errors import BlixardError
 
 _log = structlog.get_logger(__name__)
@@ -37,7 +37,7 @@ REASSESS_MS = 3_600_000
 _CLOCK_SKEW_MS = 600_000
 
 
-def scrub_is_due(state: ScrubState, now_ms: int, interval_ms: int) -> bool:
+def is_scrub_due(state: ScrubState, now_ms: int, interval_ms: int) -> bool:
     """Return whether a scrub is due or unfinished. :param interval_ms: 0 turns scrubs off."""
     if not interval_ms:
         return False
@@ -45,23 +45,23 @@ def scrub_is_due(state: ScrubState, now_ms: int, interval_ms: int) -> bool:
     return never or bool(state.cursor) or _has_passed(state.finished_at_ms, now_ms, interval_ms)
 
 
-def assessment_is_due(health: Health, now_ms: int) -> bool:
+def is_assessment_due(health: StoreHealth, now_ms: int) -> bool:
     """Return whether the marks on backups may no longer match the marks on packs."""
-    if health.scrub.assessed_packs != _digest(health):
+    if health.scrub.assessed_packs != _damage_digest(health):
         return True
     stale = _has_passed(health.scrub.assessed_at_ms, now_ms, REASSESS_MS)
     return stale and bool(health.damaged_backups)
 
 
 class Scrubber:
-    """Scrubs one store, and keeps `Stores.health` up to date.
+    """Scrubs one store, and keeps `BackupStores.health` up to date.
 
     :param interval_ms: from the end of a scrub to the start of the next; 0 for no scrubs.
     """
 
     def __init__(
         self,
-        stores: Stores,
+        stores: BackupStores,
         name: str,
         *,
         interval_ms: int,
@@ -97,27 +97,27 @@ class Scrubber:
 
     async def step(self) -> bool:
         """Do one slice of the due work; return whether more is left. :raises BlixardError:"""
-        async with self._stores.visit(self._name) as visit:
-            health = await self._health(visit)
-            due = scrub_is_due(health.scrub, self._now_ms(), self._interval_ms)
-            if not (due or assessment_is_due(health, self._now_ms())):
+        async with self._stores.open_store(self._name) as visit:
+            health = await self._refresh_health(visit)
+            due = is_scrub_due(health.scrub, self._now_ms(), self._interval_ms)
+            if not (due or is_assessment_due(health, self._now_ms())):
                 return False
-            if not await visit.run(_claim):
+            if not await visit.run(_try_take_scrub_lease):
                 return False
-            state = (await self._health(visit)).scrub  # another node may have just finished
-            if due := scrub_is_due(state, self._now_ms(), self._interval_ms):
-                state = replace(state, cursor=await self._read_packs(visit, state.cursor))
+            state = (await self._refresh_health(visit)).scrub  # another node may have just finished
+            if due := is_scrub_due(state, self._now_ms(), self._interval_ms):
+                state = replace(state, cursor=await self._verify_packs(visit, state.cursor))
             finished = due and not state.cursor
-            health = await self._health(visit)
-            if finished or assessment_is_due(health, self._now_ms()):
+            health = await self._refresh_health(visit)
+            if finished or is_assessment_due(health, self._now_ms()):
                 await self._assess(visit)
                 state = replace(
-                    state, assessed_at_ms=self._now_ms(), assessed_packs=_digest(health)
+                    state, assessed_at_ms=self._now_ms(), assessed_packs=_damage_digest(health)
                 )
             if finished:
                 state = replace(state, finished_at_ms=self._now_ms())
-            await visit.run(partial(_save, state=state))
-            health = await self._health(visit)
+            await visit.run(partial(_save_state, state=state))
+            health = await self._refresh_health(visit)
         if finished:
             log = _log.error if health.damaged_backups else _log.info
             log(
@@ -128,32 +128,32 @@ class Scrubber:
             )
         return due and not finished
 
-    async def _health(self, visit: Visit) -> Health:
-        health = await visit.run(lambda store: read_health(store.directory))
+    async def _refresh_health(self, handle: StoreHandle) -> StoreHealth:
+        health = await handle.run(lambda store: read_health(store.directory))
         self._stores.health[self._name] = health
         return health
 
-    async def _read_packs(self, visit: Visit, cursor: str) -> str:
+    async def _verify_packs(self, handle: StoreHandle, cursor: str) -> str:
         """Verify the packs after `cursor` for one slice; return the new cursor, '' at the end."""
-        names = await visit.run(lambda store: store.directory.pack_names())
+        names = await handle.run(lambda store: store.directory.pack_names())
         deadline = time.monotonic() + SLICE_SECONDS
         for pack in (name for name in names if name > cursor):
-            await self._paced(visit, partial(_verify_pack, pack=pack))
+            await self._run_throttled(handle, partial(_verify_pack, pack=pack))
             if time.monotonic() >= deadline:
                 return pack
         return ""
 
-    async def _assess(self, visit: Visit) -> None:
+    async def _assess(self, handle: StoreHandle) -> None:
         # The labels come first: the packs of a backup exist before its manifest does.
-        labels = await visit.run(lambda store: store.directory.labels())
-        assessor = await visit.run(lambda store: Assessor(store.pieces))
+        labels = await handle.run(lambda store: store.directory.labels())
+        assessor = await handle.run(lambda store: DamageAssessor(store.chunks))
         for label in labels:
-            await self._paced(visit, partial(_assess_backup, assessor=assessor, label=label))
+            await self._run_throttled(handle, partial(_assess_backup, assessor=assessor, label=label))
 
-    async def _paced(self, visit: Visit, read: Callable[[Store], int]) -> None:
+    async def _run_throttled(self, handle: StoreHandle, read: Callable[[OpenStore], int]) -> None:
         """Call `read`, which returns the bytes read, and sleep to keep to the rate limit."""
         started = time.monotonic()
-        seconds = await visit.run(read) / self._bytes_per_second
+        seconds = await handle.run(read) / self._bytes_per_second
         await asyncio.sleep(max(0.0, started + seconds - time.monotonic()))
 
 
@@ -162,21 +162,21 @@ def _has_passed(since_ms: int, now_ms: int, interval_ms: int) -> bool:
     return not -_CLOCK_SKEW_MS <= now_ms - since_ms < interval_ms
 
 
-def _digest(health: Health) -> str:
+def _damage_digest(health: StoreHealth) -> str:
     names = " ".join(sorted(health.damaged_packs))
     return digest_of(names.encode()).hex() if names else ""
 
 
-def _claim(store: Store) -> bool:
-    return not store.take_lease(Purpose.SCRUB).others(Purpose.SCRUB)
+def _try_take_scrub_lease(store: OpenStore) -> bool:
+    return not store.take_lease(LeasePurpose.SCRUB).other_leases(LeasePurpose.SCRUB)
 
 
-def _save(store: Store, state: ScrubState) -> None:
+def _save_state(store: OpenStore, state: ScrubState) -> None:
     assert store.lease is not None
     write_scrub_state(store.directory, store.lease, state)
 
 
-def _verify_pack(store: Store, pack: str) -> int:
+def _verify_pack(store: OpenStore, pack: str) -> int:
     reader = PackReader(store.directory)
     try:
         reader.verify(pack)
@@ -185,7 +185,7 @@ def _verify_pack(store: Store, pack: str) -> int:
     return reader.read_bytes
 
 
-def _assess_backup(store: Store, assessor: Assessor, label: Label) -> int:
-    before = store.pieces.reader.read_bytes
+def _assess_backup(store: OpenStore, assessor: DamageAssessor, label: BackupLabel) -> int:
+    before = store.chunks.reader.read_bytes
     assessor.check(label)
-    return store.pieces.reader.read_bytes - before
+    return store.chunks.reader.read_bytes - before

@@ -11,25 +11,25 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from blixard.backups import directory as files
-from blixard.backups.health import Health, read_health
-from blixard.backups.lease import Purpose
-from blixard.backups.manifest import Content
-from blixard.backups.pruning import Freed, Pruning
+from blixard.backups.health import StoreHealth, read_health
+from blixard.backups.lease import LeasePurpose
+from blixard.backups.manifest import StoredContent
+from blixard.backups.pruning import PruneResult, Pruner
 from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.process import IoProcess
-from blixard.backups.visit import Store, Visit, silent
+from blixard.backups.visit import OpenStore, StoreHandle, unresponsive_error
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.validate import shown
 from blixard.model.vm_backup import VmBackupStore
 
-VISITS_MAX = 64
+HANDLES_MAX = 64
 """Concurrent visits per store. Each has a thread here and a thread in the store's IO process."""
-AT_ONCE = 4
+CONCURRENT_BACKUPS_MAX = 4
 """Concurrent backups per node and store. The limit is per store so a hung one delays no other."""
 PRUNE_TRIES = 20
 
 
-class Stores:
+class BackupStores:
     """The backup stores of one node.
 
     :param indexes: the directory for the node's chunk indexes.
@@ -50,17 +50,17 @@ class Stores:
         self.paths, self.old_keys = paths, old_keys
         self._indexes, self._owner = indexes, owner
         # For each visit, the mounts that its store was on when it began.
-        self._visits: dict[str, dict[Visit, list[str]]] = {name: {} for name in paths}
-        self._held: set[str] = set()
-        self._pruning = {name: asyncio.Lock() for name in paths}
+        self._handles: dict[str, dict[StoreHandle, list[str]]] = {name: {} for name in paths}
+        self._held_leases: set[str] = set()
+        self._prune_locks = {name: asyncio.Lock() for name in paths}
         self._processes = {name: IoProcess(name, on_failure) for name in paths}
-        self.places = {name: asyncio.Semaphore(AT_ONCE) for name in paths}
-        self.images: dict[str, Content] = {}
+        self.backup_slots = {name: asyncio.Semaphore(CONCURRENT_BACKUPS_MAX) for name in paths}
+        self.images: dict[str, StoredContent] = {}
         """Cache of the block lists of images, by the image's SHA-256."""
-        self.health: dict[str, Health] = {}
+        self.health: dict[str, StoreHealth] = {}
         """The last known health of each store, for callers that must not wait for a store."""
 
-    def named(self, name: str) -> str:
+    def resolve_name(self, name: str) -> str:
         """Resolve a store name; '' means the only store. :raises BlixardError:"""
         known = ", ".join(sorted(self.paths))
         if not self.paths:
@@ -78,27 +78,27 @@ class Stores:
         return name or known
 
     @asynccontextmanager
-    async def visit(self, name: str, *, indexed: bool = True) -> AsyncIterator[Visit]:
+    async def open_store(self, name: str, *, indexed: bool = True) -> AsyncIterator[StoreHandle]:
         """Open a store for one job.
 
         :param indexed: whether to use the node's cached index instead of reading every pack's
             table.
-        :raises BlixardError: as `named`; immediately if the store is known to hang.
+        :raises BlixardError: as `resolve_name`; immediately if the store is known to hang.
         """
-        name = self.named(name)
-        visits = self._visits[name]
+        name = self.resolve_name(name)
+        visits = self._handles[name]
         mounts = _mounts_above(self.paths[name])
         # A job that is stuck in a detached mount does not mean that the new mount hangs.
-        if any(visit.hangs and began_on == mounts for visit, began_on in visits.items()):
-            raise silent(name, self.paths[name])
-        if len(visits) >= VISITS_MAX:
-            message = f"backup store {name} is already serving {VISITS_MAX} requests: try again"
+        if any(visit.is_hung and began_on == mounts for visit, began_on in visits.items()):
+            raise unresponsive_error(name, self.paths[name])
+        if len(visits) >= HANDLES_MAX:
+            message = f"backup store {name} is already serving {HANDLES_MAX} requests: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
         index = self._indexes / f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
         local_end, process_end = socket.socketpair()
         root = StorePath(self.paths[name], Connection(local_end))
-        visit = Visit(Store(name, root, index if indexed else None, owner, self._held))
+        visit = StoreHandle(OpenStore(name, root, index if indexed else None, owner, self._held_leases))
         visits[visit] = mounts
         visit.ended.add_done_callback(lambda _: visits.pop(visit))
         try:
@@ -106,7 +106,7 @@ class Stores:
                 await self._processes[name].attach(process_end)
             yield visit
         finally:
-            await visit.leave()
+            await visit.close()
 
     async def close(self) -> None:
         """End the IO processes. A hung store does not delay this."""
@@ -114,19 +114,19 @@ class Stores:
 
     async def initialise(self, name: str) -> bool:
         """Make the directory a store; return False if it already is one. :raises BlixardError:"""
-        async with self.visit(name) as visit:
+        async with self.open_store(name) as visit:
             return await visit.run(lambda store: files.initialise(store.path))
 
     async def describe(self, name: str) -> VmBackupStore:
         """Return a store's status. Write access is tested by taking a lease."""
-        id_, free, problem, health = "", 0, "", Health()
+        id_, free, problem, health = "", 0, "", StoreHealth()
         try:
-            async with self.visit(name) as visit:
+            async with self.open_store(name) as visit:
                 id_ = await visit.run(lambda store: store.directory.id)
                 free = await visit.run(lambda store: store.directory.free_bytes() or 0)
                 health = await visit.run(lambda store: read_health(store.directory))
                 self.health[name] = health
-                await visit.run(lambda store: store.take_lease(Purpose.WRITE))
+                await visit.run(lambda store: store.take_lease(LeasePurpose.WRITE))
         except BlixardError as error:
             problem = error.message
         return VmBackupStore(
@@ -143,19 +143,19 @@ class Stores:
     async def refresh_health(self, name: str) -> None:
         """Update `health`. A store that cannot be read keeps its last known value."""
         with suppress(BlixardError):
-            async with self.visit(name) as visit:
+            async with self.open_store(name) as visit:
                 self.health[visit.name] = await visit.run(lambda at: read_health(at.directory))
 
-    async def prune(self, name: str, *, tries: int = PRUNE_TRIES) -> Freed:
+    async def prune(self, name: str, *, tries: int = PRUNE_TRIES) -> PruneResult:
         """Free the chunks that no backup needs. :raises BlixardError:"""
-        async with self._pruning[self.named(name)], self.visit(name) as visit:
+        async with self._prune_locks[self.resolve_name(name)], self.open_store(name) as visit:
             for left in reversed(range(tries)):
-                if (freed := await visit.run(_pruned)) is not None:
+                if (freed := await visit.run(_try_prune)) is not None:
                     self.health[visit.name] = await visit.run(lambda at: read_health(at.directory))
                     return freed
                 if left:  # two nodes that tried at the same moment have both backed off
                     await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - only jitter
-        return Freed(hindrance="another node is pruning the store: prune it again later")
+        return PruneResult(blocker="another node is pruning the store: prune it again later")
 
 
 def _mounts_above(path: Path) -> list[str]:
@@ -169,11 +169,11 @@ def _mounts_above(path: Path) -> list[str]:
     return [id_ for id_, point in mounts if prefix.startswith(point.rstrip("/") + "/")]
 
 
-def _pruned(store: Store) -> Freed | None:
-    lease = store.take_lease(Purpose.PRUNE)
+def _try_prune(store: OpenStore) -> PruneResult | None:
+    lease = store.take_lease(LeasePurpose.PRUNE)
     try:
-        if lease.others(Purpose.PRUNE):
+        if lease.other_leases(LeasePurpose.PRUNE):
             return None
-        return Pruning(store.directory, store.pieces, lease).run()
+        return Pruner(store.directory, store.chunks, lease).run()
     finally:
-        store.release()
+        store.release_lease()

@@ -10,27 +10,27 @@ from blixard.aiokit.tasks import spawn
 
 T = TypeVar("T")
 
-AT_ONCE = 3
+CONCURRENCY = 3
 
 
-async def each(
+async def run_concurrently(
     jobs: Iterable[T],
-    do: Callable[[T], Awaitable[None]],
+    run_job: Callable[[T], Awaitable[None]],
     *,
     until: Callable[[], Coroutine[Any, Any, None]] | None = None,
 ) -> None:
-    """Run `do` for each job. The first failure cancels the other jobs and is raised.
+    """Run `run_job` for each job. The first failure cancels the other jobs and is raised.
 
     If `until` returns first, the remaining jobs are cancelled.
     """
     waiting = iter(jobs)
 
-    async def work() -> None:
+    async def worker() -> None:
         for job in waiting:
-            await do(job)
+            await run_job(job)
 
-    working = {_begun(work()) for _ in range(AT_ONCE)}
-    limit = set() if until is None else {_begun(until())}
+    working = {_start_task(worker()) for _ in range(CONCURRENCY)}
+    limit = set() if until is None else {_start_task(until())}
     tasks = working | limit
     try:
         while working and not any(task.done() for task in limit):
@@ -44,5 +44,5 @@ async def each(
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _begun(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-    return spawn(work, name="backup disk copy", on_failure=lambda _: None)  # `each` raises it
+def _start_task(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    return spawn(work, name="backup disk copy", on_failure=lambda _: None)  # `run_concurrently` raises it

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import sys
 
-OBJECTS_OF_A_START = 200_000
+GC_THRESHOLD = 200_000
 """The garbage collection threshold. With the default, collections during imports free nothing and
 take a fifth of a command's run time.
 """
@@ -13,7 +13,7 @@ take a fifth of a command's run time.
 
 def start() -> int:
     """Run the command line and return the exit code."""
-    gc.set_threshold(OBJECTS_OF_A_START)
+    gc.set_threshold(GC_THRESHOLD)
     from blixard.cli.main import main  # noqa: PLC0415 - import after setting the threshold
 
     try:

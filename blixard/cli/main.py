@@ -11,7 +11,7 @@ from typing import Any
 import typer
 
 from blixard.cli.base import encodings, failures
-from blixard.cli.base.failures import Failed, OutputLost, SomeFailed
+from blixard.cli.base.failures import CommandError, OutputError, MultiTargetError
 from blixard.cli.loader import load_root
 
 
@@ -23,19 +23,19 @@ def build() -> Any:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line and return the exit code."""
-    encodings.be_lenient()
+    encodings.tolerate_encoding_errors()
     try:
         return _run(arguments)
     except UnicodeEncodeError as error:
-        _complain(encodings.not_text(error), "")
+        _print_error(encodings.decoding_error_message(error), "")
         return failures.USAGE
-    except OutputLost as lost:
+    except OutputError as lost:
         # Discard the buffered output, so that the interpreter does not try to flush it at exit and
         # report another error.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         if isinstance(lost.error, BrokenPipeError):
             return failures.BROKEN_PIPE
-        _complain(f"cannot write the result: {lost.error.strerror}", "")
+        _print_error(f"cannot write the result: {lost.error.strerror}", "")
         return failures.FAILED
     except KeyboardInterrupt:
         return failures.INTERRUPTED
@@ -44,27 +44,27 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _run(arguments: Sequence[str] | None) -> int:
     try:
         code = build().main(args=arguments, prog_name="blixard", standalone_mode=False)
-    except Failed as failed:
-        _complain(encodings.not_text(failed) or str(failed), failed.hint)
+    except CommandError as failed:
+        _print_error(encodings.decoding_error_message(failed) or str(failed), failed.hint)
         return failed.code
-    except SomeFailed as some:
+    except MultiTargetError as some:
         for message, hint in some.messages():
-            _complain(message, hint)
+            _print_error(message, hint)
         return some.code
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)
         hint = f"{context.command_path} --help" if context else "blixard --help"
-        _complain(
+        _print_error(
             error.format_message().replace("Value error, ", "", 1), hint
         )  # strip pydantic's prefix
         return error.exit_code
     except typer.Abort:
-        _complain("aborted", "")
+        _print_error("aborted", "")
         return failures.FAILED
     return code if isinstance(code, int) else failures.OK
 
 
-def _complain(message: str, hint: str) -> None:
+def _print_error(message: str, hint: str) -> None:
     sys.stderr.write(f"blixard: error: {message}\n")
     if hint:
         sys.stderr.write(f"hint: {hint}\n")

@@ -100,7 +100,7 @@ def tls_context(credentials: Credentials) -> ssl.SSLContext:
             raise invalid("ca_file", f"{credentials.ca_file}: too large for a certificate file")
         context = ssl.create_default_context(cafile=credentials.ca_file or None)
     except (OSError, ssl.SSLError) as error:
-        raise _no_ca(credentials.ca_file, error) from error
+        raise _ca_file_error(credentials.ca_file, error) from error
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     if credentials.cert_file:
         try:
@@ -122,5 +122,5 @@ def read_ca(credentials: Credentials) -> bytes:
     return Path(credentials.ca_file).read_bytes()
 
 
-def _no_ca(path: str, error: OSError) -> BlixardError:
+def _ca_file_error(path: str, error: OSError) -> BlixardError:
     return invalid("ca_file", f"{path}: {error.strerror or error}")

@@ -30,7 +30,7 @@ def _blocking(
     return call
 
 
-def _iterating(
+def _blocking_stream(
     method: Callable[Concatenate[AsyncClient, P], AsyncGenerator[T, None]],
 ) -> Callable[Concatenate[Client, P], Generator[T, None, None]]:
     """Wrap a streaming method as a blocking generator. Closing the generator cancels the call."""
@@ -100,7 +100,7 @@ class Client:
             self._loop.close()
 
     call = _blocking(AsyncClient.call)
-    stream = _iterating(AsyncClient.stream)
+    stream = _blocking_stream(AsyncClient.stream)
 
     create_vm = _blocking(AsyncClient.create_vm)
     update_vm = _blocking(AsyncClient.update_vm)
@@ -118,10 +118,10 @@ class Client:
     import_vm = _blocking(AsyncClient.import_vm)
     foreign_domains = _blocking(AsyncClient.foreign_domains)
     discard_foreign_domain = _blocking(AsyncClient.discard_foreign_domain)
-    adopt_vm = _iterating(AsyncClient.adopt_vm)
+    adopt_vm = _blocking_stream(AsyncClient.adopt_vm)
     backup_vm = _blocking(AsyncClient.backup_vm)
     vm_backups = _blocking(AsyncClient.vm_backups)
-    verify_vm_backups = _iterating(AsyncClient.verify_vm_backups)
+    verify_vm_backups = _blocking_stream(AsyncClient.verify_vm_backups)
     delete_vm_backups = _blocking(AsyncClient.delete_vm_backups)
     restore_vm = _blocking(AsyncClient.restore_vm)
     restore_vm_disk = _blocking(AsyncClient.restore_vm_disk)
@@ -131,20 +131,20 @@ class Client:
     list_vms = _blocking(AsyncClient.list_vms)
     vm = _blocking(AsyncClient.vm)
     wait_vm = _blocking(AsyncClient.wait_vm)
-    console = _iterating(AsyncClient.console)
-    open_console = _iterating(AsyncClient.open_console)
-    exec_vm = _iterating(AsyncClient.exec_vm)
+    console = _blocking_stream(AsyncClient.console)
+    open_console = _blocking_stream(AsyncClient.open_console)
+    exec_vm = _blocking_stream(AsyncClient.exec_vm)
     copy_to_vm = _blocking(AsyncClient.copy_to_vm)
     copy_from_vm = _blocking(AsyncClient.copy_from_vm)
     copy_directory_to_vm = _blocking(AsyncClient.copy_directory_to_vm)
     copy_directory_from_vm = _blocking(AsyncClient.copy_directory_from_vm)
-    open_display = _iterating(AsyncClient.open_display)
+    open_display = _blocking_stream(AsyncClient.open_display)
 
     migrate_vm = _blocking(AsyncClient.migrate_vm)
     operations = _blocking(AsyncClient.operations)
     operation = _blocking(AsyncClient.operation)
     wait_operation = _blocking(AsyncClient.wait_operation)
-    follow_operation = _iterating(AsyncClient.follow_operation)
+    follow_operation = _blocking_stream(AsyncClient.follow_operation)
     cancel_operation = _blocking(AsyncClient.cancel_operation)
     resolve_operation = _blocking(AsyncClient.resolve_operation)
     recover_vm = _blocking(AsyncClient.recover_vm)
@@ -164,9 +164,9 @@ class Client:
     wait_snapshot = _blocking(AsyncClient.wait_snapshot)
 
     upload_image = _blocking(AsyncClient.upload_image)
-    share_image = _iterating(AsyncClient.share_image)
-    fetch_image = _iterating(AsyncClient.fetch_image)
-    verify_image = _iterating(AsyncClient.verify_image)
+    share_image = _blocking_stream(AsyncClient.share_image)
+    fetch_image = _blocking_stream(AsyncClient.fetch_image)
+    verify_image = _blocking_stream(AsyncClient.verify_image)
     export_image = _blocking(AsyncClient.export_image)
     apply_image = _blocking(AsyncClient.apply_image)
     images = _blocking(AsyncClient.images)
@@ -179,7 +179,7 @@ class Client:
     drop_image_copy = _blocking(AsyncClient.drop_image_copy)
     image_copies = _blocking(AsyncClient.image_copies)
     image_transfers = _blocking(AsyncClient.image_transfers)
-    watch_image_transfers = _iterating(AsyncClient.watch_image_transfers)
+    watch_image_transfers = _blocking_stream(AsyncClient.watch_image_transfers)
     cancel_image_transfer = _blocking(AsyncClient.cancel_image_transfer)
     image_rules = _blocking(AsyncClient.image_rules)
     set_image_rules = _blocking(AsyncClient.set_image_rules)
@@ -218,7 +218,7 @@ class Client:
     transport_status = _blocking(AsyncClient.transport_status)
     locate_member = _blocking(AsyncClient.locate_member)
 
-    audit_events = _iterating(AsyncClient.audit_events)
+    audit_events = _blocking_stream(AsyncClient.audit_events)
     verify_audit = _blocking(AsyncClient.verify_audit)
 
     status = _blocking(AsyncClient.status)

@@ -32,7 +32,7 @@ class Caller:
     """
 
     def __init__(self, wire: Endpoint, retry: RetryPolicy) -> None:
-        self._wire = wire
+        self._transport = wire
         self._retry = retry
 
     async def unary(
@@ -53,7 +53,7 @@ class Caller:
         request_id = request_id or draw_request_id()
         while True:
             try:
-                return await self._wire.unary(
+                return await self._transport.unary(
                     method,
                     request,
                     request_id=request_id,
@@ -85,7 +85,7 @@ class Caller:
         started = False
         while True:
             try:
-                items = self._wire.stream(
+                items = self._transport.stream(
                     method,
                     request,
                     request_id=request_id,
@@ -104,7 +104,7 @@ class Caller:
 
     async def close(self) -> None:
         """Close the transport."""
-        await self._wire.close()
+        await self._transport.close()
 
 
 class _Attempts:

@@ -20,7 +20,7 @@ def open_wire(address: Address, credentials: Credentials) -> Endpoint:
     certified = credentials.cert_file and address.scheme in {"https", "quic"}
     if address.is_tls and not credentials.token and not certified:
         raise invalid("token", f"{address} requires an API token")
-    return _WIRES[address.scheme](address, credentials)
+    return _OPENERS[address.scheme](address, credentials)
 
 
 def check_searches(addresses: Iterable[Address], credentials: Credentials) -> None:
@@ -35,7 +35,7 @@ def check_searches(addresses: Iterable[Address], credentials: Credentials) -> No
             raise invalid("ca_file", f"{address} requires the cluster's CA certificate")
 
 
-def _http(address: Address, credentials: Credentials) -> Endpoint:
+def _open_http(address: Address, credentials: Credentials) -> Endpoint:
     from blixard.transport.http.client import HttpClient  # noqa: PLC0415
 
     if address.is_unix:
@@ -49,7 +49,7 @@ def _http(address: Address, credentials: Credentials) -> Endpoint:
     )
 
 
-def _grpc(address: Address, credentials: Credentials) -> Endpoint:
+def _open_grpc(address: Address, credentials: Credentials) -> Endpoint:
     from blixard.transport.grpc.client import GrpcClient  # noqa: PLC0415
 
     if address.is_unix:
@@ -63,13 +63,13 @@ def _grpc(address: Address, credentials: Credentials) -> Endpoint:
     )
 
 
-def _quic(address: Address, credentials: Credentials) -> Endpoint:
+def _open_quic(address: Address, credentials: Credentials) -> Endpoint:
     from blixard.client.quic import QuicCaller  # noqa: PLC0415
 
     return QuicCaller(address, credentials)
 
 
-def _ssh(address: Address, credentials: Credentials) -> Endpoint:
+def _open_ssh(address: Address, credentials: Credentials) -> Endpoint:
     from blixard.transport.http.client import HttpClient  # noqa: PLC0415
 
     try:
@@ -79,15 +79,15 @@ def _ssh(address: Address, credentials: Credentials) -> Endpoint:
             "endpoint",
             f"{address} needs the Python package paramiko ({error}): pip install paramiko",
         ) from error
-    return HttpClient.through(Tunnel(address), str(address), caller=credentials.caller)
+    return HttpClient.from_dialler(Tunnel(address), str(address), caller=credentials.caller)
 
 
-_WIRES: dict[str, Callable[[Address, Credentials], Endpoint]] = {
-    "unix": _http,
-    "https": _http,
-    "grpc+unix": _grpc,
-    "grpc": _grpc,
-    "quic": _quic,
-    "ssh": _ssh,
+_OPENERS: dict[str, Callable[[Address, Credentials], Endpoint]] = {
+    "unix": _open_http,
+    "https": _open_http,
+    "grpc+unix": _open_grpc,
+    "grpc": _open_grpc,
+    "quic": _open_quic,
+    "ssh": _open_ssh,
 }
 """Maps each address scheme to the function that opens its transport."""

@@ -25,7 +25,7 @@ DEPTH_MAX = 100
 """Maximum directory depth of a path from a guest."""
 
 _MODE_MASK = 0o777  # never copy the set-user-ID, set-group-ID or sticky bit
-_SPECIAL = "is not a regular file, directory or link"
+_SPECIAL_FILE = "is not a regular file, directory or link"
 _Parts = tuple[str, ...]
 
 
@@ -55,7 +55,7 @@ def pack(directory: Path, archive: Path) -> DirectoryCopy:
             for path, name in _walk(directory.resolve(), ".", archive.parent.resolve()):
                 member = tar.gettarinfo(path, name)
                 if member is None or member.isdev():  # type: ignore[redundant-expr]
-                    left_out.append(f"{_shown(name[2:])} {_SPECIAL}")
+                    left_out.append(f"{_quote(name[2:])} {_SPECIAL_FILE}")
                     continue
                 member.mode &= _MODE_MASK
                 member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
@@ -71,12 +71,12 @@ def pack(directory: Path, archive: Path) -> DirectoryCopy:
     return DirectoryCopy(files=files, size_bytes=size, left_out=tuple(left_out))
 
 
-def _walk(path: Path, name: str, but: Path) -> Iterator[tuple[Path, str]]:
+def _walk(path: Path, name: str, exclude: Path) -> Iterator[tuple[Path, str]]:
     yield path, name
     if stat.S_ISDIR(path.lstat().st_mode):
         for inner in sorted(path.iterdir()):
-            if inner != but:
-                yield from _walk(inner, f"{name}/{inner.name}", but)
+            if inner != exclude:
+                yield from _walk(inner, f"{name}/{inner.name}", exclude)
 
 
 def workplace(target: Path) -> Path:
@@ -106,19 +106,19 @@ def unpack(archive: Path, place: Path, target: Path) -> DirectoryCopy:
         raise invalid("path", f"{target} is not a directory")
     try:
         with tarfile.open(archive, "r:") as tar:
-            contents = _Unpacking(tar, new).run()
-        moves = list(_moves(new, target)) if target.is_dir() else [(new, target)]
+            contents = _Unpacker(tar, new).run()
+        moves = list(_merge_renames(new, target)) if target.is_dir() else [(new, target)]
         for source, destination in moves:
             source.replace(destination)
     except (tarfile.TarError, ValueError, OverflowError, RecursionError) as error:
-        raise _hostile(f"is not a readable archive ({_shown(str(error))})") from error
+        raise _unsafe_archive_error(f"is not a readable archive ({_quote(str(error))})") from error
     except OSError as error:
-        what = _shown(str(error.filename or target).replace(str(new), str(target)))
+        what = _quote(str(error.filename or target).replace(str(new), str(target)))
         raise invalid("path", f"cannot write {what}: {error.strerror}") from error
     return contents
 
 
-class _Unpacking:
+class _Unpacker:
     """Unpacks one archive into a directory that does not exist yet."""
 
     def __init__(self, tar: tarfile.TarFile, root: Path) -> None:
@@ -126,56 +126,56 @@ class _Unpacking:
         self._directories: set[_Parts] = set()
         self._files: set[_Parts] = set()
         self._links: dict[_Parts, str] = {}
-        self._left_out: list[str] = []
+        self._skipped: list[str] = []
         self._size = 0
 
     def run(self) -> DirectoryCopy:
         for member in self._tar:
-            self._take(member, _parts(member.name))
-        self._directory((), 0o777)
+            self._extract_member(member, _split_path(member.name))
+        self._make_directory((), 0o777)
         for parts, target in self._links.items():
             self._root.joinpath(*parts).symlink_to(target)
         files = len(self._files) + len(self._links)
-        return DirectoryCopy(files=files, size_bytes=self._size, left_out=tuple(self._left_out))
+        return DirectoryCopy(files=files, size_bytes=self._size, left_out=tuple(self._skipped))
 
-    def _take(self, member: tarfile.TarInfo, parts: _Parts) -> None:
+    def _extract_member(self, member: tarfile.TarInfo, parts: _Parts) -> None:
         mode, path = member.mode & _MODE_MASK, self._root.joinpath(*parts)
-        shown = _shown("/".join(parts))
+        shown = _quote("/".join(parts))
         if member.isdir():
-            self._directory(parts, mode)
+            self._make_directory(parts, mode)
             return
         if not parts or parts in self._files or parts in self._links or parts in self._directories:
-            raise _hostile(f"contains {shown} twice")
-        self._directory(parts[:-1], 0o777)
+            raise _unsafe_archive_error(f"contains {shown} twice")
+        self._make_directory(parts[:-1], 0o777)
         if member.issparse():  # never requested, and the holes could be of any size
-            raise _hostile(f"contains {shown} as a sparse file")
+            raise _unsafe_archive_error(f"contains {shown} as a sparse file")
         if member.isreg():
-            self._write(member, path, mode)
+            self._write_file(member, path, mode)
             self._files.add(parts)
-        elif member.islnk() and (other := _parts(member.linkname)) in self._files:
+        elif member.islnk() and (other := _split_path(member.linkname)) in self._files:
             path.hardlink_to(self._root.joinpath(*other))
             self._files.add(parts)
         elif member.issym() and _stays_inside(parts, member.linkname):
             self._links[parts] = member.linkname
         elif member.issym() or member.islnk():
-            to = _shown(member.linkname)
-            self._left_out.append(f"{shown} is a link to {to}, which may be outside the directory")
+            to = _quote(member.linkname)
+            self._skipped.append(f"{shown} is a link to {to}, which may be outside the directory")
         else:
-            self._left_out.append(f"{shown} {_SPECIAL}")
+            self._skipped.append(f"{shown} {_SPECIAL_FILE}")
 
-    def _directory(self, parts: _Parts, mode: int) -> None:
+    def _make_directory(self, parts: _Parts, mode: int) -> None:
         if parts in self._directories:
             return
         if parts in self._files or parts in self._links:
-            raise _hostile(
-                f"contains files below {_shown('/'.join(parts))}, which is not a directory"
+            raise _unsafe_archive_error(
+                f"contains files below {_quote('/'.join(parts))}, which is not a directory"
             )
         if parts:
-            self._directory(parts[:-1], 0o777)
+            self._make_directory(parts[:-1], 0o777)
         self._root.joinpath(*parts).mkdir(mode | stat.S_IRWXU)
         self._directories.add(parts)
 
-    def _write(self, member: tarfile.TarInfo, path: Path, mode: int) -> None:
+    def _write_file(self, member: tarfile.TarInfo, path: Path, mode: int) -> None:
         source = self._tar.extractfile(member)
         assert source is not None, "a regular file has content"
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
@@ -188,12 +188,12 @@ class _Unpacking:
         self._size += member.size
 
 
-def _parts(name: str) -> _Parts:
+def _split_path(name: str) -> _Parts:
     parts = tuple(part for part in name.split("/") if part not in {"", "."})
     if name.startswith("/") or ".." in parts:
-        raise _hostile(f"contains the path {_shown(name)}, which leads outside the directory")
+        raise _unsafe_archive_error(f"contains the path {_quote(name)}, which leads outside the directory")
     if len(parts) > DEPTH_MAX:
-        raise _hostile(f"contains a path that is more than {DEPTH_MAX} directories deep")
+        raise _unsafe_archive_error(f"contains a path that is more than {DEPTH_MAX} directories deep")
     return parts
 
 
@@ -209,7 +209,7 @@ def _stays_inside(link: _Parts, target: str) -> bool:
     return relative and ".." not in down and len(parts) - len(down) < len(link)
 
 
-def _moves(new: Path, target: Path) -> Iterator[tuple[Path, Path]]:
+def _merge_renames(new: Path, target: Path) -> Iterator[tuple[Path, Path]]:
     """Yield the renames that merge one directory into another."""
     for source in sorted(new.iterdir()):
         dest = target / source.name
@@ -218,11 +218,11 @@ def _moves(new: Path, target: Path) -> Iterator[tuple[Path, Path]]:
             continue
         directories = [stat.S_ISDIR(path.lstat().st_mode) for path in (source, dest)]
         if all(directories):
-            yield from _moves(source, dest)
+            yield from _merge_renames(source, dest)
         elif any(directories):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{_shown(str(dest))} is a directory on one side, and a file or a link on the "
+                f"{_quote(str(dest))} is a directory on one side, and a file or a link on the "
                 "other: nothing was copied",
                 field="path",
             )
@@ -230,12 +230,12 @@ def _moves(new: Path, target: Path) -> Iterator[tuple[Path, Path]]:
             yield source, dest
 
 
-def _shown(name: str) -> str:
+def _quote(name: str) -> str:
     """Format a name from a guest, escaping terminal control characters."""
     return repr(name[:300])
 
 
-def _hostile(problem: str) -> BlixardError:
+def _unsafe_archive_error(problem: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION, f"the data from the guest {problem}: nothing was copied"
     )

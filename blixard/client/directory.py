@@ -20,26 +20,26 @@ class Directory:
     def __init__(
         self, given: Sequence[Address], search: Search, now: Callable[[], float] = time.monotonic
     ) -> None:
-        self._given = tuple(given)
+        self._configured = tuple(given)
         self._search = search
         self._now = now
-        self._found: dict[Address, tuple[Found, float]] = {}
-        self._told: tuple[Address, ...] = ()
+        self._discovered: dict[Address, tuple[Found, float]] = {}
+        self._member_addresses: tuple[Address, ...] = ()
 
     @property
     def known(self) -> tuple[Address, ...]:
         """The endpoints known without a new lookup, excluding the discovery addresses."""
         known: list[Address] = []
-        for address in self._given:
+        for address in self._configured:
             if address.is_search:
-                known += self._found[address][0].addresses if address in self._found else ()
+                known += self._discovered[address][0].addresses if address in self._discovered else ()
             else:
                 known.append(address)
-        return tuple(dict.fromkeys([*known, *self._told]))
+        return tuple(dict.fromkeys([*known, *self._member_addresses]))
 
     def told(self, addresses: Sequence[Address]) -> None:
         """Record the member addresses that a node has reported."""
-        self._told = tuple(addresses)
+        self._member_addresses = tuple(addresses)
 
     async def endpoints(self) -> tuple[Address, ...]:
         """Return all endpoints, repeating any lookup whose result has expired.
@@ -47,7 +47,7 @@ class Directory:
         :raises BlixardError: a lookup's error, if no endpoint is known.
         """
         failure: BlixardError | None = None
-        for address in self._given:
+        for address in self._configured:
             if not address.is_search or self._is_fresh(address):
                 continue
             try:
@@ -55,13 +55,13 @@ class Directory:
             except BlixardError as error:
                 failure = error  # the earlier result may still be valid
             else:
-                self._found[address] = (found, self._now())
+                self._discovered[address] = (found, self._now())
         if not self.known and failure is not None:
             raise failure
         return self.known
 
     def _is_fresh(self, address: Address) -> bool:
-        if address not in self._found:
+        if address not in self._discovered:
             return False
-        found, at = self._found[address]
+        found, at = self._discovered[address]
         return self._now() < at + found.seconds

@@ -28,14 +28,14 @@ class FileTarget:
         self._path = path
         self._overwrite = overwrite
         if not overwrite and os.path.lexists(path):
-            raise self._exists()
+            raise self._exists_error()
         self._temporary = path.with_name(f".{path.name[:100]}.{secrets.token_hex(8)}")
         try:
             self._fd = os.open(
                 self._temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode
             )
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._write_error(error) from error
         self._sha256 = hashlib.sha256()
         self.size = 0
 
@@ -52,7 +52,7 @@ class FileTarget:
             try:
                 count = os.pwrite(self._fd, rest, self.size)
             except OSError as error:
-                raise self._failed(error) from error
+                raise self._write_error(error) from error
             self.size += count
             rest = rest[count:]
 
@@ -77,9 +77,9 @@ class FileTarget:
                 self._path.hardlink_to(self._temporary)
             sync_directory(self._path.parent)
         except FileExistsError as error:
-            raise self._exists() from error
+            raise self._exists_error() from error
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._write_error(error) from error
         self.discard()
 
     def discard(self) -> None:
@@ -89,8 +89,8 @@ class FileTarget:
             os.close(self._fd)
             self._fd = -1
 
-    def _exists(self) -> BlixardError:
+    def _exists_error(self) -> BlixardError:
         return BlixardError(Code.ALREADY_EXISTS, f"{self._path} already exists", field="path")
 
-    def _failed(self, error: OSError) -> BlixardError:
+    def _write_error(self, error: OSError) -> BlixardError:
         return invalid("path", f"cannot write {self._path}: {error.strerror}")

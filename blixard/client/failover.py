@@ -51,11 +51,11 @@ class Failover:
     ) -> None:
         self._directory = Directory(addresses, search)
         self._preference = Preference()
-        self._open_wire = open_wire
-        self._wires = {address: open_wire(address) for address in self._directory.known}
-        self._asks_members = ask_members
-        self._asked_at = -math.inf
-        self._asking: asyncio.Task[None] | None = None
+        self._open_transport = open_wire
+        self._transports = {address: open_wire(address) for address in self._directory.known}
+        self._discovers_members = ask_members
+        self._refreshed_at = -math.inf
+        self._refresh_task: asyncio.Task[None] | None = None
 
     @property
     def addresses(self) -> Sequence[Address]:
@@ -75,15 +75,15 @@ class Failover:
         until = deadline_after(timeout)
         failures: list[BlixardError] = []
         repeatable = method.effect is not Effect.LOCAL and body is None
-        for address in await self._places(until, repeatable=repeatable):
+        for address in await self._candidates(until, retryable=repeatable):
             try:
-                reply = await self._wire(address).unary(
+                reply = await self._transport_for(address).unary(
                     method, request, request_id=request_id, timeout=seconds_until(until), body=body
                 )
             except BlixardError as error:
-                failures.append(self._elsewhere(address, error))
+                failures.append(self._raise_unless_retryable(address, error))
             else:
-                self._answered(address)
+                self._record_reply(address)
                 return reply
         raise summary(failures)
 
@@ -100,10 +100,10 @@ class Failover:
         until = deadline_after(timeout)
         failures: list[BlixardError] = []
         repeatable = method.effect is not Effect.LOCAL and inputs is None
-        for address in await self._places(until, repeatable=repeatable):
+        for address in await self._candidates(until, retryable=repeatable):
             started = False
             try:
-                items = self._wire(address).stream(
+                items = self._transport_for(address).stream(
                     method,
                     request,
                     request_id=request_id,
@@ -113,11 +113,11 @@ class Failover:
                 async with aclosing(items):
                     async for item in items:
                         if not started:
-                            self._answered(address)
+                            self._record_reply(address)
                         started = True
                         yield item
             except BlixardError as error:
-                failures.append(self._elsewhere(address, error))
+                failures.append(self._raise_unless_retryable(address, error))
                 if started:
                     raise
             else:
@@ -126,39 +126,39 @@ class Failover:
 
     async def close(self) -> None:
         """As Endpoint.close."""
-        if self._asking is not None:
-            self._asking.cancel()
-            await asyncio.wait([self._asking])
-        for wire in self._wires.values():
+        if self._refresh_task is not None:
+            self._refresh_task.cancel()
+            await asyncio.wait([self._refresh_task])
+        for wire in self._transports.values():
             await wire.close()
 
-    async def _places(self, until: float | None, *, repeatable: bool) -> Sequence[Address]:
+    async def _candidates(self, deadline: float | None, *, retryable: bool) -> Sequence[Address]:
         """Return the endpoints to try for a call, in order."""
         order = self._preference.order(await self._directory.endpoints())
-        if repeatable or len(order) == 1:
+        if retryable or len(order) == 1:
             return order
         if not self._preference.certain:
-            await self.unary(_PROBE, r.HealthCheckRequest(), timeout=seconds_until(until))
+            await self.unary(_PROBE, r.HealthCheckRequest(), timeout=seconds_until(deadline))
         return self._preference.order(order)[:1]
 
-    def _wire(self, address: Address) -> Endpoint:
-        if address not in self._wires:
-            self._wires[address] = self._open_wire(address)
-        return self._wires[address]
+    def _transport_for(self, address: Address) -> Endpoint:
+        if address not in self._transports:
+            self._transports[address] = self._open_transport(address)
+        return self._transports[address]
 
-    def _answered(self, address: Address) -> None:
+    def _record_reply(self, address: Address) -> None:
         """Record that an endpoint responded, and refresh the member list from it if that is due."""
         self._preference.answered(address)
         now = asyncio.get_running_loop().time()
-        if self._asks_members and not address.is_unix and now >= self._asked_at + MEMBERS_SECONDS:
-            self._asked_at = now
-            self._asking = spawn(self._learn(address), name="members", on_failure=lambda _: None)
+        if self._discovers_members and not address.is_unix and now >= self._refreshed_at + MEMBERS_SECONDS:
+            self._refreshed_at = now
+            self._refresh_task = spawn(self._refresh_members(address), name="members", on_failure=lambda _: None)
 
-    async def _learn(self, address: Address) -> None:
+    async def _refresh_members(self, address: Address) -> None:
         with suppress(BlixardError):  # the token may lack permission to list members
-            self._directory.told(await ask_members(address, self._wire(address)))
+            self._directory.told(await ask_members(address, self._transport_for(address)))
 
-    def _elsewhere(self, address: Address, error: BlixardError) -> BlixardError:
+    def _raise_unless_retryable(self, address: Address, error: BlixardError) -> BlixardError:
         """Return `error` if another endpoint might succeed; otherwise raise it."""
         denied = error.code is Code.PERMISSION_DENIED and address.is_unix
         unreached = error.code is Code.UNAVAILABLE or error.field == "endpoint" or denied

@@ -14,7 +14,7 @@ T = TypeVar("T")
 _Queue: TypeAlias = "asyncio.Queue[tuple[T] | Exception | None]"
 """A stream's items, each wrapped in a tuple, followed by the final error or None."""
 
-_AHEAD = 16
+_READ_AHEAD = 16
 """Number of stream items that are read ahead of the consumer."""
 
 
@@ -46,7 +46,7 @@ class LoopThread:
 
         The task reads a few items ahead. Closing this generator cancels the task.
         """
-        queue: _Queue[T] = asyncio.Queue(_AHEAD)
+        queue: _Queue[T] = asyncio.Queue(_READ_AHEAD)
         pump: Future[None] = asyncio.run_coroutine_threadsafe(_pump(make, queue), self._loop)
         try:
             while (item := self.run(queue.get())) is not None:

@@ -15,7 +15,7 @@ from blixard.client.caller import Body
 from blixard.client.source_files import Slice, whole_file
 from blixard.client.upload import CHUNK_BYTES, FileBody, Progress
 from blixard.foreign_vms import reading, tar_headers, upload
-from blixard.foreign_vms.machine import Machine, Part, base_name, words
+from blixard.foreign_vms.machine import Machine, MachineFile, base_name, sanitize
 from blixard.foreign_vms.manifest import Digests, Manifest
 from blixard.model import vm_archive
 from blixard.model.errors import invalid
@@ -29,7 +29,7 @@ class _Source(NamedTuple):
     machine: Machine
     description: Slice
     manifest: bytes | None
-    parts: Mapping[Part, Slice]
+    parts: Mapping[MachineFile, Slice]
     listed: Mapping[str, Slice]
 
 
@@ -79,26 +79,26 @@ async def body_of(
     def pack() -> Body:
         plain = FileBody(path, progress)
         content = Slice(path, 0, plain.size_bytes)
-        if tar_headers.first_name(content.read(0, vm_archive.BLOCK_BYTES)) is not None:
-            members = _members(content)
-            described = _named(members, ".ovf")
+        if tar_headers.first_member_name(content.read(0, vm_archive.BLOCK_BYTES)) is not None:
+            members = _archive_members(content)
+            described = _members_with_suffix(members, ".ovf")
             if not described:
-                return (_head_of_export(members) if dry_run else None) or plain
-            source = _in_archive(path, described[0], members, root_disk)
+                return (_verified_export_head(members) if dry_run else None) or plain
+            source = _source_from_archive(path, described[0], members, root_disk)
         elif path.suffix.lower() in _DISK_SUFFIXES:
             raise invalid("path", f"{path} is a disk, not a VM: {reading.BARE_DISK_REMEDY}")
         elif path.suffix.lower() in reading.SUFFIXES or _is_text(content):
-            machine = reading.read(_small(content), root_disk)
-            source = _in_directory(content, machine, _beside(path, machine, directories, files))
+            machine = reading.read(_read_small_file(content), root_disk)
+            source = _source_from_directory(content, machine, _find_files(path, machine, directories, files))
         else:
             return plain
         _verify(source, parts=dry_run)
-        return Packing(tuple(_packed(source, dry_run)), progress)
+        return Packing(tuple(_pack_source(source, dry_run)), progress)
 
     return await in_thread(pack)
 
 
-def _members(archive: Slice) -> dict[str, Slice]:
+def _archive_members(archive: Slice) -> dict[str, Slice]:
     """Return the files in a tar archive, keyed by path."""
     return {
         member.name: Slice(archive.path, member.offset, member.size)
@@ -106,7 +106,7 @@ def _members(archive: Slice) -> dict[str, Slice]:
     }
 
 
-def _head_of_export(members: Mapping[str, Slice]) -> Body | None:
+def _verified_export_head(members: Mapping[str, Slice]) -> Body | None:
     """Verify the disk in an `export_vm` archive, and return the part of the archive before it.
 
     Return None for other archives.
@@ -127,46 +127,46 @@ def _is_text(file: Slice) -> bool:
     return wide or (bool(head) and not any(byte < 9 for byte in head))
 
 
-def _small(file: Slice) -> bytes:
+def _read_small_file(file: Slice) -> bytes:
     """Read a description or a manifest, up to one byte over the limit so that excess is
     rejected.
     """
     return file.read(0, reading.DESCRIPTION_MAX + 1)
 
 
-def _named(members: Mapping[str, Slice], suffix: str) -> list[Slice]:
+def _members_with_suffix(members: Mapping[str, Slice], suffix: str) -> list[Slice]:
     return [member for name, member in members.items() if name.lower().endswith(suffix)]
 
 
-def _in_archive(
+def _source_from_archive(
     path: Path, description: Slice, members: Mapping[str, Slice], root_disk: str
 ) -> _Source:
-    machine = reading.read(_small(description), root_disk)
+    machine = reading.read(_read_small_file(description), root_disk)
     by_name = {base_name(name): member for name, member in members.items()}
     parts = {}
     for part in machine.parts:
         name = next((name for name in part.file_names if name in by_name), None)
         if name is None:
-            why = f"{path} does not contain {words(part.file_name)}, the file of disk {part.label}"
+            why = f"{path} does not contain {sanitize(part.file_name)}, the file of disk {part.label}"
             raise invalid("path", f"{why}: the archive may be truncated")
         if sum(base_name(other) == name for other in members) > 1:
             raise invalid(
-                "path", f"{path} contains several files named {words(name)}: keep only one"
+                "path", f"{path} contains several files named {sanitize(name)}: keep only one"
             )
         parts[part] = by_name[name]
-    manifest = next(map(_small, _named(members, ".mf")), None)
+    manifest = next(map(_read_small_file, _members_with_suffix(members, ".mf")), None)
     return _Source(machine, description, manifest, parts, by_name)
 
 
-def _in_directory(description: Slice, machine: Machine, parts: Mapping[Part, Slice]) -> _Source:
+def _source_from_directory(description: Slice, machine: Machine, parts: Mapping[MachineFile, Slice]) -> _Source:
     candidates = (description.path.with_suffix(suffix) for suffix in (".mf", ".MF"))
-    manifest = next((_small(whole_file(file)) for file in candidates if file.is_file()), None)
-    paths = (description.path.parent / name for name in _parsed(manifest).names)
+    manifest = next((_read_small_file(whole_file(file)) for file in candidates if file.is_file()), None)
+    paths = (description.path.parent / name for name in _parse_manifest(manifest).names)
     listed = {path.name: whole_file(path) for path in filter(os.path.isfile, paths)}
     return _Source(machine, description, manifest, parts, listed)
 
 
-def _parsed(data: bytes | None) -> Manifest:
+def _parse_manifest(data: bytes | None) -> Manifest:
     manifest = Manifest()
     if data is not None:
         manifest.add(data)
@@ -175,7 +175,7 @@ def _parsed(data: bytes | None) -> Manifest:
 
 def _verify(source: _Source, *, parts: bool) -> None:
     """Verify the checksums of the files that the daemon does not receive."""
-    manifest = _parsed(source.manifest)
+    manifest = _parse_manifest(source.manifest)
     of_parts = {name for part in source.parts for name in part.file_names}
     files: list[tuple[tuple[str, ...], Slice]] = [
         ((name,), file) for name, file in source.listed.items() if name not in of_parts
@@ -194,23 +194,23 @@ def _digests(file: Slice, algorithms: set[str]) -> Digests:
     return digests
 
 
-def _beside(
+def _find_files(
     path: Path, machine: Machine, directories: Sequence[Path], files: Mapping[str, Path]
-) -> dict[Part, Slice]:
+) -> dict[MachineFile, Slice]:
     """Find the files of a VM's parts. Disks are required; UEFI variables and TPM state are not."""
     labels = [part.label for part in machine.parts]
     for label in files.keys() - set(labels):
-        raise invalid("files", f"the VM has no {words(label)}; it has {', '.join(labels)}")
+        raise invalid("files", f"the VM has no {sanitize(label)}; it has {', '.join(labels)}")
     places = list(dict.fromkeys((path.parent, *directories)))
-    found: dict[Part, Slice] = {}
-    owners: dict[Path, Part] = {}
+    found: dict[MachineFile, Slice] = {}
+    owners: dict[Path, MachineFile] = {}
     for part in machine.parts:
-        file = files.get(part.label) or _look_for(part, places, path.stem)
+        file = files.get(part.label) or _find_file(part, places, path.stem)
         if file is None:
             if part in machine.disks:
                 raise invalid(
                     "path",
-                    f"{words(part.file_name)}, the file of disk {part.label}, is not in "
+                    f"{sanitize(part.file_name)}, the file of disk {part.label}, is not in "
                     f"{', '.join(map(str, places))}: give its directory (--disks DIR), or the "
                     f"file itself (--file {part.label}=PATH)",
                 )
@@ -226,15 +226,15 @@ def _beside(
     return found
 
 
-def _look_for(part: Part, places: Sequence[Path], number: str) -> Path | None:
-    """Find the file of one part in `places`, or return None.
+def _find_file(part: MachineFile, directories: Sequence[Path], number: str) -> Path | None:
+    """Find the file of one part in `directories`, or return None.
 
     :param number: the ID of a Proxmox VM, whose storage keeps its files in images/NUMBER.
     """
     below = ("", number, f"images/{number}") if number.isdecimal() else ("",)
     matches: dict[str, Path] = {}
     for name in part.file_names:
-        files = filter(os.path.exists, (place / sub / name for place in places for sub in below))
+        files = filter(os.path.exists, (place / sub / name for place in directories for sub in below))
         matches = matches or {os.path.realpath(file): file for file in files}
     if len(matches) > 1:
         raise invalid(
@@ -245,7 +245,7 @@ def _look_for(part: Part, places: Sequence[Path], number: str) -> Path | None:
     return next(iter(matches.values()), None)
 
 
-def _packed(source: _Source, dry_run: bool) -> Iterator[bytes | Slice]:
+def _pack_source(source: _Source, dry_run: bool) -> Iterator[bytes | Slice]:
     """Yield the archive in the format that `blixard.foreign_vms.upload` describes."""
     members: dict[str, bytes | Slice | None] = {
         upload.DESCRIPTION: source.description,
@@ -253,7 +253,7 @@ def _packed(source: _Source, dry_run: bool) -> Iterator[bytes | Slice]:
     }
     for index, part in enumerate(source.machine.parts):
         if dry_run and part in source.machine.disks:
-            members[f"{index}{upload.SAMPLE_SUFFIX}"] = _sample(source.parts[part]).encode()
+            members[f"{index}{upload.SAMPLE_SUFFIX}"] = _sample_disk(source.parts[part]).encode()
         else:
             members[str(index)] = source.parts.get(part)
     for name, content in members.items():
@@ -270,6 +270,6 @@ def _packed(source: _Source, dry_run: bool) -> Iterator[bytes | Slice]:
     yield vm_archive.END
 
 
-def _sample(disk: Slice) -> upload.DiskSample:
+def _sample_disk(disk: Slice) -> upload.DiskSample:
     tail = disk.read(max(0, disk.size - upload.TAIL_BYTES), upload.TAIL_BYTES)
     return upload.DiskSample(disk.size, disk.read(0, upload.HEAD_BYTES), tail)

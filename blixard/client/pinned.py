@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.endpoint import Endpoint
-from blixard.transport.showing import certificates_shown
+from blixard.transport.showing import fetch_certificates
 
 
 async def open_pinned(host: str, port: int, *, pins: Callable[[str], bool], token: str) -> Endpoint:
@@ -24,7 +24,7 @@ async def open_pinned(host: str, port: int, *, pins: Callable[[str], bool], toke
     :raises BlixardError: UNAUTHENTICATED if the listener presents no such CA, UNAVAILABLE if it is
         unreachable.
     """
-    chain, protocol = await certificates_shown(host, port)
+    chain, protocol = await fetch_certificates(host, port)
     found = [der for der in chain if pins(hashlib.sha256(der).hexdigest())]
     if not found:
         raise BlixardError(

@@ -14,7 +14,7 @@ from blixard.client.address import Address, Credentials, read_ca
 from blixard.model.errors import invalid
 from blixard.security.pki import NodeCredentials
 from blixard.transport.quic.call_client import QuicClient
-from blixard.transport.quic.connections import Connections
+from blixard.transport.quic.connections import ConnectionPool
 from blixard.transport.quic.engine import QuicEngine
 from blixard.transport.quic.ports import PeerAddress
 
@@ -26,10 +26,10 @@ class QuicCaller(QuicClient):
     """
 
     def __init__(self, address: Address, credentials: Credentials) -> None:
-        self._engine = QuicEngine(_shown(credentials))
+        self._engine = QuicEngine(_client_credentials(credentials))
         peer = PeerAddress(address.host, address.port)
         super().__init__(
-            Connections(self._engine, peer, server_name=address.host),
+            ConnectionPool(self._engine, peer, server_name=address.host),
             token=credentials.token,
             caller=credentials.caller,
         )
@@ -40,7 +40,7 @@ class QuicCaller(QuicClient):
         await self._engine.close()
 
 
-def _shown(credentials: Credentials) -> NodeCredentials:
+def _client_credentials(credentials: Credentials) -> NodeCredentials:
     if not credentials.cert_file:
         raise invalid(
             "cert_file",
@@ -55,5 +55,5 @@ def _shown(credentials: Credentials) -> NodeCredentials:
         ca_fingerprint="",
         not_after=x509.load_pem_x509_certificate(own).not_valid_after_utc,
         node_file=Path(credentials.cert_file),
-        signs=False,
+        has_ca_key=False,
     )

@@ -38,9 +38,9 @@ class Slice(NamedTuple):
                 file.seek(self.offset + at)
                 data = file.read(count)
         except OSError as error:
-            raise _unreadable(self.path, error) from error
+            raise _read_error(self.path, error) from error
         if len(data) < count:
-            raise _unusable(f"{self.path} is truncated, or shrank while it was read")
+            raise _unusable_error(f"{self.path} is truncated, or shrank while it was read")
         return data
 
     def check_unchanged(self) -> None:
@@ -54,14 +54,14 @@ class Slice(NamedTuple):
             return
         try:
             if _is_in_use(self.path):
-                raise _unusable(
+                raise _unusable_error(
                     f"{self.path} is in use: shut down its VM first, or close the program that "
                     "has it mounted or open for writing"
                 )
             if self.path.stat().st_mtime_ns != self.modified_ns:
-                raise _unusable(f"{self.path} was modified while it was read: shut down its VM")
+                raise _unusable_error(f"{self.path} was modified while it was read: shut down its VM")
         except OSError as error:
-            raise _unreadable(self.path, error) from error
+            raise _read_error(self.path, error) from error
 
 
 def whole_file(path: Path) -> Slice:
@@ -73,7 +73,7 @@ def whole_file(path: Path) -> Slice:
         with path.open("rb") as file:
             return Slice(path, 0, file.seek(0, os.SEEK_END), status.st_mtime_ns)
     except OSError as error:
-        raise _unreadable(path, error) from error
+        raise _read_error(path, error) from error
 
 
 def _is_in_use(path: Path) -> bool:
@@ -105,9 +105,9 @@ def _would_block(fd: int, kind: int, start: int, length: int) -> bool:
     return bool(_FLOCK.unpack(answer)[0] != fcntl.F_UNLCK)
 
 
-def _unusable(message: str) -> BlixardError:
+def _unusable_error(message: str) -> BlixardError:
     return BlixardError(Code.FAILED_PRECONDITION, message, field="path")
 
 
-def _unreadable(path: Path, error: OSError) -> BlixardError:
+def _read_error(path: Path, error: OSError) -> BlixardError:
     return invalid("path", f"cannot read {path}: {error.strerror}")

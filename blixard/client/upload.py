@@ -19,7 +19,7 @@ Progress = Callable[[int, int], None]
 """Called on the event loop with the bytes passed to the transport and the total bytes."""
 
 CHUNK_BYTES = 1 << 20
-_SILENCE_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 
 
 class FileBody:
@@ -72,15 +72,15 @@ class FileBody:
         reader = ThreadPoolExecutor(1, thread_name_prefix="upload")
         try:
             done = file.seek(self.offset_bytes)
-            self._report(done)
+            self._report_progress(done)
             while chunk := await loop.run_in_executor(reader, self._read, file):
                 done += len(chunk)
                 if done > self.size_bytes:
-                    raise self._changed("grew")
+                    raise self._changed_error("grew")
                 yield chunk
-                self._report(done)
+                self._report_progress(done)
             if done < self.size_bytes:
-                raise self._changed("shrank")
+                raise self._changed_error("shrank")
         finally:
             reader.submit(file.close)
             reader.shutdown(wait=False)
@@ -90,7 +90,7 @@ class FileBody:
             # Without O_NONBLOCK, opening a FIFO would wait for its writer.
             fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
         except OSError as error:
-            raise self._unreadable(error) from error
+            raise self._read_error(error) from error
         if not stat.S_ISREG(os.fstat(fd).st_mode):
             os.close(fd)
             raise invalid("path", f"{self._path} is not a regular file")
@@ -100,18 +100,18 @@ class FileBody:
         try:
             return file.read(CHUNK_BYTES)
         except OSError as error:
-            raise self._unreadable(error) from error
+            raise self._read_error(error) from error
 
-    def _report(self, done: int) -> None:
+    def _report_progress(self, done: int) -> None:
         if self._progress is not None:
             self._progress(done, self.size_bytes)
 
-    def _unreadable(self, error: OSError) -> BlixardError:
+    def _read_error(self, error: OSError) -> BlixardError:
         return invalid("path", f"cannot read {self._path}: {error.strerror}")
 
-    def _changed(self, what: str) -> BlixardError:
+    def _changed_error(self, change: str) -> BlixardError:
         return BlixardError(
-            Code.FAILED_PRECONDITION, f"{self._path} {what} while it was read", field="path"
+            Code.FAILED_PRECONDITION, f"{self._path} {change} while it was read", field="path"
         )
 
 
@@ -121,7 +121,7 @@ class StreamBody:
     def __init__(self, file: BinaryIO, progress: Progress | None = None) -> None:
         self._fd = file.fileno()
         self._progress = progress
-        self._done = 0
+        self._bytes_read = 0
 
     async def __call__(self) -> AsyncIterator[bytes]:
         """Yield the input's bytes.
@@ -129,7 +129,7 @@ class StreamBody:
         :raises BlixardError: FAILED_PRECONDITION if a failed attempt has already consumed some
             input; INVALID_ARGUMENT if the input is unreadable.
         """
-        if self._done:
+        if self._bytes_read:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 "the upload was interrupted, and a pipe cannot be read twice: start the upload "
@@ -139,15 +139,15 @@ class StreamBody:
             if chunk is not None:
                 yield chunk
                 if self._progress is not None:
-                    self._progress(self._done, 0)
+                    self._progress(self._bytes_read, 0)
 
     def _read(self) -> bytes | None:
         """Read a chunk, or return None after a short wait so that idle input can be cancelled."""
         try:
-            if not select.select([self._fd], [], [], _SILENCE_SECONDS)[0]:
+            if not select.select([self._fd], [], [], _POLL_SECONDS)[0]:
                 return None
             chunk = os.read(self._fd, CHUNK_BYTES)
         except OSError as error:
             raise invalid("path", f"cannot read the input: {error.strerror}") from error
-        self._done += len(chunk)
+        self._bytes_read += len(chunk)
         return chunk

@@ -12,7 +12,7 @@ from blixard.model.saved_text import DASHES, INVISIBLE, QUOTES, SPACES, lookalik
 
 SHOWN_MAX = 5
 # Positions of YAML syntax: the start or end of a scalar, and after a key's colon or an item's dash.
-_ODD = re.compile(
+_LOOKALIKE = re.compile(
     rf"\A(?P<first>[{QUOTES}{SPACES}{INVISIBLE}]|[{DASHES}](?=\s))"
     rf"|\A(?:-|[\w-]+:)(?P<second>[{SPACES}{INVISIBLE}])"
     rf"|(?P<last>[{SPACES}{INVISIBLE}])\Z"
@@ -21,10 +21,10 @@ _ODD = re.compile(
 
 def lookalikes(top: yaml.Node | None) -> Iterator[str]:
     """Report word-processor quotes, spaces and dashes, which YAML treats as ordinary letters."""
-    for node in nodes(top):
+    for node in walk(top):
         if not isinstance(node, yaml.ScalarNode) or node.style in {"|", ">"}:
             continue
-        found = _ODD.search(node.value)
+        found = _LOOKALIKE.search(node.value)
         odd = found and (found["first"] or found["second"] or found["last"])
         # Inside quotes, visible characters are assumed to be intentional.
         if odd and (not node.style or odd in INVISIBLE):
@@ -34,19 +34,19 @@ def lookalikes(top: yaml.Node | None) -> Iterator[str]:
             )
 
 
-def capitals(keys: Iterable[yaml.Node], known: Collection[str]) -> Iterator[str]:
+def miscased_keys(keys: Iterable[yaml.Node], known: Collection[str]) -> Iterator[str]:
     """Report keys that cloud-init recognizes only in lower case."""
     for key in distinct(keys):
         if key.value not in known and key.value.lower() in known:
             yield f"line {line(key)}: cloud-init recognizes {key.value.lower()} only in lower case"
 
 
-def twice(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
+def duplicate_keys(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
     """Report duplicate keys, because YAML parsers silently drop the first value.
 
     :param known: the keys that a message may name; any other key could be a secret.
     """
-    for node in nodes(top):
+    for node in walk(top):
         lines: dict[tuple[str, str], int] = {}
         for key, _ in entries(node):
             if (key.tag, key.value) in lines and not key.tag.endswith(":merge"):
@@ -57,7 +57,7 @@ def twice(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
             lines[key.tag, key.value] = line(key)
 
 
-def nodes(top: yaml.Node | None) -> Iterator[yaml.Node]:
+def walk(top: yaml.Node | None) -> Iterator[yaml.Node]:
     """Yield every node once, in document order."""
     left, seen = [] if top is None else [top], set[int]()
     while left:
@@ -72,6 +72,6 @@ def nodes(top: yaml.Node | None) -> Iterator[yaml.Node]:
             left += reversed(node.value)
 
 
-def first_few(problems: Iterable[str]) -> tuple[str, ...]:
+def limit_problems(problems: Iterable[str]) -> tuple[str, ...]:
     """Return the first `SHOWN_MAX` distinct problems; further problems are usually similar."""
     return tuple(dict.fromkeys(problems))[:SHOWN_MAX]

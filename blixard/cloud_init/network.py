@@ -13,13 +13,13 @@ from ipaddress import ip_interface
 import yaml
 
 from blixard.cloud_init import misread
-from blixard.cloud_init.outline import NoYaml, distinct, entries, items, line, root, value
+from blixard.cloud_init.outline import InvalidYaml, distinct, entries, items, line, parse_root, value
 from blixard.model import spelling
 from blixard.model.saved_text import unmarked, with_line_feeds
 
-_INTERFACES = re.compile(r"^[ \t]*(auto|allow-hotplug|iface|source)[ \t]+\S", re.MULTILINE)
-_WANTED = "cloud-init expects network-config YAML of version 1 or 2, and ignores this configuration"
-_METRIC = 100
+_IFUPDOWN_STANZA = re.compile(r"^[ \t]*(auto|allow-hotplug|iface|source)[ \t]+\S", re.MULTILINE)
+_EXPECTED_FORMAT = "cloud-init expects network-config YAML of version 1 or 2, and ignores this configuration"
+_ROUTE_METRIC = 100
 _MAC_KEYS = ("macaddress", "mac_address")
 _KEYS = (
     *_MAC_KEYS,
@@ -36,36 +36,36 @@ def problems(text: str) -> tuple[str, ...]:
         return ()
     text = with_line_feeds(unmarked(text))
     try:
-        top = root(text)
-    except NoYaml as error:
-        return _interfaces(text) or (f"{error}; cloud-init ignores this configuration",)
+        top = parse_root(text)
+    except InvalidYaml as error:
+        return _ifupdown_problems(text) or (f"{error}; cloud-init ignores this configuration",)
     if top is None:
         return ()
-    odd = (*misread.lookalikes(top), *_misspelled(top), *misread.twice(top, _KEYS))
-    return misread.first_few((*_ignored(text, top), *odd))
+    odd = (*misread.lookalikes(top), *_spelling_problems(top), *misread.duplicate_keys(top, _KEYS))
+    return misread.limit_problems((*_structure_problems(text, top), *odd))
 
 
-def _ignored(text: str, top: yaml.Node) -> tuple[str, ...]:
+def _structure_problems(text: str, top: yaml.Node) -> tuple[str, ...]:
     if not isinstance(top, yaml.MappingNode):
-        return _interfaces(text) or (f"line {line(top)}: {_WANTED}",)
+        return _ifupdown_problems(text) or (f"line {line(top)}: {_EXPECTED_FORMAT}",)
     config = value(top, "network") or top
-    if _is(value(config, "config"), "disabled"):
+    if _is_scalar(value(config, "config"), "disabled"):
         return ()
     version = value(config, "version")
     if version is None:
-        return (f"line {line(config)}: the version is missing; {_WANTED}",)
-    if not (_is(version, "1") or _is(version, "2")):
-        return (f"line {line(version)}: {_WANTED}",)
+        return (f"line {line(config)}: the version is missing; {_EXPECTED_FORMAT}",)
+    if not (_is_scalar(version, "1") or _is_scalar(version, "2")):
+        return (f"line {line(version)}: {_EXPECTED_FORMAT}",)
     if not version.tag.endswith(":int"):
-        return (f"line {line(version)}: the version must not be quoted; {_WANTED}",)
-    if _is(version, "1") and not isinstance(value(config, "config"), yaml.SequenceNode):
-        return (f"line {line(config)}: version 1 requires a list under config; {_WANTED}",)
+        return (f"line {line(version)}: the version must not be quoted; {_EXPECTED_FORMAT}",)
+    if _is_scalar(version, "1") and not isinstance(value(config, "config"), yaml.SequenceNode):
+        return (f"line {line(config)}: version 1 requires a list under config; {_EXPECTED_FORMAT}",)
     return ()
 
 
-def _misspelled(top: yaml.Node) -> Iterator[str]:
-    pairs = [pair for node in misread.nodes(top) for pair in entries(node)]
-    yield from misread.capitals((key for key, _ in pairs), _KEYS)
+def _spelling_problems(top: yaml.Node) -> Iterator[str]:
+    pairs = [pair for node in misread.walk(top) for pair in entries(node)]
+    yield from misread.miscased_keys((key for key, _ in pairs), _KEYS)
     for mac in distinct(mac for key, mac in pairs if key.value in _MAC_KEYS):
         if not isinstance(mac, yaml.ScalarNode):
             continue
@@ -77,15 +77,15 @@ def _misspelled(top: yaml.Node) -> Iterator[str]:
             )
 
 
-def _interfaces(text: str) -> tuple[str, ...]:
-    found = _INTERFACES.search(text)
+def _ifupdown_problems(text: str) -> tuple[str, ...]:
+    found = _IFUPDOWN_STANZA.search(text)
     if found is None:
         return ()
     number = text.count("\n", 0, found.start()) + 1
-    return (f"line {number}: this is the format of /etc/network/interfaces; {_WANTED}",)
+    return (f"line {number}: this is the format of /etc/network/interfaces; {_EXPECTED_FORMAT}",)
 
 
-def _is(node: yaml.Node | None, text: str) -> bool:
+def _is_scalar(node: yaml.Node | None, text: str) -> bool:
     return isinstance(node, yaml.ScalarNode) and node.value == text
 
 
@@ -93,15 +93,15 @@ def _is(node: yaml.Node | None, text: str) -> bool:
 def static_addresses(text: str) -> frozenset[str]:
     """Return the static IP addresses that a network-config assigns."""
     try:
-        top = root(text)
-    except NoYaml:
+        top = parse_root(text)
+    except InvalidYaml:
         return frozenset()
     config = value(top, "network") or top
-    given = _given_1(config) if _is(value(config, "version"), "1") else _given_2(config)
-    return frozenset(address for node in distinct(given) if (address := _address(node)))
+    given = _address_nodes_v1(config) if _is_scalar(value(config, "version"), "1") else _address_nodes_v2(config)
+    return frozenset(address for node in distinct(given) if (address := _parse_address(node)))
 
 
-def _given_1(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
+def _address_nodes_v1(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
     lists = distinct(
         value(device, "subnets") for device in distinct(items(value(config, "config")))
     )
@@ -109,7 +109,7 @@ def _given_1(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
         yield value(subnet, "address")
 
 
-def _given_2(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
+def _address_nodes_v2(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
     sections = distinct(section for _, section in entries(config))
     devices = distinct(device for section in sections for _, device in entries(section))
     for addresses in distinct(value(device, "addresses") for device in devices):
@@ -118,7 +118,7 @@ def _given_2(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
             yield next((key for key, _ in entries(address)), address)
 
 
-def _address(node: yaml.Node | None) -> str:
+def _parse_address(node: yaml.Node | None) -> str:
     try:
         found = ip_interface(node.value if isinstance(node, yaml.ScalarNode) else "").ip
     except ValueError:
@@ -134,7 +134,7 @@ def with_macs(text: str, macs: Mapping[str, str]) -> str:
     return any_of.sub(lambda found: macs[found[0].lower()], text)
 
 
-def by_dhcp(macs: Sequence[str]) -> str:
+def dhcp_config(macs: Sequence[str]) -> str:
     """Return a network-config that enables DHCP on every NIC.
 
     By default cloud-init brings up only one NIC. The first NIC keeps the default route, and boot
@@ -145,7 +145,7 @@ def by_dhcp(macs: Sequence[str]) -> str:
         device: dict[str, object] = {"match": {"macaddress": mac}, "dhcp4": True}
         if at:
             device |= {
-                "dhcp4-overrides": {"route-metric": _METRIC * (at + 1)},
+                "dhcp4-overrides": {"route-metric": _ROUTE_METRIC * (at + 1)},
                 "optional": True,
             }
         devices[f"card{at}"] = device

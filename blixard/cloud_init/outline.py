@@ -13,10 +13,10 @@ from blixard.model.saved_text import DASHES, INVISIBLE, SPACES, lookalike
 N = TypeVar("N", bound=yaml.Node | None)
 
 _Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # the C loader is thirty times faster
-_DEEP = "nested too deeply"
+_TOO_DEEP = "nested too deeply"
 # Lookalike characters in an indent, in place of an item's dash, or after a dash or a key's colon.
-_ODD = re.compile(rf" *(?:(?:- +)?[\w-]+:|-)?([{SPACES}{INVISIBLE}]|[{DASHES}](?= ))")
-_PLAIN = {
+_LOOKALIKE = re.compile(rf" *(?:(?:- +)?[\w-]+:|-)?([{SPACES}{INVISIBLE}]|[{DASHES}](?= ))")
+_ERROR_MESSAGES = {
     "found character that cannot start any token": (
         "a character that cannot start a YAML key or value"
     ),
@@ -27,31 +27,31 @@ _PLAIN = {
     ),
     "did not find expected '-' indicator": "a list entry is missing its dash",
 }
-_OPEN = {
+_UNCLOSED_DELIMITERS = {
     "did not find expected ',' or ']'": "bracket [",
     "did not find expected ',' or '}'": "bracket {",
     "found unexpected end of stream": "quote",
 }
 
 
-class NoYaml(Exception):
+class InvalidYaml(Exception):
     """A YAML syntax error. The message never quotes the text, which may be secret."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(f"line {line}: {problem}")
 
 
-def root(text: str) -> yaml.Node | None:
-    """Return a document's root node; None if it is empty. :raises NoYaml: naming the line."""
+def parse_root(text: str) -> yaml.Node | None:
+    """Return a document's root node; None if it is empty. :raises InvalidYaml: naming the line."""
     try:
         node: yaml.Node | None = yaml.compose(text, Loader=_Loader)
     except yaml.MarkedYAMLError as error:
-        raise _explained(text, error) from error
+        raise _explain_error(text, error) from error
     except yaml.reader.ReaderError as error:
         number = text.count("\n", 0, _offset(text, error)) + 1
-        raise NoYaml(number, "a control character, which YAML does not allow") from error
+        raise InvalidYaml(number, "a control character, which YAML does not allow") from error
     except RecursionError as error:
-        raise NoYaml(1, _DEEP) from error
+        raise InvalidYaml(1, _TOO_DEEP) from error
     _check_values(node)
     return node
 
@@ -87,7 +87,7 @@ def line(node: yaml.Node) -> int:
 
 
 def _check_values(top: yaml.Node | None) -> None:
-    """Raise NoYaml for well-formed YAML that cannot be loaded: custom tags and complex keys."""
+    """Raise InvalidYaml for well-formed YAML that cannot be loaded: custom tags and complex keys."""
     left, seen = [top], set[int]()
     while left:
         node = left.pop()
@@ -95,34 +95,34 @@ def _check_values(top: yaml.Node | None) -> None:
             continue
         seen.add(id(node))
         if node.tag.startswith("!"):
-            raise NoYaml(line(node), "unsupported YAML tag (a word that starts with !)")
+            raise InvalidYaml(line(node), "unsupported YAML tag (a word that starts with !)")
         if isinstance(node, yaml.MappingNode):
             for key, child in node.value:
                 if not isinstance(key, yaml.ScalarNode):
-                    raise NoYaml(line(key), "a value with brackets must be quoted")
+                    raise InvalidYaml(line(key), "a value with brackets must be quoted")
                 left += (key, child)
         elif isinstance(node, yaml.SequenceNode):
             left += node.value
 
 
-def _explained(text: str, error: yaml.MarkedYAMLError) -> NoYaml:
+def _explain_error(text: str, error: yaml.MarkedYAMLError) -> InvalidYaml:
     mark = error.problem_mark or error.context_mark
     at = 0 if mark is None else mark.line
     lines = text.split("\n")
     written = lines[min(at, len(lines) - 1)]
     if "\t" in written[: len(written) - len(written.lstrip())]:
-        return NoYaml(at + 1, "a tab in the indentation: YAML requires spaces")
+        return InvalidYaml(at + 1, "a tab in the indentation: YAML requires spaces")
     # A lookalike character often causes a parser error only several lines later.
     for number, earlier in enumerate(lines[: at + 1], 1):
-        if odd := _ODD.match(earlier):
-            return NoYaml(number, f"contains {lookalike(odd[1])}")
+        if odd := _LOOKALIKE.match(earlier):
+            return InvalidYaml(number, f"contains {lookalike(odd[1])}")
     problem = str(error.problem or "invalid YAML")
-    if problem in _OPEN and error.context_mark is not None:
+    if problem in _UNCLOSED_DELIMITERS and error.context_mark is not None:
         began = error.context_mark.line + 1
-        return NoYaml(at + 1, f"the {_OPEN[problem]} opened on line {began} is not closed")
+        return InvalidYaml(at + 1, f"the {_UNCLOSED_DELIMITERS[problem]} opened on line {began} is not closed")
     if "nesting" in problem:
-        problem = _DEEP
-    return NoYaml(at + 1, _PLAIN.get(problem, problem))
+        problem = _TOO_DEEP
+    return InvalidYaml(at + 1, _ERROR_MESSAGES.get(problem, problem))
 
 
 def _offset(text: str, error: yaml.reader.ReaderError) -> int:

@@ -16,14 +16,14 @@ import yaml
 
 from blixard.cloud_init import misread
 from blixard.cloud_init.first_boot import ARCHIVE, HEADER, PART_NAME, is_mime, kind_of
-from blixard.cloud_init.outline import NoYaml, distinct, entries, items, line, root, value
+from blixard.cloud_init.outline import InvalidYaml, distinct, entries, items, line, parse_root, value
 from blixard.model.saved_text import with_line_feeds
 
 # A mistyped header (`# cloud-config`, `#cloud_config`, another dash), or a header below line 1.
-_MEANT = re.compile(
+_HEADER_ATTEMPT = re.compile(
     r"^[^\w#\n]*#+[^\w#\n]*cloud[^\w\n]?_?config[^\S\n]*$", re.IGNORECASE | re.MULTILINE
 )
-_OWN = (
+_DISTINCTIVE_KEYS = (
     *("apt", "bootcmd", "ca_certs", "chpasswd", "disable_root", "disk_setup", "final_message"),
     *("fs_setup", "growpart", "mounts", "ntp", "package_reboot_if_required", "package_update"),
     *("package_upgrade", "packages", "password", "phone_home", "power_state", "preserve_hostname"),
@@ -31,9 +31,9 @@ _OWN = (
     *("ssh_pwauth", "swap", "timezone", "users", "write_files", "yum_repos"),
 )
 """Top-level keys of cloud-config that no other user-data format has."""
-_KEYS = re.compile(rf"^({'|'.join(_OWN)})[ \t]*:", re.MULTILINE)
-_AT_TOP = (*_OWN, "fqdn", "groups", "hostname", "keyboard", "locale", "manage_etc_hosts", "user")
-_OF_ITEMS = {
+_DISTINCTIVE_KEY_LINE = re.compile(rf"^({'|'.join(_DISTINCTIVE_KEYS)})[ \t]*:", re.MULTILINE)
+_TOP_LEVEL_KEYS = (*_DISTINCTIVE_KEYS, "fqdn", "groups", "hostname", "keyboard", "locale", "manage_etc_hosts", "user")
+_ITEM_KEYS = {
     "users": (
         *("gecos", "groups", "hashed_passwd", "homedir", "lock_passwd", "name", "passwd"),
         *("plain_text_passwd", "shell", "ssh_authorized_keys", "sudo", "system", "uid"),
@@ -51,15 +51,15 @@ _MIME_BOUNDARIES_MAX = 256
 
 def problems(text: str) -> tuple[str, ...]:
     """Return the problems in user-data, with line numbers. Messages never quote values."""
-    return misread.first_few(_of_parts(text) if is_mime(text) else _of_one(text))
+    return misread.limit_problems(_mime_problems(text) if is_mime(text) else _document_problems(text))
 
 
-def _of_one(text: str) -> tuple[str, ...]:
+def _document_problems(text: str) -> tuple[str, ...]:
     kind = kind_of(text)
     if not kind:
-        return _without_header(with_line_feeds(text))
+        return _missing_header_problems(with_line_feeds(text))
     if kind in {HEADER, ARCHIVE}:
-        return _judged(with_line_feeds(text), kind)
+        return _yaml_problems(with_line_feeds(text), kind)
     if kind == "#!" and not text.startswith(kind):
         return ("line 1: a script runs only if #! are its first two characters",)
     if kind == "#!" and re.match(r"[^\r\n]*\r[^\n]", text):
@@ -67,7 +67,7 @@ def _of_one(text: str) -> tuple[str, ...]:
     return ()
 
 
-def _of_parts(text: str) -> Iterator[str]:
+def _mime_problems(text: str) -> Iterator[str]:
     """Yield the problems of the MIME parts whose format cloud-init detects by the first line."""
     if _is_costly_mime(with_line_feeds(text)):
         return
@@ -83,10 +83,10 @@ def _of_parts(text: str) -> Iterator[str]:
         texts[number] = own = data.decode(errors="replace") if isinstance(data, bytes) else ""
         if part.get_content_type() == "text/plain" or kind_of(own) == HEADER:
             yield from (
-                problem if joined else f"part {number}, {problem}" for problem in _of_one(own)
+                problem if joined else f"part {number}, {problem}" for problem in _document_problems(own)
             )
     if joined and kind_of(texts[1]) == HEADER:
-        yield from _overruled(texts[1], texts[2])
+        yield from _option_conflicts(texts[1], texts[2])
 
 
 def _is_costly_mime(text: str) -> bool:
@@ -100,11 +100,11 @@ def _is_costly_mime(text: str) -> bool:
     )
 
 
-def _overruled(own: str, options: str) -> Iterator[str]:
+def _option_conflicts(user_config: str, options: str) -> Iterator[str]:
     """Report settings in the user's cloud-config that defeat the generated keys or password."""
     try:
-        top, wanted = root(with_line_feeds(own)), root(options)
-    except NoYaml:
+        top, wanted = parse_root(with_line_feeds(user_config)), parse_root(options)
+    except InvalidYaml:
         return
     if value(wanted, "password"):
         changes = value(top, "chpasswd")
@@ -121,19 +121,19 @@ def _overruled(own: str, options: str) -> Iterator[str]:
         )
 
 
-def _without_header(text: str) -> tuple[str, ...]:
-    meant = _MEANT.search(text)
-    found = meant or _KEYS.search(text)
+def _missing_header_problems(text: str) -> tuple[str, ...]:
+    meant = _HEADER_ATTEMPT.search(text)
+    found = meant or _DISTINCTIVE_KEY_LINE.search(text)
     if found is None:
         return ()
     number = text.count("\n", 0, found.start()) + 1 if meant else 1
     return (f"line {number}: cloud-init ignores this user-data unless its first line is {HEADER}",)
 
 
-def _judged(text: str, kind: str) -> tuple[str, ...]:
+def _yaml_problems(text: str, kind: str) -> tuple[str, ...]:
     try:
-        top = root(text)
-    except NoYaml as error:
+        top = parse_root(text)
+    except InvalidYaml as error:
         return (f"{error}; cloud-init ignores this user-data",)
     wanted = yaml.SequenceNode if kind == ARCHIVE else yaml.MappingNode
     odd = tuple(misread.lookalikes(top))
@@ -143,12 +143,12 @@ def _judged(text: str, kind: str) -> tuple[str, ...]:
             f"line {line(top)}: {what} must follow {kind}; cloud-init ignores this user-data",
             *odd,
         )
-    known = {*_AT_TOP, *chain(*_OF_ITEMS.values())}
-    return (*odd, *_capitals(top), *misread.twice(top, known))
+    known = {*_TOP_LEVEL_KEYS, *chain(*_ITEM_KEYS.values())}
+    return (*odd, *_miscased_keys(top), *misread.duplicate_keys(top, known))
 
 
-def _capitals(top: yaml.Node | None) -> Iterator[str]:
-    yield from misread.capitals((key for key, _ in entries(top)), _AT_TOP)
-    for name, known in _OF_ITEMS.items():
+def _miscased_keys(top: yaml.Node | None) -> Iterator[str]:
+    yield from misread.miscased_keys((key for key, _ in entries(top)), _TOP_LEVEL_KEYS)
+    for name, known in _ITEM_KEYS.items():
         keys = (key for item in distinct(items(value(top, name))) for key, _ in entries(item))
-        yield from misread.capitals(keys, known)
+        yield from misread.miscased_keys(keys, known)

@@ -135,15 +135,15 @@ def _is_label_value(text: str) -> bool:
 
 
 @dataclass(frozen=True)
-class Form:
+class StringFormat:
     """A string format: its validator and a description of the accepted values."""
 
     accepts: Callable[[str], bool]
     expected: str
 
 
-def _or_empty(form: Form) -> Form:
-    return Form(lambda text: not text or form.accepts(text), f"{form.expected}, or empty")
+def _or_empty(form: StringFormat) -> StringFormat:
+    return StringFormat(lambda text: not text or form.accepts(text), f"{form.expected}, or empty")
 
 
 def _is_subnet(text: str) -> bool:
@@ -164,46 +164,46 @@ def is_network_name(text: str) -> bool:
     return NETWORK_NAME.fullmatch(text) is not None and text not in BUILT_IN_NETWORKS
 
 
-_NAME = Form(
+_NAME = StringFormat(
     lambda text: _NODE_NAME.fullmatch(text) is not None,
     "1 to 63 lower-case letters, digits and inner hyphens",
 )
-_PATH = Form(_is_path, 'an absolute path without ".."')
-_URL = Form(_is_web_url, "an http or https URL")
+_PATH = StringFormat(_is_path, 'an absolute path without ".."')
+_URL = StringFormat(_is_web_url, "an http or https URL")
 
-_ADDRESS = Form(
+_ADDRESS = StringFormat(
     _is_address, "a connectable host:port, with IPv6 in brackets and a port other than 0"
 )
 
-FORMS = {
-    "": Form(lambda _: True, "a string"),
+FORMATS = {
+    "": StringFormat(lambda _: True, "a string"),
     "address": _ADDRESS,
     "address?": _or_empty(_ADDRESS),
-    "alpn": Form(_is_alpn, "a protocol name of 1 to 255 bytes"),
-    "bind_address": Form(
+    "alpn": StringFormat(_is_alpn, "a protocol name of 1 to 255 bytes"),
+    "bind_address": StringFormat(
         _is_bind_address, "host:port with IPv6 in brackets and a port from 0 to 65535"
     ),
-    "etcd": Form(
+    "etcd": StringFormat(
         _is_etcd_url,
         "a URL like https://HOST:2379; http is allowed only for an etcd on this host, at "
         "127.0.0.1 or localhost",
     ),
-    "group": Form(lambda text: _GROUP.fullmatch(text) is not None, "the name of a Unix group"),
-    "host": Form(is_host, "a DNS name or an IP address"),
-    "label": Form(_is_label_value, "a printable string of at most 63 characters"),
-    "interface": Form(is_interface, "the name of a network interface, at most 15 characters"),
-    "network": Form(is_network, "an IP network such as 10.0.0.0/8 without host bits"),
+    "group": StringFormat(lambda text: _GROUP.fullmatch(text) is not None, "the name of a Unix group"),
+    "host": StringFormat(is_host, "a DNS name or an IP address"),
+    "label": StringFormat(_is_label_value, "a printable string of at most 63 characters"),
+    "interface": StringFormat(is_interface, "the name of a network interface, at most 15 characters"),
+    "network": StringFormat(is_network, "an IP network such as 10.0.0.0/8 without host bits"),
     "name": _NAME,
     "name?": _or_empty(_NAME),
     "path": _PATH,
     "path?": _or_empty(_PATH),
-    "prefix": Form(
+    "prefix": StringFormat(
         lambda text: _KEY_PREFIX.fullmatch(text) is not None,
         "a path like /blixard of printable characters without spaces",
     ),
-    "subnet": Form(
+    "subnet": StringFormat(
         _is_subnet, "an IPv4 network such as 192.168.147.0/24 without host bits, /29 or larger"
     ),
-    "uri": Form(lambda text: _URI.fullmatch(text) is not None, "a URI like qemu:///system"),
+    "uri": StringFormat(lambda text: _URI.fullmatch(text) is not None, "a URI like qemu:///system"),
     "url?": _or_empty(_URL),
 }

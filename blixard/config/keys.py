@@ -14,7 +14,7 @@ import msgspec
 from msgspec import inspect
 
 from blixard.config import networks
-from blixard.config.forms import FORMS, Form, is_label_key
+from blixard.config.forms import FORMATS, StringFormat, is_label_key
 from blixard.config.settings import Settings
 from blixard.model import spelling
 
@@ -41,7 +41,7 @@ class Key:
     default: object
     description: str
     unit: str
-    form: Form
+    form: StringFormat
     choices: tuple[str, ...]
     minimum: int | None
     maximum: int | None
@@ -60,7 +60,7 @@ class Key:
         if self.kind is Kind.BOOLEAN:
             return "true or false"
         accepted = (
-            "one of " + ", ".join(map(show, self.choices)) if self.choices else self.form.expected
+            "one of " + ", ".join(map(format_value, self.choices)) if self.choices else self.form.expected
         )
         if self.kind is Kind.LIST:
             return "a list of strings" + ("" if accepted == "a string" else f", each {accepted}")
@@ -71,21 +71,21 @@ class Key:
         return accepted
 
 
-def _keys(struct: type[msgspec.Struct], prefix: tuple[str, ...]) -> Iterator[Key]:
+def _collect_keys(struct: type[msgspec.Struct], prefix: tuple[str, ...]) -> Iterator[Key]:
     info = inspect.type_info(struct)
     if not isinstance(info, inspect.StructType):
         raise TypeError(f"{struct} is not a settings group")
     for field in info.fields:
         path = (*prefix, field.name)
         if isinstance(field.type, inspect.StructType):
-            yield from _keys(field.type.cls, path)
+            yield from _collect_keys(field.type.cls, path)
         elif isinstance(field.type, inspect.Metadata):
-            yield _key(path, field, field.type)
+            yield _build_key(path, field, field.type)
         else:
             raise TypeError(f"{path} has no description")
 
 
-def _key(path: tuple[str, ...], field: inspect.Field, meta: inspect.Metadata) -> Key:
+def _build_key(path: tuple[str, ...], field: inspect.Field, meta: inspect.Metadata) -> Key:
     value = meta.type
     kinds = {
         inspect.IntType: Kind.INTEGER,
@@ -105,33 +105,33 @@ def _key(path: tuple[str, ...], field: inspect.Field, meta: inspect.Metadata) ->
         default=list(default) if isinstance(default, tuple) else default,
         description=(meta.extra_json_schema or {})["description"],
         unit=extra["unit"],
-        form=FORMS[extra["form"]],
+        form=FORMATS[extra["form"]],
         choices=tuple(map(str, item.values)) if isinstance(item, inspect.LiteralType) else (),
         minimum=value.ge if isinstance(value, inspect.IntType) else None,
         maximum=value.le if isinstance(value, inspect.IntType) else None,
     )
 
 
-KEYS: dict[str, Key] = {key.name: key for key in _keys(Settings, ())}
+KEYS: dict[str, Key] = {key.name: key for key in _collect_keys(Settings, ())}
 TABLES = frozenset(key.path[:end] for key in KEYS.values() for end in range(1, len(key.path)))
 
 
-def problem(key: Key, value: object) -> str | None:
+def validation_error(key: Key, value: object) -> str | None:
     """Return an error message that describes the valid values, or None if the value is valid."""
     if key.kind is Kind.NETWORKS:
-        return networks.problem(value)
-    if _fits(key, value):
+        return networks.validation_error(value)
+    if _is_valid(key, value):
         return None
     near = suggest(value, key.choices) if isinstance(value, str) else None
-    hint = f"; did you mean {show(near)}?" if near else ""
+    hint = f"; did you mean {format_value(near)}?" if near else ""
     if isinstance(value, list):
         near_items = [suggest(item, key.choices) for item in value if item not in key.choices]
-        named = [show(item) for item in near_items if item]
+        named = [format_value(item) for item in near_items if item]
         hint = f"; did you mean {', '.join(named)}?" if named else ""
-    return f"expected {key.expected}, got {show(value)}{hint}"
+    return f"expected {key.expected}, got {format_value(value)}{hint}"
 
 
-def _fits(key: Key, value: object) -> bool:
+def _is_valid(key: Key, value: object) -> bool:
     if key.kind is Kind.INTEGER:
         # bool is an int in Python, and not in TOML.
         if not isinstance(value, int) or isinstance(value, bool):
@@ -142,15 +142,15 @@ def _fits(key: Key, value: object) -> bool:
     if key.kind is Kind.BOOLEAN:
         return isinstance(value, bool)
     if key.kind is Kind.LIST:
-        return isinstance(value, list) and all(_fits_text(key, item) for item in value)
+        return isinstance(value, list) and all(_is_valid_string(key, item) for item in value)
     if key.kind is Kind.TABLE:
         return isinstance(value, dict) and all(
-            is_label_key(name) and _fits_text(key, item) for name, item in value.items()
+            is_label_key(name) and _is_valid_string(key, item) for name, item in value.items()
         )
-    return _fits_text(key, value)
+    return _is_valid_string(key, value)
 
 
-def _fits_text(key: Key, value: object) -> bool:
+def _is_valid_string(key: Key, value: object) -> bool:
     if not isinstance(value, str):
         return False
     return value in key.choices if key.choices else key.form.accepts(value)
@@ -159,7 +159,7 @@ def _fits_text(key: Key, value: object) -> bool:
 def parse_text(key: Key, text: str) -> object:
     """Parse an environment variable or a flag value. Lists and tables are comma separated.
 
-    Any other text is returned unchanged, for ``respelled`` to convert or ``problem`` to report.
+    Any other text is returned unchanged, for ``respelled`` to convert or ``validation_error`` to report.
     """
     if key.kind is Kind.LIST:
         return [part.strip() for part in text.split(",")] if text.strip() else []
@@ -172,13 +172,13 @@ def parse_text(key: Key, text: str) -> object:
     return text
 
 
-def suggest(word: object, known: Iterable[str], nearness: float = 0.6) -> str | None:
+def suggest(word: object, known: Iterable[str], cutoff: float = 0.6) -> str | None:
     """Return the known word closest to a mistyped word, or None if no word is close."""
-    close = difflib.get_close_matches(str(word), list(known), n=1, cutoff=nearness)
+    close = difflib.get_close_matches(str(word), list(known), n=1, cutoff=cutoff)
     return close[0] if close else None
 
 
-def unknown(path: tuple[str, ...]) -> str:
+def unknown_key_message(path: tuple[str, ...]) -> str:
     """Return the error message for an unknown key or table, given its parsed path."""
     parent, last = path[:-1], path[-1]
     siblings = sorted(
@@ -187,7 +187,7 @@ def unknown(path: tuple[str, ...]) -> str:
     elsewhere = [key.name for key in KEYS.values() if key.path[-1] == last]
     near = suggest(last.lower(), siblings) or (elsewhere[0] if len(elsewhere) == 1 else None)
     if not (near or siblings):
-        return f"unknown table {dotted(parent)}; {unknown(parent).partition('; ')[2]}"
+        return f"unknown table {dotted_key(parent)}; {unknown_key_message(parent).partition('; ')[2]}"
     return (
         f"unknown key; did you mean {near}?"
         if near
@@ -195,17 +195,17 @@ def unknown(path: tuple[str, ...]) -> str:
     )
 
 
-def dotted(path: Iterable[str]) -> str:
+def dotted_key(path: Iterable[str]) -> str:
     """Format a path as a TOML dotted key, quoting the parts that are not bare keys."""
-    return ".".join(part if re.fullmatch(r"[A-Za-z0-9_-]+", part) else show(part) for part in path)
+    return ".".join(part if re.fullmatch(r"[A-Za-z0-9_-]+", part) else format_value(part) for part in path)
 
 
-def show(value: object) -> str:
+def format_value(value: object) -> str:
     """Format a value as TOML on one line, truncated to a readable length."""
     if isinstance(value, dict):
-        text = "{" + ", ".join(f"{dotted([k])} = {show(v)}" for k, v in value.items()) + "}"
+        text = "{" + ", ".join(f"{dotted_key([k])} = {format_value(v)}" for k, v in value.items()) + "}"
     elif isinstance(value, list):
-        text = "[" + ", ".join(map(show, value)) + "]"
+        text = "[" + ", ".join(map(format_value, value)) + "]"
     elif isinstance(value, date | time):
         text = value.isoformat()
     elif isinstance(value, str | bool):

@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from blixard.config.keys import KEYS, TABLES, Kind, dotted, parse_text, problem, suggest, unknown
-from blixard.config.spellings import respelled
+from blixard.config.keys import KEYS, TABLES, Kind, dotted_key, parse_text, validation_error, suggest, unknown_key_message
+from blixard.config.spellings import normalize_value
 from blixard.config.text_files import TooLarge, read_text
 from blixard.config.toml_lines import key_lines
 from blixard.model.saved_text import NotText, lookalike, with_line_feeds
@@ -34,7 +34,7 @@ _SECTIONS = (
     "BLIXARD_HTTP_",
 )
 _POSITION = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)$")
-_UNQUOTED = re.compile(r"""[^=#"']+=\s*[\w/.][^"'#]*(#.*)?""")
+_UNQUOTED_VALUE = re.compile(r"""[^=#"']+=\s*[\w/.][^"'#]*(#.*)?""")
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class Layer:
     """The content of one source: valid values by dotted key, invalid keys, and messages."""
 
     values: dict[str, Setting] = field(default_factory=dict)
-    bad: set[str] = field(default_factory=set)
+    invalid_keys: set[str] = field(default_factory=set)
     problems: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
@@ -58,14 +58,14 @@ class Layer:
         """Validate the value of a known key, and record either the value or the problem."""
         key = KEYS[name]
         try:
-            value = respelled(key, value)
-            wrong = problem(key, value)
+            value = normalize_value(key, value)
+            wrong = validation_error(key, value)
         except SpellingError as error:
             wrong = f"expected {key.expected}: {error}"
         if wrong is None:
             self.values[name] = Setting(value, source)
         else:
-            self.bad.add(name)
+            self.invalid_keys.add(name)
             self.problems.append(f"{source}: {name}: {wrong}")
 
 
@@ -87,7 +87,7 @@ def from_file(path: Path) -> Layer:
         document = tomllib.loads(text)
         lines = key_lines(text)
     except ValueError as error:  # TOMLDecodeError, and integers too long for int()
-        layer.problems.append(_syntax_problem(path, text, str(error)))
+        layer.problems.append(_syntax_error_message(path, text, str(error)))
         return layer
     except RecursionError:
         layer.problems.append(f"{path}: nested too deeply")
@@ -101,7 +101,7 @@ def from_file(path: Path) -> Layer:
         elif key in TABLES:
             layer.problems.append(f"{source}: {name}: expected a table, written [{name}]")
         else:
-            layer.problems.append(f"{source}: {dotted(key)}: {unknown(key)}")
+            layer.problems.append(f"{source}: {dotted_key(key)}: {unknown_key_message(key)}")
     return layer
 
 
@@ -117,7 +117,7 @@ def _flatten(
             yield path, value
 
 
-def _syntax_problem(path: Path, text: str, message: str) -> str:
+def _syntax_error_message(path: Path, text: str, message: str) -> str:
     match = _POSITION.search(message)
     if match is None:
         return f"{path}: {message}"
@@ -125,16 +125,16 @@ def _syntax_problem(path: Path, text: str, message: str) -> str:
     if line is None:
         head, _, last = text.rpartition("\n")
         line, column = str(head.count("\n") + 2 if _ else 1), str(len(last) + 1)
-    return f"{path}:{line}:{column}: {message[: match.start()]}{_cause(text, line, column)}"
+    return f"{path}:{line}:{column}: {message[: match.start()]}{_syntax_hint(text, line, column)}"
 
 
-def _cause(text: str, line: str, column: str) -> str:
+def _syntax_hint(text: str, line: str, column: str) -> str:
     """Return a hint to append to a TOML syntax error, or '' if the line shows no known cause."""
     lines = text.split("\n")
     written = lines[int(line) - 1] if int(line) <= len(lines) else ""
     if odd := lookalike(written[int(column) - 1 : int(column)]):
         return f"; this is {odd}"
-    if _UNQUOTED.fullmatch(written):
+    if _UNQUOTED_VALUE.fullmatch(written):
         return (
             "; strings, sizes and durations must be quoted, and true and false must be in lower "
             "case"
@@ -156,7 +156,7 @@ def from_environment(env: Mapping[str, str]) -> Layer:
         earlier = layer.values.get(name)
         layer.put(name, parse_text(KEYS[name], env[variable]), source)
         if earlier is not None and earlier.value != layer.values[name].value:
-            layer.bad.add(name)
+            layer.invalid_keys.add(name)
             layer.problems.append(f"{source}: {name}: conflicts with {earlier.source}")
     return layer
 
@@ -171,7 +171,7 @@ def _warn_unknown(layer: Layer, variable: str) -> None:
 
 
 def from_flags(flags: Mapping[str, str]) -> Layer:
-    """Read command-line flags, given as a mapping from ``dotted.key`` to text."""
+    """Read command-line flags, given as a mapping from ``dotted_key.key`` to text."""
     layer = Layer()
     for name, text in flags.items():
         if name in KEYS:
@@ -182,7 +182,7 @@ def from_flags(flags: Mapping[str, str]) -> Layer:
             hint = (
                 f"set the complete table at once: {table.name}=key=value,key=value"
                 if table is not None and table.kind in {Kind.TABLE, Kind.NETWORKS}
-                else unknown(path)
+                else unknown_key_message(path)
             )
             layer.problems.append(f"command line: {name}: {hint}")
     return layer

@@ -10,10 +10,10 @@ from typing import Any
 
 import msgspec
 
-from blixard.config.checks import NOT_YET, RENAMED, clashes
-from blixard.config.keys import KEYS, show
+from blixard.config.checks import UNIMPLEMENTED, RENAMED_VALUES, find_conflicts
+from blixard.config.keys import KEYS, format_value
 from blixard.config.layers import Layer, Setting, from_environment, from_file, from_flags
-from blixard.config.settings import Settings, with_derived
+from blixard.config.settings import Settings, with_derived_defaults
 from blixard.model.errors import BlixardError, Code
 
 DEFAULT_PATH = Path("/etc/blixard/blixard.toml")
@@ -32,7 +32,7 @@ class ConfigError(BlixardError):
 
 
 @dataclass(frozen=True)
-class Loaded:
+class LoadedSettings:
     """The result of loading the settings.
 
     ``settings`` has every derived default filled in (node.name, sockets, image store). ``warnings``
@@ -51,7 +51,7 @@ def load(
     flags: Mapping[str, str],
     *,
     host_name: Callable[[], str] = socket.gethostname,
-) -> Loaded:
+) -> LoadedSettings:
     """Load the settings. The precedence is flags, then environment, then file, then defaults.
 
     :param path: the configuration file, which must exist, or None to read no file.
@@ -68,38 +68,38 @@ def load(
     for layer in layers:
         chosen |= layer.values
     problems = [text for layer in layers for text in layer.problems]
-    bad = {name for layer in layers for name in layer.bad}
-    settings = with_derived(_build(chosen), host_name())
-    for clash in clashes(settings):
+    bad = {name for layer in layers for name in layer.invalid_keys}
+    settings = with_derived_defaults(_build_settings(chosen), host_name())
+    for clash in find_conflicts(settings):
         # An invalid value was replaced by its default, so a conflict involving it would mislead.
         if bad.isdisjoint(clash.keys):
             sources = [chosen[key].source for key in clash.keys if key in chosen]
-            problems.append(f"{(sources or ['defaults'])[0]}: {clash.keys[0]}: {clash.text}")
+            problems.append(f"{(sources or ['defaults'])[0]}: {clash.keys[0]}: {clash.message}")
     if problems:
         raise ConfigError(tuple(problems))
     warnings = [text for layer in layers for text in layer.warnings]
     warnings += [
-        f"{setting.source}: {name} = {show(setting.value)}: {NOT_YET[name].text}"
+        f"{setting.source}: {name} = {format_value(setting.value)}: {UNIMPLEMENTED[name].warning}"
         for name, setting in chosen.items()
-        if name in NOT_YET and NOT_YET[name].asks(setting.value)
+        if name in UNIMPLEMENTED and UNIMPLEMENTED[name].is_requested(setting.value)
     ]
     warnings += [
-        f"{setting.source}: {name} = {show(setting.value)} was renamed to "
-        f"{show(RENAMED[name, setting.value])}: update the setting, because a later version will "
+        f"{setting.source}: {name} = {format_value(setting.value)} was renamed to "
+        f"{format_value(RENAMED_VALUES[name, setting.value])}: update the setting, because a later version will "
         "reject the old value"
         for name, setting in chosen.items()
-        if isinstance(setting.value, str) and (name, setting.value) in RENAMED
+        if isinstance(setting.value, str) and (name, setting.value) in RENAMED_VALUES
     ]
-    return Loaded(
+    return LoadedSettings(
         settings=settings,
         warnings=tuple(warnings),
         sources={name: setting.source for name, setting in chosen.items()},
     )
 
 
-def _build(chosen: Mapping[str, Setting]) -> Settings:
+def _build_settings(values: Mapping[str, Setting]) -> Settings:
     tree: dict[str, Any] = {}
-    for name, setting in chosen.items():
+    for name, setting in values.items():
         table = tree
         for part in KEYS[name].path[:-1]:
             table = table.setdefault(part, {})

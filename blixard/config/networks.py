@@ -5,23 +5,23 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from blixard.config.forms import FORMS, is_network_name
+from blixard.config.forms import FORMATS, is_network_name
 from blixard.model.vm import BUILT_IN_NETWORKS
 
 EXPECTED = 'a table of networks, each with its bridge, as in [networks.lan] with bridge = "br0"'
-_BARE = re.compile(r"[A-Za-z0-9_-]+")
+_BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
 
 
-def problem(value: object) -> str | None:
+def validation_error(value: object) -> str | None:
     """Return an error message for the first invalid table, or None if all tables are valid."""
     if not isinstance(value, dict):
         return f"expected {EXPECTED}"
-    found = (_problem_of_one(name, table) for name, table in value.items())
+    found = (_table_error(name, table) for name, table in value.items())
     return next((text for text in found if text is not None), None)
 
 
-def _problem_of_one(name: str, table: object) -> str | None:
-    named = name if _BARE.fullmatch(name) else repr(name)
+def _table_error(name: str, table: object) -> str | None:
+    named = name if _BARE_KEY.fullmatch(name) else repr(name)
     if name in BUILT_IN_NETWORKS:
         return f"{named}: this name belongs to a built-in network; choose another name"
     if not is_network_name(name):
@@ -36,8 +36,8 @@ def _problem_of_one(name: str, table: object) -> str | None:
             return f"{named}: unknown key {key!r}; known: bridge"
     if not isinstance(bridge := table.get("bridge"), str):
         return f'{named}: expected bridge = "br0", the name of a bridge on the host'
-    if not FORMS["interface"].accepts(bridge):
-        return f"{named}.bridge: expected {FORMS['interface'].expected}, got {bridge!r}"
+    if not FORMATS["interface"].accepts(bridge):
+        return f"{named}.bridge: expected {FORMATS['interface'].expected}, got {bridge!r}"
     return None
 
 

@@ -12,8 +12,8 @@ import sys
 from collections.abc import Iterator
 from itertools import groupby
 
-from blixard.config.checks import NOT_YET
-from blixard.config.keys import KEYS, Key, show
+from blixard.config.checks import UNIMPLEMENTED
+from blixard.config.keys import KEYS, Key, format_value
 from blixard.config.layers import CLIENT_VARIABLES, PREFIX, SHORT_VARIABLES
 
 _INTRODUCTION = (
@@ -70,16 +70,16 @@ def docs() -> str:
     for table, keys in _tables():
         head = f"## [{table}]\n\n| Key | Default | Accepts | Meaning |\n|---|---|---|---|"
         parts.append(head if table else _NETWORKS)
-        parts += [_row(key) for key in keys]
+        parts += [_format_row(key) for key in keys]
         parts.append("")
     return "\n".join(parts).rstrip() + "\n"
 
 
-def _row(key: Key) -> str:
-    mark = f" *Not yet: {NOT_YET[key.name].text}.*" if key.name in NOT_YET else ""
+def _format_row(key: Key) -> str:
+    mark = f" *Not yet: {UNIMPLEMENTED[key.name].warning}.*" if key.name in UNIMPLEMENTED else ""
     expected = key.expected.replace("|", "\\|")
     return (
-        f"| `{key.name}` | `{show(key.default)}` | {expected} | "
+        f"| `{key.name}` | `{format_value(key.default)}` | {expected} | "
         f"{key.description.replace('<', '&lt;')}{mark} |"
     )
 
@@ -102,7 +102,7 @@ def sample() -> str:
             unit = f" Unit: {key.unit}." if key.unit else ""
             choices = f" One of: {', '.join(key.choices)}." if key.choices else ""
             parts.append(f"# {key.description}{unit}{choices}")
-            parts.append(f"#{key.path[-1]} = {show(key.default)}")
+            parts.append(f"#{key.path[-1]} = {format_value(key.default)}")
     return "\n".join(parts) + "\n"
 
 

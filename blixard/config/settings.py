@@ -23,7 +23,7 @@ def _meta(
     ge: int | None = None,
     le: int | None = None,
 ) -> Meta:
-    """Return the metadata of a field. ``form`` is a key of `blixard.config.forms.FORMS`."""
+    """Return the metadata of a field. ``form`` is a key of `blixard.config.forms.FORMATS`."""
     return Meta(description=description, ge=ge, le=le, extra={"unit": unit, "form": form})
 
 
@@ -587,7 +587,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     limits: Limits = Limits()
 
 
-def with_derived(settings: Settings, host_name: str) -> Settings:
+def with_derived_defaults(settings: Settings, host_name: str) -> Settings:
     """Return the settings with every "Empty: ..." default replaced by its derived value.
 
     :param host_name: the host's short or fully qualified name, used if node.name is empty.

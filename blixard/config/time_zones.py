@@ -29,7 +29,7 @@ def zone_name(text: str) -> str:
     given = text.strip().lower().replace(" ", "_")
     if given in _UTC:
         return "UTC"
-    known = _known()
+    known = _zone_names()
     if given in known:
         return known[given]
     by_place = sorted({name for key, name in known.items() if key.endswith(f"/{given}")})
@@ -68,13 +68,13 @@ def zone_or_utc(name: str) -> tzinfo:
 
 
 @cache
-def _known() -> dict[str, str]:
+def _zone_names() -> dict[str, str]:
     """Every name of the tz database, in lower case, with the name that is stored for it.
 
     Debian 13 ships the files of old names such as US/Eastern in a separate package. They are stored
     as the zone they link to, so that every node of the cluster can load the zone.
     """
-    links, installed = _links(), available_timezones() - {"localtime"}
+    links, installed = _zone_aliases(), available_timezones() - {"localtime"}
     known = {name.lower(): name for name in installed}
     for name, target in links.items():
         current = name in installed and name.partition("/")[0] in _REGIONS
@@ -83,7 +83,7 @@ def _known() -> dict[str, str]:
     return known
 
 
-def _links() -> dict[str, str]:
+def _zone_aliases() -> dict[str, str]:
     """Return the aliases in the database's source file, each mapped to its zone."""
     for directory in TZPATH:
         with suppress(OSError):

@@ -31,88 +31,88 @@ def key_lines(text: str) -> dict[Path, int]:
     :param text: a valid TOML document. The result is undefined for an invalid document.
     """
     scanner = _Scanner(text.replace("\r\n", "\n"))
-    scanner.document()
+    scanner.scan_document()
     return scanner.lines
 
 
 class _Scanner:
     def __init__(self, text: str) -> None:
         self._text = text
-        self._at = 0
+        self._offset = 0
         self._newlines = [match.start() for match in re.finditer("\n", text)]
         self.lines: dict[Path, int] = {}
 
-    def document(self) -> None:
+    def scan_document(self) -> None:
         table: Path = ()
         self._skip_blank()
-        while self._at < len(self._text):
-            if self._text[self._at] == "[":
-                table = self._header()
+        while self._offset < len(self._text):
+            if self._text[self._offset] == "[":
+                table = self._scan_header()
             else:
-                self._pair(table)
+                self._scan_pair(table)
             self._skip_blank()
 
-    def _header(self) -> Path:
-        brackets = 2 if self._text.startswith("[[", self._at) else 1
-        self._at += brackets
-        path = self._key(())
-        self._at += brackets
+    def _scan_header(self) -> Path:
+        brackets = 2 if self._text.startswith("[[", self._offset) else 1
+        self._offset += brackets
+        path = self._scan_key(())
+        self._offset += brackets
         return path
 
-    def _pair(self, table: Path) -> None:
-        path = self._key(table)
-        self._at += 1  # the equals sign
-        self._value(path)
+    def _scan_pair(self, table: Path) -> None:
+        path = self._scan_key(table)
+        self._offset += 1  # the equals sign
+        self._scan_value(path)
 
-    def _key(self, prefix: Path) -> Path:
+    def _scan_key(self, prefix: Path) -> Path:
         """Read a dotted key, and record the line of the key and of each of its parent tables."""
         path = prefix
         while True:
             match = self._match(_KEY_PART)
-            path = (*path, _unquoted(match[1]))
-            self.lines.setdefault(path, self._line(match.start(1)))
-            if not self._text.startswith(".", self._at):
+            path = (*path, _unquote(match[1]))
+            self.lines.setdefault(path, self._line_at(match.start(1)))
+            if not self._text.startswith(".", self._offset):
                 return path
-            self._at += 1
+            self._offset += 1
 
-    def _value(self, path: Path) -> None:
+    def _scan_value(self, path: Path) -> None:
         self._skip_blank()
-        opening = self._text[self._at]
+        opening = self._text[self._offset]
         if opening == "[":
-            self._items("]", lambda: self._value(path))
+            self._scan_items("]", lambda: self._scan_value(path))
         elif opening == "{":
-            self._items("}", lambda: self._pair(path))
+            self._scan_items("}", lambda: self._scan_pair(path))
         elif opening in "\"'":
             self._match(_STRING)
         else:
             self._match(_BARE_VALUE)
 
-    def _items(self, closing: str, item: Callable[[], None]) -> None:
-        self._at += 1
+    def _scan_items(self, closing: str, scan_item: Callable[[], None]) -> None:
+        self._offset += 1
         self._skip_blank()
-        while self._text[self._at] != closing:
-            item()
+        while self._text[self._offset] != closing:
+            scan_item()
             self._skip_blank()
-            if self._text[self._at] == ",":
-                self._at += 1
+            if self._text[self._offset] == ",":
+                self._offset += 1
                 self._skip_blank()
-        self._at += 1
+        self._offset += 1
 
     def _skip_blank(self) -> None:
         self._match(_BLANK)
 
     def _match(self, pattern: re.Pattern[str]) -> re.Match[str]:
-        match = pattern.match(self._text, self._at)
+        match = pattern.match(self._text, self._offset)
         if match is None:
-            raise AssertionError(f"not a TOML document at offset {self._at}")
-        self._at = match.end()
+            raise AssertionError(f"not a TOML document at offset {self._offset}")
+        self._offset = match.end()
         return match
 
-    def _line(self, offset: int) -> int:
+    def _line_at(self, offset: int) -> int:
         return bisect_left(self._newlines, offset) + 1
 
 
-def _unquoted(part: str) -> str:
+def _unquote(part: str) -> str:
     if part[0] not in "\"'":
         return part
     return str(tomllib.loads(f"key = {part}")["key"])

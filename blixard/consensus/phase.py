@@ -20,7 +20,7 @@ class Phase(Enum):
     HALTED = "halted after a fatal error"
 
 
-def not_serving(phase: Phase, failure: str, code: Code = Code.UNAVAILABLE) -> BlixardError:
+def not_serving_error(phase: Phase, failure: str, code: Code = Code.UNAVAILABLE) -> BlixardError:
     """Return an INTERNAL error with `failure` if the engine has halted, else a `code` error."""
     if phase is Phase.HALTED:
         return BlixardError(Code.INTERNAL, f"the consensus engine is {phase.value}: {failure}")

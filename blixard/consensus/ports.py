@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, Protocol
 
-from blixard.aiokit.watermark import Minded
+from blixard.aiokit.watermark import WatchedValues
 from blixard.model.errors import BlixardError, Code
 
 
@@ -106,10 +106,10 @@ class Consensus(Protocol):
         """Wait until ``index`` is applied. Raises UNAVAILABLE if the engine stops first."""
         ...
 
-    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
+    def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """Yield the applied index now and after each increase, until the engine stops.
 
-        Level-triggered: a slow consumer sees only the latest index. If `minded` is given, only
+        Level-triggered: a slow consumer sees only the latest index. If `watched` is given, only
         entries that change the values it returns wake the consumer.
         """
         ...

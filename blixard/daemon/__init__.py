@@ -10,7 +10,7 @@ A start proceeds as follows:
 2. The Unix sockets open first, so that callers can see what the node is waiting for.
 3. `blixard.daemon.joining` completes a pending cluster change, or joins a cluster if configured.
 4. `Node.open` starts the consensus engine, whose log contains the node's identity.
-5. `MemberListener` connects to the other nodes, and the TLS listeners open.
+5. `PeerConnections` connects to the other nodes, and the TLS listeners open.
 6. When the node has the state, `NodeRuntime` builds the pipeline and starts the cluster loops.
 7. When the hypervisor is available, `NodeRuntime` registers the node and starts the VM loops.
 

@@ -14,26 +14,26 @@ from blixard.daemon.node import Node
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
 from blixard.security.node_identity import NodeIdentity
-from blixard.services.cluster.join import why_not_entered
+from blixard.services.cluster.join import join_blocker
 
 RETRY_SECONDS = 1.0
 
 
-class Mover:
-    """Implements `blixard.services.base.ports.Moves`.
+class ClusterSwitcher:
+    """Implements `blixard.services.base.ports.ClusterSwitch`.
 
-    `staged` is set when the node must stop. The caller then calls `decide` and restarts the daemon.
+    `staged` is set when the node must stop. The caller then calls `commit` and restarts the daemon.
     """
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._settings = node.settings
-        self._data = node.data_dir
-        self._to = ""
+        self._data_dir = node.data_dir
+        self._target_cluster = ""
         self._agent: bool | None = None
         self.staged = asyncio.Event()
 
-    async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
+    async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """As Moves.enter."""
         from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - rarely needed
 
@@ -41,11 +41,11 @@ class Mover:
         left, before = self._node.identity.cluster_id, self._node.reason
         self._node.reason = "joining another cluster"
         try:
-            identity = await Joiner(self._settings, left=left).stage(addresses, token)
+            identity = await Joiner(self._settings, old_cluster_id=left).stage(addresses, token)
         except BaseException:
             self._node.reason = before
             raise
-        self._to = identity.cluster_id
+        self._target_cluster = identity.cluster_id
         self.staged.set()
         return identity
 
@@ -53,55 +53,55 @@ class Mover:
         """As Moves.leave."""
         try:
             await in_thread(
-                partial(staging.stage_alone, self._data, left=self._node.identity.cluster_id)
+                partial(staging.stage_single_node, self._data_dir, old_cluster_id=self._node.identity.cluster_id)
             )
         except OSError as error:
-            raise _unwritable(self._data, error) from error
+            raise _write_error(self._data_dir, error) from error
         self._node.reason = "leaving the cluster"
         self.staged.set()
 
-    async def follow_role(self) -> None:
+    async def watch_role(self) -> None:
         """Request a restart when the node's role changes to or from agent."""
         async for _ in self._node.consensus.watch():
-            while self._has_other_role():
+            while self._has_role_changed():
                 try:
                     # The local state may be stale, and a voter must not leave by mistake.
                     await self._node.consensus.read_index()
                 except BlixardError:
                     await asyncio.sleep(RETRY_SECONDS)
                     continue
-                if self._has_other_role():
+                if self._has_role_changed():
                     self._agent = not self._node.engine.identity.agent
                     self._node.reason = "changing its role in the cluster"
                     self.staged.set()
                     return
 
-    def _has_other_role(self) -> bool:
+    def _has_role_changed(self) -> bool:
         engine = self._node.engine
         number, agent = engine.identity.node_id, engine.identity.agent
-        member = self._node.state.member_of(number)
+        member = self._node.state.member_by_id(number)
         if member is None or (member.role is MemberRole.AGENT) is agent:
             return False
-        configuration = engine.standing().configuration
+        configuration = engine.status().configuration
         return agent or number not in (*configuration.voters, *configuration.voters_outgoing)
 
-    def decide(self) -> None:
+    def commit(self) -> None:
         """Commit the staged change after the node has stopped, unless it came into use meanwhile.
 
         :raises BlixardError: if the change is not made.
         """
         if self._agent is not None:
-            change_role(self._data / "raft", agent=self._agent)
+            change_role(self._data_dir / "raft", agent=self._agent)
             return
         state = self._node.state
-        another = self._to not in ("", state.cluster_id)
-        if another and (why := why_not_entered(state, self._settings.node.name)):
+        another = self._target_cluster not in ("", state.cluster_id)
+        if another and (why := join_blocker(state, self._settings.node.name)):
             raise BlixardError(Code.FAILED_PRECONDITION, why)
         try:
-            staging.decide(self._data)
+            staging.commit(self._data_dir)
         except OSError as error:
-            raise _unwritable(self._data, error) from error
+            raise _write_error(self._data_dir, error) from error
 
 
-def _unwritable(data: Path, error: OSError) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"cannot write to {data}: {error}")
+def _write_error(data_dir: Path, error: OSError) -> BlixardError:
+    return BlixardError(Code.UNAVAILABLE, f"cannot write to {data_dir}: {error}")

@@ -18,8 +18,8 @@ from blixard.transport.calls import Observer
 from blixard.transport.grpc.server import GrpcServer
 from blixard.transport.http.server import HttpServer
 from blixard.transport.limits import Limits
-from blixard.transport.lines import Answer
-from blixard.transport.proxies import Proxies
+from blixard.transport.lines import ServeStream
+from blixard.transport.proxies import TrustedProxies
 
 if TYPE_CHECKING:
     from blixard.daemon.peers.quic import QuicListener
@@ -39,8 +39,8 @@ class Listeners:
         self._dispatcher = dispatcher
         self._metrics = metrics
         http, grpc = settings.transport.http, settings.transport.grpc
-        observer = self._observer = _observer(metrics, dispatcher)
-        proxies = Proxies(settings.transport.trusted_proxies)
+        observer = self._observer = _make_observer(metrics, dispatcher)
+        proxies = TrustedProxies(settings.transport.trusted_proxies)
         limits = Limits(max_request_bytes=http.max_body_size)
         self._http = HttpServer(dispatcher, observer=observer, limits=limits, proxies=proxies)
         limits = self._rpc_limits = Limits(max_request_bytes=grpc.max_message_size)
@@ -52,7 +52,7 @@ class Listeners:
     async def open_local(self) -> None:
         """Listen on the Unix sockets. :raises BlixardError: FAILED_PRECONDITION with the path."""
         http, grpc = self._settings.transport.http, self._settings.transport.grpc
-        group = self._group()
+        group = self._socket_group()
         await self._http.listen_unix(http.unix_socket, group=group)
         self.addresses["http_unix"] = http.unix_socket
         if self._settings.transport.mode != "iroh":
@@ -60,7 +60,7 @@ class Listeners:
             self.addresses["grpc_unix"] = grpc.unix_socket
 
     async def open(
-        self, credentials: NodeCredentials, admission: Admission, answer: Answer
+        self, credentials: NodeCredentials, admission: Admission, answer: ServeStream
     ) -> None:
         """Listen for other hosts.
 
@@ -69,15 +69,15 @@ class Listeners:
         :raises BlixardError: FAILED_PRECONDITION naming the address.
         """
         context = self._context = server_ssl_context(credentials)
-        name, port = _split(self._settings.transport.http.bind_address)
+        name, port = _split_address(self._settings.transport.http.bind_address)
         port = await self._http.listen_tls(name, port, context)
-        self.addresses["https"] = _shown(name, port)
+        self.addresses["https"] = _format_address(name, port)
         if self._settings.transport.mode != "iroh":
-            name, port = _split(self._settings.transport.grpc.bind_address)
+            name, port = _split_address(self._settings.transport.grpc.bind_address)
             port = await self._grpc.listen_tls(
                 name, port, certificate=credentials.chain_pem, key=credentials.key_pem
             )
-            self.addresses["grpc"] = _shown(name, port)
+            self.addresses["grpc"] = _format_address(name, port)
         if self._settings.transport.serves_quic:
             # Importing QUIC only when it is enabled saves 10% of the startup time.
             from blixard.daemon.peers.quic import QuicListener  # noqa: PLC0415
@@ -98,20 +98,20 @@ class Listeners:
         """The address at which other hosts reach this node's API."""
         return self.addresses.get("grpc") or self.addresses["quic"]
 
-    def adopt(self, credentials: NodeCredentials) -> None:
+    def update_credentials(self, credentials: NodeCredentials) -> None:
         """Present a new certificate on new connections. Open connections are not affected."""
         if self._context is not None:
             self._context.load_cert_chain(credentials.node_file)
         self._grpc.present(credentials.chain_pem, credentials.key_pem)
         if self._quic is not None:
-            self._quic.adopt(credentials)
+            self._quic.update_credentials(credentials)
 
-    def forget(self, member: int) -> None:
+    def disconnect_member(self, member: int) -> None:
         """Close the QUIC connections of a member that was removed."""
         if self._quic is not None:
-            self._quic.forget(member)
+            self._quic.disconnect_member(member)
 
-    def _group(self) -> str | None:
+    def _socket_group(self) -> str | None:
         group = self._settings.node.group
         if host.group_exists(group):
             return group
@@ -128,22 +128,22 @@ class Listeners:
         await asyncio.gather(*(listener.close() for listener in listeners if listener is not None))
 
 
-def _split(address: str) -> tuple[str, int]:
+def _split_address(address: str) -> tuple[str, int]:
     """Split a validated ``HOST:PORT`` or ``[IPV6]:PORT`` into host and port."""
     name, _, port = address.rpartition(":")
     return name.strip("[]"), int(port)
 
 
-def _shown(name: str, port: int) -> str:
+def _format_address(name: str, port: int) -> str:
     return f"[{name}]:{port}" if ":" in name else f"{name}:{port}"
 
 
-def _observer(metrics: Metrics, dispatcher: Dispatcher) -> Observer:
-    def observe(wire: str, key: str, code: str, seconds: float) -> None:
+def _make_observer(metrics: Metrics, dispatcher: Dispatcher) -> Observer:
+    def observe(transport: str, key: str, code: str, seconds: float) -> None:
         service, _, method = key.partition("/")
         metrics.observe_request(
-            wire=wire, service=service, method=method, code=code, seconds=seconds
+            transport=transport, service=service, method=method, code=code, seconds=seconds
         )
-        dispatcher.observe(wire, key, code)
+        dispatcher.observe(transport, key, code)
 
     return observe

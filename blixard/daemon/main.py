@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from blixard import __version__
 from blixard.aiokit.blocking import in_thread
-from blixard.config.loader import DEFAULT_PATH, Loaded, load
+from blixard.config.loader import DEFAULT_PATH, LoadedSettings, load
 from blixard.daemon.host.systemd import READY, notify
 from blixard.model.errors import BlixardError, invalid
 from blixard.observability import logging
@@ -25,17 +25,17 @@ if TYPE_CHECKING:
     from blixard.daemon.wiring import Daemon
 
 EXIT_FAILED = 1
-START_ANEW = -1
-READY_LATE_SECONDS = 10.0
+RESTART = -1
+READY_DEADLINE_SECONDS = 10.0
 """Maximum delay before READY. After a faster start, the started unit is already serving."""
 EXIT_CONFIG = 78  # EX_CONFIG of sysexits(3): systemd units can refuse to restart on it
 
 
 def main() -> None:
     """Run until SIGTERM or SIGINT. Exit codes: 0 stopped, 1 failed, 78 bad configuration."""
-    arguments = parser().parse_args()
+    arguments = build_parser().parse_args()
     try:
-        loaded = _load(arguments)
+        loaded = _load_settings(arguments)
     except BlixardError as error:
         for line in error.message.splitlines():
             print(f"blixardd: {line}", file=sys.stderr)  # noqa: T201 - logging needs the settings
@@ -47,18 +47,18 @@ def main() -> None:
         return
     logging.configure(loaded.settings.log.level, loaded.settings.log.format)
     if arguments.recover or arguments.restore:
-        from blixard.daemon.cluster.recovery_prompts import begin_anew  # noqa: PLC0415 - rarely needed
+        from blixard.daemon.cluster.recovery_prompts import run_recovery  # noqa: PLC0415 - rarely needed
 
-        sys.exit(begin_anew(loaded.settings, arguments.restore, yes=arguments.yes))
-    with asyncio.Runner(loop_factory=_event_loop(loaded.settings.node.event_loop)) as runner:
+        sys.exit(run_recovery(loaded.settings, arguments.restore, yes=arguments.yes))
+    with asyncio.Runner(loop_factory=_event_loop_factory(loaded.settings.node.event_loop)) as runner:
         code = runner.run(_run(loaded))
-    if code == START_ANEW:
+    if code == RESTART:
         # Keep the same process, so that the service manager sees no exit.
         os.execv(sys.executable, sys.orig_argv)  # noqa: S606 - re-executes the same command
     sys.exit(code)
 
 
-def _event_loop(name: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
+def _event_loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
     """Return the factory for the named event loop, or None for asyncio's default loop."""
     if name == "asyncio":
         return None
@@ -73,7 +73,7 @@ def _event_loop(name: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
     return uvloop.new_event_loop
 
 
-def parser() -> argparse.ArgumentParser:
+def build_parser() -> argparse.ArgumentParser:
     """Return the parser for the daemon's options."""
     parser = argparse.ArgumentParser(
         prog="blixardd",
@@ -120,7 +120,7 @@ def parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _load(arguments: argparse.Namespace) -> Loaded:
+def _load_settings(arguments: argparse.Namespace) -> LoadedSettings:
     flags = {}
     for assignment in arguments.set:
         key, equals, value = assignment.partition("=")
@@ -140,18 +140,18 @@ def _load(arguments: argparse.Namespace) -> Loaded:
     return load(path, os.environ, flags)
 
 
-async def _say_ready_late(daemon: Daemon) -> None:
+async def _notify_ready_while_waiting(daemon: Daemon) -> None:
     """Report READY to the service manager although startup is still waiting.
 
     libvirt or the other members may take hours to appear. Without READY the manager would kill the
     daemon and start another that has to wait again.
     """
     await daemon.listening.wait()
-    await asyncio.sleep(READY_LATE_SECONDS)
-    notify(READY, f"STATUS={daemon.waits_for}")
+    await asyncio.sleep(READY_DEADLINE_SECONDS)
+    notify(READY, f"STATUS={daemon.not_ready_reason}")
 
 
-async def _run(loaded: Loaded) -> int:
+async def _run(loaded: LoadedSettings) -> int:
     # Install the handlers before the imports below, which take most of the startup time.
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -171,8 +171,8 @@ async def _run(loaded: Loaded) -> int:
     daemon = Daemon(loaded.settings)
     starting = loop.create_task(daemon.start())
     stopping = loop.create_task(stop.wait())
-    moving = loop.create_task(daemon.mover.staged.wait())
-    patience = loop.create_task(_say_ready_late(daemon))
+    moving = loop.create_task(daemon.cluster_switch.staged.wait())
+    patience = loop.create_task(_notify_ready_while_waiting(daemon))
     try:
         await asyncio.wait({starting, stopping, moving}, return_when=asyncio.FIRST_COMPLETED)
         patience.cancel()
@@ -192,14 +192,14 @@ async def _run(loaded: Loaded) -> int:
             task.cancel()
         notify(
             "STOPPING=1"
-            if stop.is_set() or not daemon.mover.staged.is_set()
+            if stop.is_set() or not daemon.cluster_switch.staged.is_set()
             else "STATUS=restarting"
         )
         await daemon.stop()
-    if daemon.mover.staged.is_set():
+    if daemon.cluster_switch.staged.is_set():
         try:
-            await in_thread(daemon.mover.decide)
+            await in_thread(daemon.cluster_switch.commit)
         except BlixardError as error:
             log.error("failed to switch clusters", error=str(error))
-        return 0 if stop.is_set() else START_ANEW
+        return 0 if stop.is_set() else RESTART
     return 0

@@ -17,16 +17,16 @@ from blixard.consensus.fatal import exit_process
 from blixard.consensus.ports import Consensus
 from blixard.consensus.raft.ports import Network
 from blixard.daemon.cluster.engines import make_engine
-from blixard.daemon.cluster.registration import Presence
-from blixard.daemon.cluster.timekeeping import clocks_of, unix_ms
+from blixard.daemon.cluster.registration import NodeRegistration
+from blixard.daemon.cluster.timekeeping import make_clocks, unix_ms
 from blixard.daemon.host.systemd import notify
 from blixard.daemon.telemetry.audit_writer import AuditWriter
-from blixard.daemon.telemetry.audited_state import audited, open_trail
+from blixard.daemon.telemetry.audited_state import audited_state_machine, open_audit_log
 from blixard.daemon.telemetry.consensus_metrics import MeteredConsensus
 from blixard.model import command as c
 from blixard.model.record import Outcome
 from blixard.observability.metrics import Metrics
-from blixard.security.audit.trail import Trail
+from blixard.security.audit.trail import AuditTrail
 from blixard.security.node_identity import NodeIdentity
 from blixard.state.cluster import ClusterState
 
@@ -37,7 +37,7 @@ ADMISSION_SECONDS = 10.0
 STOPPING = "stopping"
 
 
-def end_on_defect(error: BaseException) -> None:
+def exit_on_crash(error: BaseException) -> None:
     """Exit after an unexpected exception in a background task, so that the unit restarts.
 
     Guests are not affected. A daemon that continued without the task would fail silently.
@@ -62,26 +62,26 @@ class Node:
         network: Network,
         *,
         now_ms: Callable[[], int] = unix_ms,
-        on_failure: Callable[[BaseException], None] = end_on_defect,
+        on_failure: Callable[[BaseException], None] = exit_on_crash,
     ) -> None:
         self.settings = settings
         self.on_failure = on_failure
         self.reason = "starting"
         self.data_dir = Path(settings.node.data_dir)
         self.metrics = Metrics(version=__version__, node=settings.node.name)
-        self.clocks = clocks_of(settings, now_ms, lambda: self.state)
-        self.audit = Trail(self.data_dir / "audit", keep_bytes=settings.audit.keep_mb * MIB or None)
+        self.clocks = make_clocks(settings, now_ms, lambda: self.state)
+        self.audit = AuditTrail(self.data_dir / "audit", keep_bytes=settings.audit.keep_mb * MIB or None)
         self._audit_writer = AuditWriter(self.audit, on_failure=on_failure)
-        self.machine = audited(self.audit)
+        self.machine = audited_state_machine(self.audit)
         self.engine = make_engine(
             settings,
             self.machine,
             network,
             name_of=self._name_of,
-            before_snapshot=self.audit.complete,
+            before_snapshot=self.audit.flush_through,
         )
         self.consensus: Consensus = MeteredConsensus(self.engine, self.metrics)
-        self.presence = Presence(
+        self.presence = NodeRegistration(
             settings,
             self.engine,
             self.consensus,
@@ -113,12 +113,12 @@ class Node:
         self._reason = reason
         notify(f"STATUS={reason or 'serving'}")
 
-    def wait_for(self, reason: str) -> None:
+    def report_waiting(self, reason: str) -> None:
         """Report what startup is waiting for."""
         self.reason = reason
 
-    def _name_of(self, number: int) -> str:
-        member = self.machine.state.member_of(number)
+    def _name_of(self, member_id: int) -> str:
+        member = self.machine.state.member_by_id(member_id)
         return self.settings.node.name if member is None else member.name
 
     async def open(self) -> None:
@@ -127,13 +127,13 @@ class Node:
         :raises BlixardError: with a message for the operator.
         """
         self.reason = "recovering the state"
-        await in_thread(partial(open_trail, self.audit))
+        await in_thread(partial(open_audit_log, self.audit))
         await self.consensus.start()
         self._audit_writer.start()
 
     async def wait_for_state(self) -> None:
         """Bootstrap a cluster if the node is new, or wait for the state if it has just joined."""
-        await self.presence.begin(self.wait_for)
+        await self.presence.obtain_state(self.report_waiting)
 
     async def wait_for_membership(self) -> None:
         """Wait until the bootstrapping node is in the members table, so that hosts can join.
@@ -150,7 +150,7 @@ class Node:
         """Commit a command on behalf of this node."""
         state = self.machine.state
         level = state.level if state.cluster_id else c.FEATURE_LEVEL
-        age_ms, seen_age_ms = self.clocks.ages(state, level)
+        age_ms, seen_age_ms = self.clocks.command_ages(state, level)
         command = c.Command(
             level=level,
             at_ms=self.clocks.now_ms(),

@@ -11,22 +11,22 @@ from pathlib import Path
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.consensus.raft.membership import Membership
-from blixard.daemon.backup.stores import backup_stores, start_scrubs, update_backup_stores
-from blixard.daemon.cluster.leader_loops import Part
-from blixard.daemon.cluster.upgrade_secrets import seal_old_secrets
+from blixard.daemon.backup.stores import make_backup_stores, start_scrubs, update_backup_store_gauges
+from blixard.daemon.cluster.leader_loops import LeaderLoops
+from blixard.daemon.cluster.upgrade_secrets import encrypt_plaintext_user_data
 from blixard.daemon.host import facts as host
-from blixard.daemon.host.node_report import describe
-from blixard.daemon.images.setup import make_fetcher, make_scrub, make_store
+from blixard.daemon.host.node_report import build_node_record
+from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
-    update_gauges,
-    update_host,
-    update_schedules,
-    update_standbys,
-    update_standing,
+    update_state_gauges,
+    update_host_gauges,
+    update_schedule_gauges,
+    update_replication_gauges,
+    update_leadership_gauges,
 )
-from blixard.daemon.vm.loops import VmWork
+from blixard.daemon.vm.loops import VmLoops
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code, Reason
@@ -34,15 +34,15 @@ from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
 from blixard.reconcile.images.loop import ImageLoop
-from blixard.reconcile.images.replicas import CopyPorts, ImageCopies
+from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.security.issuing import Issuer
-from blixard.security.rates import Rates
+from blixard.security.rates import RateLimiter
 from blixard.security.secretbox import SecretBox, open_box
 from blixard.services.backup.schedule_authorization import SchedulePolicies
-from blixard.services.base.image_health import ImageHealth
-from blixard.services.base.node_context import Core
-from blixard.services.base.ports import Certificates, ClusterPorts, GuestPorts, ImagePorts, Moves
-from blixard.services.images.replicas import whole_on
+from blixard.services.base.image_health import ImageHealthReporter
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.ports import Certificates, ClusterPorts, GuestPorts, ImagePorts, ClusterSwitch
+from blixard.services.images.replicas import nodes_with_intact_replica
 from blixard.services.pipeline import Pipeline
 from blixard.state.cluster import ClusterState
 
@@ -53,8 +53,8 @@ async def open_secrets(node: Node) -> SecretBox:
     :raises BlixardError: if the key is missing.
     """
     needed = await in_thread(node.state.secret_keys)  # scans all VMs
-    secrets = await in_thread(partial(open_box, node.data_dir / "pki", needed=needed))
-    await seal_old_secrets(
+    secrets = await in_thread(partial(open_box, node.data_dir / "pki", required_key_ids=needed))
+    await encrypt_plaintext_user_data(
         node.state.vms_on(node.settings.node.name),
         secrets,
         propose=node.propose,
@@ -63,10 +63,10 @@ async def open_secrets(node: Node) -> SecretBox:
     return secrets
 
 
-async def _look_back(address: str, sha256: str) -> str:
-    from blixard.daemon.joining.ways import why_not_reached  # noqa: PLC0415 - rarely needed
+async def _check_reachable(address: str, sha256: str) -> str:
+    from blixard.daemon.joining.ways import host_reachability_error  # noqa: PLC0415 - rarely needed
 
-    return await why_not_reached(address, sha256)
+    return await host_reachability_error(address, sha256)
 
 
 class NodeRuntime:
@@ -89,11 +89,11 @@ class NodeRuntime:
         secrets: SecretBox,
         certificates: Certificates,
         ca_sha256: str,
-        moves: Moves,
+        moves: ClusterSwitch,
     ) -> None:
         settings, name, on_failure = node.settings, node.settings.node.name, node.on_failure
         self.node, self.peers, self._membership = node, peers, membership
-        self.vm_loops: VmWork | None = None
+        self.vm_loops: VmLoops | None = None
         self._cluster_loops_started = False
         self._cleanup = AsyncExitStack()
 
@@ -101,22 +101,22 @@ class NodeRuntime:
             return node.state
 
         images = make_store(settings, lambda: node.state.level)
-        copy_ports = CopyPorts(
+        copy_ports = ImageReplicaPorts(
             node=name,
             images=images,
-            mover=peers.image_mover,
+            transfers=peers.image_transfers,
             state=state,
             propose=node.propose,
-            confirm=partial(whole_on, peers.ask),
+            confirm=partial(nodes_with_intact_replica, peers.call_peer),
         )
-        copies = ImageCopies(copy_ports)
-        backups = backup_stores(settings, lambda: node.state.cluster_id, on_failure)
+        copies = ImageReplicas(copy_ports)
+        backups = make_backup_stores(settings, lambda: node.state.cluster_id, on_failure)
         self._cleanup.push_async_callback(backups.close)
-        self.core = Core(
+        self.node_ctx = NodeContext(
             node=name,
             consensus=node.consensus,
-            machine=node.machine,
-            ask=peers.ask,
+            state_machine=node.machine,
+            call_peer=peers.call_peer,
             clocks=node.clocks,
             now_ms=node.clocks.now_ms,
             random=os.urandom,
@@ -133,15 +133,15 @@ class NodeRuntime:
                 issuer=Issuer(node.data_dir / "pki"),
                 certificates=certificates,
                 peers=peers,
-                moves=moves,
-                look_back=_look_back,
+                cluster_switch=moves,
+                check_reachable=_check_reachable,
             ),
             image_ports=ImagePorts(
                 import_dirs=tuple(Path(path) for path in settings.images.import_dirs),
                 fetcher=make_fetcher(settings, images),
-                mover=peers.image_mover,
-                copies=copies,
-                health=ImageHealth(name, images, state, node.propose),
+                image_transfers=peers.image_transfers,
+                image_replicas=copies,
+                health=ImageHealthReporter(name, images, state, node.propose),
             ),
             backup_ports=BackupPorts(
                 node=name,
@@ -157,24 +157,24 @@ class NodeRuntime:
             guest_ports=self._guest_ports,
         )
         self.pipeline = Pipeline(
-            self.core,
+            self.node_ctx,
             metrics=node.metrics,
-            readiness=lambda: node.reason or node.engine.trouble,
-            decides=lambda: self._cluster_loops_started and node.reason != STOPPING,
+            readiness=lambda: node.reason or node.engine.follow_error,
+            can_lead=lambda: self._cluster_loops_started and node.reason != STOPPING,
             before_metrics=self._update_metrics,
             user_name=host.user_name,
-            rates=Rates(settings.limits.calls_per_second, settings.limits.calls_at_once),
+            rates=RateLimiter(settings.limits.calls_per_second, settings.limits.calls_at_once),
         )
         self._image_loop = ImageLoop(
             copy_ports,
             copies,
             node.consensus.watch,
-            sweep=self.pipeline.arrivals.sweep,
+            sweep=self.pipeline.import_tracker.sweep,
             on_failure=on_failure,
         )
         self._schedule_loop = ScheduleLoop(
-            self.core.backup_ports,
-            SchedulePolicies(self.core, self.pipeline.judge),
+            self.node_ctx.backup_ports,
+            SchedulePolicies(self.node_ctx, self.pipeline.authorizer),
             at_once=settings.backup.scheduled_at_once,
             on_failure=on_failure,
         )
@@ -186,14 +186,14 @@ class NodeRuntime:
             read_index=node.consensus.read_index,
             propose=node.propose,
             membership=membership,
-            strays=peers.strays,
+            changed_addresses=peers.changed_addresses,
         )
-        self.cluster_loops = Part(members, peers.ask, node.clocks, settings, on_failure=on_failure)
+        self.cluster_loops = LeaderLoops(members, peers.call_peer, node.clocks, settings, on_failure=on_failure)
 
     async def open(self) -> None:
         """Open the image store, and remove the files that a crash has left in the store."""
-        await self.core.images.open()
-        await self.pipeline.arrivals.sweep()
+        await self.node_ctx.images.open()
+        await self.pipeline.import_tracker.sweep()
 
     def start_cluster_loops(self) -> None:
         """Start the loops that manage the cluster while this node is the leader."""
@@ -206,27 +206,27 @@ class NodeRuntime:
         :param backend: an open backend, which `close` closes.
         :param address: the address of this node's gRPC listener for clients.
         """
-        node, core = self.node, self.core
+        node, node_ctx = self.node, self.node_ctx
         scrubs: list[asyncio.Task[None]] = []
         self._cleanup.push_async_callback(cancel_tasks, scrubs)
         self._cleanup.push_async_callback(backend.close)
-        await node.presence.describe(await describe(node.settings, backend, address))
+        await node.presence.register(await build_node_record(node.settings, backend, address))
         self._update_gauges()  # count only migrations that end from now on
-        self.vm_loops = VmWork(
+        self.vm_loops = VmLoops(
             node,
             backend,
             self.peers,
-            images=core.images,
-            copies=core.image_ports.copies,
-            secrets=core.secrets,
+            images=node_ctx.images,
+            copies=node_ctx.image_ports.image_replicas,
+            secrets=node_ctx.secrets,
         )
         self._cleanup.push_async_callback(self.vm_loops.close)
         self.vm_loops.start()
-        scrub = make_scrub(node.settings, core.images, node.metrics, core.image_ports.health.follow)
+        scrub = make_scrubber(node.settings, node_ctx.images, node.metrics, node_ctx.image_ports.health.report_all)
         scrubs.append(spawn(scrub.run(), name="scrub", on_failure=node.on_failure))
         self._image_loop.start()
         self._schedule_loop.start()
-        scrubs += start_scrubs(node.settings, core.backups, core.now_ms, node.on_failure)
+        scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
 
     async def close(self) -> None:
         """Stop all loops, even if one fails. Work in progress finishes; guests keep running."""
@@ -246,17 +246,17 @@ class NodeRuntime:
         return self.vm_loops.guest_ports
 
     async def _update_metrics(self) -> None:
-        node, core, metrics = self.node, self.core, self.node.metrics
-        await update_host(metrics, core.images, core.cluster_ports.certificates)
-        await update_schedules(metrics, node.state, core.now_ms())
+        node, node_ctx, metrics = self.node, self.node_ctx, self.node.metrics
+        await update_host_gauges(metrics, node_ctx.images, node_ctx.cluster_ports.certificates)
+        await update_schedule_gauges(metrics, node.state, node_ctx.now_ms())
         self._update_gauges()
-        update_backup_stores(metrics, core.backups)
-        update_standbys(metrics, node.state, core.node, core.now_ms())
-        update_standing(metrics, node.state, self._membership.standing(), node.clocks)
+        update_backup_store_gauges(metrics, node_ctx.backups)
+        update_replication_gauges(metrics, node.state, node_ctx.node, node_ctx.now_ms())
+        update_leadership_gauges(metrics, node.state, self._membership.status(), node.clocks)
 
     def _update_gauges(self) -> None:
         node, index = self.node, self.node.consensus.applied_index
-        update_gauges(node.metrics, node.state, applied_index=index, here=self.core.node)
+        update_state_gauges(node.metrics, node.state, applied_index=index, local_node=self.node_ctx.node)
 
 
 async def cancel_tasks(tasks: list[asyncio.Task[None]]) -> None:

@@ -14,25 +14,25 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.config.forms import is_unspecified, parse_bind_address
 from blixard.config.settings import Settings
-from blixard.daemon.cluster.engines import Settled
-from blixard.daemon.cluster_switch import Mover
+from blixard.daemon.cluster.engines import EtcdClusterSwitch
+from blixard.daemon.cluster_switch import ClusterSwitcher
 from blixard.daemon.host import facts as host
-from blixard.daemon.host.directories import prepare
+from blixard.daemon.host.directories import create_directories
 from blixard.daemon.host.hypervisor import make_backend
 from blixard.daemon.host.programs import require_programs
-from blixard.daemon.joining.first import enter_first
-from blixard.daemon.joining.staging import first_members
+from blixard.daemon.joining.first import join_at_startup
+from blixard.daemon.joining.staging import initial_members
 from blixard.daemon.listeners import Listeners
 from blixard.daemon.node import STOPPING, Node
-from blixard.daemon.peers.certificate import renewed
-from blixard.daemon.peers.certificate_renewal import Renewal
-from blixard.daemon.peers.connections import MemberListener, Switch
+from blixard.daemon.peers.certificate import renew_via_voter
+from blixard.daemon.peers.certificate_renewal import CertificateRenewer
+from blixard.daemon.peers.connections import PeerConnections, DeferredNetwork
 from blixard.daemon.runtime import NodeRuntime, cancel_tasks, open_secrets
 from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials, ensure
-from blixard.services.backup.restore_files import keep_tidy
-from blixard.services.startup_gate import Front
+from blixard.services.backup.restore_files import remove_leftovers_periodically
+from blixard.services.startup_gate import StartupGate
 
 _log = structlog.get_logger(__name__)
 
@@ -48,18 +48,18 @@ class Daemon:
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
-        self._data = Path(settings.node.data_dir)
-        self._network = Switch()
+        self._data_dir = Path(settings.node.data_dir)
+        self._network = DeferredNetwork()
         self._node = Node(settings, self._network)
-        self.mover = Mover(self._node)
-        self._moves = Settled() if settings.consensus.engine == "etcd" else self.mover
-        self._front = Front(
+        self.cluster_switch = ClusterSwitcher(self._node)
+        self._moves = EtcdClusterSwitch() if settings.consensus.engine == "etcd" else self.cluster_switch
+        self._startup_gate = StartupGate(
             reason=lambda: self._node.reason,
-            stranded=lambda: self._connected and not self._node.state.cluster_id,
-            moves=self._moves,
+            is_awaiting_state=lambda: self._connected and not self._node.state.cluster_id,
+            cluster_switch=self._moves,
             user_name=host.user_name,
         )
-        self._listeners = Listeners(settings, self._front, self._node.metrics)
+        self._listeners = Listeners(settings, self._startup_gate, self._node.metrics)
         self.listening = asyncio.Event()
         self.runtime: NodeRuntime | None = None
         self._connected = False
@@ -75,7 +75,7 @@ class Daemon:
         return self._listeners.addresses
 
     @property
-    def waits_for(self) -> str:
+    def not_ready_reason(self) -> str:
         """The reason why the node does not serve yet, or ''."""
         return self._node.reason
 
@@ -86,13 +86,13 @@ class Daemon:
         """
         node = self._node
         require_programs()
-        await in_thread(partial(prepare, self.settings))
+        await in_thread(partial(create_directories, self.settings))
         await self._listeners.open_local()
         self.listening.set()
-        await enter_first(self.settings, node.wait_for)
+        await join_at_startup(self.settings, node.report_waiting)
         await node.open()
-        credentials = await in_thread(self._credentials)
-        members = await self._connect(credentials)
+        credentials = await in_thread(self._load_credentials)
+        members = await self._open_network_listeners(credentials)
         await node.wait_for_state()
         runtime = await self._serve(members, credentials)
         await runtime.start_local_loops(await self._open_backend(), self._listeners.address)
@@ -116,31 +116,31 @@ class Daemon:
             await self._stop_first.aclose()
         _log.info("stopped", node=self.settings.node.name)
 
-    async def _connect(self, credentials: NodeCredentials) -> MemberListener:
+    async def _open_network_listeners(self, credentials: NodeCredentials) -> PeerConnections:
         """Open the network listeners, peers first. Early callers learn what startup waits for."""
-        known = await in_thread(partial(first_members, self._data))
-        members = MemberListener(self._node, credentials, known)
+        known = await in_thread(partial(initial_members, self._data_dir))
+        members = PeerConnections(self._node, credentials, known)
         self._stop_last.push_async_callback(members.close)
         await members.open(self._network)
-        members.on_removal.append(self._listeners.forget)
-        await self._listeners.open(credentials, members.admission(), members.wire.answer)
+        members.on_removal.append(self._listeners.disconnect_member)
+        await self._listeners.open(credentials, members.admission(), members.wire.serve_stream)
         self._connected = True
         return members
 
-    async def _serve(self, members: MemberListener, credentials: NodeCredentials) -> NodeRuntime:
+    async def _serve(self, members: PeerConnections, credentials: NodeCredentials) -> NodeRuntime:
         """Build the runtime, route calls to it, and start what needs no hypervisor."""
         node = self._node
-        renewal = Renewal(
+        renewal = CertificateRenewer(
             credentials,
-            self._credentials,
-            partial(self._adopt, members),
-            ask=partial(self._ask_voter, members),
-            votes=members.votes,
+            self._load_credentials,
+            partial(self._update_credentials, members),
+            request_from_voter=partial(self._request_certificate, members),
+            is_voter=members.is_voter,
             now_ms=node.clocks.now_ms,
             on_failure=node.on_failure,
         )
         self._stop_first.push_async_callback(renewal.close)
-        members.on_move.append(lambda address: renewal.look())
+        members.on_address_change.append(lambda address: renewal.wake())
         runtime = self.runtime = NodeRuntime(
             node,
             members,
@@ -150,11 +150,11 @@ class Daemon:
             ca_sha256=credentials.ca_fingerprint,
             moves=self._moves,
         )
-        self._stop_first.callback(runtime.pipeline.stopping.stop)
-        members.on_move.append(runtime.cluster_loops.members.moved)
-        members.wire.addresses.on_stray = runtime.cluster_loops.members.look
+        self._stop_first.callback(runtime.pipeline.shutdown.stop)
+        members.on_address_change.append(runtime.cluster_loops.members.set_address)
+        members.wire.addresses.on_unregistered = runtime.cluster_loops.members.wake
         await runtime.open()
-        self._front.serve(members.route(runtime.pipeline))
+        self._startup_gate.serve(members.build_router(runtime.pipeline))
         renewal.start()
         runtime.start_cluster_loops()
         return runtime
@@ -162,25 +162,25 @@ class Daemon:
     def _start_tasks(self, runtime: NodeRuntime) -> None:
         """Start the background tasks of a node that serves."""
         on_failure = self._node.on_failure
-        work = keep_tidy(runtime.core)
+        work = remove_leftovers_periodically(runtime.node_ctx)
         task = spawn(work, name="leftovers of restores", on_failure=on_failure)
         self._stop_first.callback(task.cancel)
         if self.settings.consensus.engine != "etcd":  # with etcd, all roles read the same log
-            task = spawn(self.mover.follow_role(), name="role", on_failure=on_failure)
+            task = spawn(self.cluster_switch.watch_role(), name="role", on_failure=on_failure)
             self._stop_first.callback(task.cancel)
         if self.settings.transport.http.announce:
-            from blixard.daemon.host.mdns import announce, failed  # noqa: PLC0415 - rarely used
+            from blixard.daemon.host.mdns import announce, log_failure  # noqa: PLC0415 - rarely used
 
             work = announce(self._node.identity, self._listeners.addresses["https"])
-            task = spawn(work, name="announcement", on_failure=failed)
+            task = spawn(work, name="announcement", on_failure=log_failure)
             self._stop_first.push_async_callback(cancel_tasks, [task])
 
-    def _adopt(self, members: MemberListener, credentials: NodeCredentials) -> None:
+    def _update_credentials(self, members: PeerConnections, credentials: NodeCredentials) -> None:
         """Present a new certificate to clients and peers."""
-        self._listeners.adopt(credentials)
-        members.adopt(credentials)
+        self._listeners.update_credentials(credentials)
+        members.update_credentials(credentials)
 
-    def _names(self) -> tuple[str, ...]:
+    def _certificate_names(self) -> tuple[str, ...]:
         """Return the names by which members and clients reach this node, without duplicates."""
         cluster = self.settings.cluster
         addresses = filter(None, (cluster.advertise_address, cluster.bind_address))
@@ -189,28 +189,28 @@ class Daemon:
             *(name for name in own if not is_unspecified(name)),
             *self.settings.tls.extra_names,
         )
-        return tuple(dict.fromkeys((*host.names(), *configured)))
+        return tuple(dict.fromkeys((*host.host_names(), *configured)))
 
-    async def _ask_voter(self, members: MemberListener) -> NodeCredentials:
+    async def _request_certificate(self, members: PeerConnections) -> NodeCredentials:
         """Request a certificate from a voter, because this node cannot issue it."""
-        return await renewed(
-            self._data / "pki",
+        return await renew_via_voter(
+            self._data_dir / "pki",
             identity=self._node.identity,
-            names=self._names(),
-            ask=members.renew,
+            names=self._certificate_names(),
+            call_voter=members.request_certificate,
         )
 
-    def _credentials(self, *, anew: bool = False) -> NodeCredentials:
+    def _load_credentials(self, *, force_new: bool = False) -> NodeCredentials:
         credentials = ensure(
-            self._data / "pki",
+            self._data_dir / "pki",
             identity=self._node.identity,
-            names=self._names(),
+            names=self._certificate_names(),
             now=datetime.fromtimestamp(self._node.clocks.now_ms() / 1000, UTC),
-            anew=anew,
+            force_renewal=force_new,
         )
-        if credentials.issued:
-            _log.info("issued the node's certificate", reason=credentials.issued)
-        _publish(self._data, credentials.ca_cert_pem)
+        if credentials.issue_reason:
+            _log.info("issued the node's certificate", reason=credentials.issue_reason)
+        _publish_ca_certificate(self._data_dir, credentials.ca_cert_pem)
         return credentials
 
     async def _open_backend(self) -> Backend:
@@ -218,7 +218,7 @@ class Daemon:
         self._node.reason = "detecting the accelerator"
         owner = f"{self._node.state.cluster_id}.{self.settings.node.name}"
         backend = await make_backend(
-            self.settings, owner=owner, clock_trusted=lambda: self._node.clocks.trusted
+            self.settings, owner=owner, is_clock_trusted=lambda: self._node.clocks.is_trusted
         )
         while True:
             try:
@@ -234,12 +234,12 @@ class Daemon:
                 return backend
 
 
-def _publish(data: Path, ca_cert_pem: bytes) -> None:
+def _publish_ca_certificate(data_dir: Path, ca_cert_pem: bytes) -> None:
     """Write the CA certificate to a world-readable file, from which clients copy it.
 
     :raises BlixardError: UNAVAILABLE if the file cannot be written.
     """
-    public, staging = data / "ca.pem", data / ".ca.pem.new"
+    public, staging = data_dir / "ca.pem", data_dir / ".ca.pem.new"
     try:
         if public.exists() and public.read_bytes() == ca_cert_pem:
             return

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from blixard.foreign_vms.machine import Card, Machine, Part, words
+from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, sanitize
 from blixard.model import hardware, validate
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, invalid
@@ -20,7 +20,7 @@ from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, V
 from blixard.model.vm_fields import BY_NAME
 from blixard.model.volume import MIB
 
-SAID = frozenset({"vcpus", "memory_mib", "nics", "disks", "firmware", "graphics", *hardware.FIELDS})
+EXPLICIT_FIELDS = frozenset({"vcpus", "memory_mib", "nics", "disks", "firmware", "graphics", *hardware.FIELDS})
 """Fields that the import sets even if they are empty, so that no guest OS preset changes them."""
 
 _NAME_MAX = BY_NAME["name"].maximum
@@ -40,10 +40,10 @@ def name_for(machine: Machine) -> str:
     return name
 
 
-def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
+def spec_for(machine: Machine, name: str, used_names: Container[str]) -> VmSpec:
     """Return the spec, without an image. Disks after the first become volumes of the stated size.
 
-    :param taken: MACs that other VMs have.
+    :param used_names: MACs that other VMs have.
     """
     # A VM's NIC cannot be unplugged, and connecting the card could put a standby machine on the
     # network next to the active one. So an unplugged card is left out.
@@ -54,7 +54,7 @@ def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
     bus = _BUSES.get(machine.disks[0].bus, DiskBus.SATA)
     return VmSpec(
         name=name,
-        description=_line(machine.description),
+        description=_description_line(machine.description),
         vcpus=machine.vcpus,
         memory_mib=machine.memory_mib,
         max_vcpus=machine.max_vcpus,
@@ -62,11 +62,11 @@ def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
         labels=_labels(machine.tags),
         autostart=Autostart.ALWAYS if machine.autostart else Autostart.PREVIOUS,
         nics=tuple(
-            NicSpec(mac="" if mac in taken or mac in macs[:place] else mac)
+            NicSpec(mac="" if mac in used_names or mac in macs[:place] else mac)
             for place, mac in enumerate(macs)
         ),
         disks=tuple(
-            _volume(part, f"disk{place}-{name}", bus)
+            _volume_spec(part, f"disk{place}-{name}", bus)
             for place, part in enumerate(machine.disks[1:], 2)
         ),
         firmware=machine.firmware,
@@ -81,21 +81,21 @@ def spec_for(machine: Machine, name: str, taken: Container[str]) -> VmSpec:
     )
 
 
-def overridden(spec: VmSpec, given: Mapping[str, Any]) -> VmSpec:
+def with_overrides(spec: VmSpec, overrides: Mapping[str, Any]) -> VmSpec:
     """Return the spec with the caller's values. A given size also clears the imported maximum."""
-    maximums = {f"max_{name}": 0 for name in ("vcpus", "memory_mib") if name in given}
-    return replace(spec, **{**maximums, **given})
+    maximums = {f"max_{name}": 0 for name in ("vcpus", "memory_mib") if name in overrides}
+    return replace(spec, **{**maximums, **overrides})
 
 
 def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the networks for `on_networks`, omitting those given for unplugged NICs."""
+    """Return the networks for `assign_networks`, omitting those given for unplugged NICs."""
     if len(networks) == len(machine.cards):
         return tuple(compress(networks, (card.connected for card in machine.cards)))
     all_unplugged = machine.cards and not any(card.connected for card in machine.cards)
     return () if all_unplugged and len(networks) == 1 else networks
 
 
-def on_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[NicSpec, ...]:
+def assign_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[NicSpec, ...]:
     """Assign networks to NICs: one per NIC or one for all. Without networks, change nothing.
 
     :raises BlixardError: INVALID_ARGUMENT for any other number of networks.
@@ -118,15 +118,15 @@ def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, 
     :param state: the firmware variables and TPM state that were imported.
     """
     return (
-        *_of_boot(machine, spec, state),
-        *_of_disks(machine, spec),
-        *_of_cards(machine, spec),
-        *_of_settings(machine, spec),
+        *_boot_differences(machine, spec, state),
+        *_disk_differences(machine, spec),
+        *_nic_differences(machine, spec),
+        *_setting_differences(machine, spec),
         *machine.differences,
     )
 
 
-def _line(text: str) -> str:
+def _description_line(text: str) -> str:
     return _single_line(text).encode()[: BY_NAME["description"].maximum].decode(errors="ignore")
 
 
@@ -144,9 +144,9 @@ def _labels(tags: Sequence[str]) -> dict[str, str]:
     return labels
 
 
-def _mac(card: Card) -> str:
+def _mac(nic: ForeignNic) -> str:
     """Return the NIC's normalized MAC, or '' if the MAC is not valid here."""
-    mac = card.mac.lower().replace("-", ":")
+    mac = nic.mac.lower().replace("-", ":")
     if len(mac) == 12:  # VirtualBox writes no separators
         mac = ":".join(mac[start : start + 2] for start in range(0, 12, 2))
     try:
@@ -156,7 +156,7 @@ def _mac(card: Card) -> str:
     return mac
 
 
-def _volume(part: Part, name: str, bus: DiskBus) -> DiskSpec:
+def _volume_spec(part: MachineFile, name: str, bus: DiskBus) -> DiskSpec:
     return DiskSpec(
         volume=name[:_NAME_MAX].rstrip("-"),  # number first: a guest sees only 20 characters
         size_mib=max(1, -(-part.size_bytes // MIB)),
@@ -164,7 +164,7 @@ def _volume(part: Part, name: str, bus: DiskBus) -> DiskSpec:
     )
 
 
-def _of_boot(machine: Machine, spec: VmSpec, state: BootState) -> Iterator[str]:
+def _boot_differences(machine: Machine, spec: VmSpec, state: BootState) -> Iterator[str]:
     if machine.tpm and not (spec.tpm and state.tpm):
         has = "the TPM is new and empty" if spec.tpm else "there is no TPM"
         yield f"{has}: a guest with BitLocker will ask for its recovery key"
@@ -182,7 +182,7 @@ def _of_boot(machine: Machine, spec: VmSpec, state: BootState) -> Iterator[str]:
         yield "the VM has a new UUID: Windows may ask to be activated again"
 
 
-def _of_disks(machine: Machine, spec: VmSpec) -> Iterator[str]:
+def _disk_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
     root = machine.disks[0]
     if machine.root_disk_guessed:
         yield (
@@ -199,7 +199,7 @@ def _of_disks(machine: Machine, spec: VmSpec) -> Iterator[str]:
         yield f"disk {part.label} becomes volume {disk.volume}{writable}"
 
 
-def _of_cards(machine: Machine, spec: VmSpec) -> Iterator[str]:
+def _nic_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
     nics = iter(spec.nics)
     for place, card in enumerate(machine.cards, 1):
         if not card.connected:
@@ -223,14 +223,14 @@ def _of_cards(machine: Machine, spec: VmSpec) -> Iterator[str]:
             yield f"interface {place} has a new MAC address"
 
 
-def _of_settings(machine: Machine, spec: VmSpec) -> Iterator[str]:
+def _setting_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
     if machine.autostart and spec.autostart is Autostart.ALWAYS:
         yield (
             "the original VM started at host boot, so this VM has autostart always: disable "
             "autostart on the old host, or both VMs will run after a reboot"
         )
     if lost := [tag for tag in machine.tags if tag not in spec.labels]:
-        yield f"these tags are not imported as labels: {words(', '.join(lost))}"
-    notes = _line(machine.description)
+        yield f"these tags are not imported as labels: {sanitize(', '.join(lost))}"
+    notes = _description_line(machine.description)
     if spec.description == notes != _single_line(machine.description):
         yield f"the notes are truncated to {BY_NAME['description'].maximum} bytes"

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from xml.etree.ElementTree import Element
 
-from blixard.foreign_vms.machine import OLD_TPM, OTHER_CHIPSET, disc_left_out, left_out, words
+from blixard.foreign_vms.machine import TPM_VERSION_DIFFERENCE, CHIPSET_DIFFERENCE, disc_not_imported, not_imported, sanitize
 from blixard.foreign_vms.text import attribute
-from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_left_out
+from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_not_imported
 
-_LEFT_OUT = {
+_UNSUPPORTED_DEVICES = {
     "sound": "the sound card",
     "redirdev": "USB redirection",
     "hostdev": "a host device",
@@ -21,8 +21,8 @@ _LEFT_OUT = {
     "parallel": "the parallel port",
 }
 # Names and addresses that libvirt assigns; the guest's devices get new ones here.
-_ASSIGNED = {"address": ANYTHING, "alias": ANYTHING}
-_PLAIN_DEVICES = {
+_GENERATED_ELEMENTS = {"address": ANYTHING, "alias": ANYTHING}
+_SUPPORTED_DEVICES = {
     "audio": "id type=none",
     "channel": "type=unix",
     "console": "type=pty tty",
@@ -66,9 +66,9 @@ _DOMAIN = Vocabulary({
     "pm": "",
     "pm/suspend-to-mem": "enabled=no",
     "pm/suspend-to-disk": "enabled=no",
-    **{f"devices/{tag}": ANYTHING for tag in (*_LEFT_OUT, "disk", "interface", "emulator")},
-    **{f"devices/{tag}": rules for tag, rules in _PLAIN_DEVICES.items()},
-    **{f"devices/{tag}/{child}": ANYTHING for tag in _PLAIN_DEVICES for child in _ASSIGNED},
+    **{f"devices/{tag}": ANYTHING for tag in (*_UNSUPPORTED_DEVICES, "disk", "interface", "emulator")},
+    **{f"devices/{tag}": rules for tag, rules in _SUPPORTED_DEVICES.items()},
+    **{f"devices/{tag}/{child}": ANYTHING for tag in _SUPPORTED_DEVICES for child in _GENERATED_ELEMENTS},
     **{f"devices/{tag}/source": ANYTHING for tag in ("channel", "console", "serial")},
     **{f"devices/{tag}/target": ANYTHING for tag in ("console", "controller", "serial")},
     "devices/channel/target": "type=virtio name=org.qemu.guest_agent.0 state",
@@ -82,7 +82,7 @@ _DOMAIN = Vocabulary({
 })  # fmt: skip
 _DISK = Vocabulary({
     "": "type device=disk",
-    **_ASSIGNED,
+    **_GENERATED_ELEMENTS,
     "backingStore": ANYTHING,
     "boot": "order",
     "driver": "name type",
@@ -92,7 +92,7 @@ _DISK = Vocabulary({
 })  # fmt: skip
 _INTERFACE = Vocabulary({
     "": "type",
-    **_ASSIGNED,
+    **_GENERATED_ELEMENTS,
     "filterref": ANYTHING,
     "link": "state=up|down",
     "mac": "address",
@@ -103,7 +103,7 @@ _INTERFACE = Vocabulary({
 })  # fmt: skip
 
 
-def is_drive(disk: Element) -> bool:
+def is_removable_drive(disk: Element) -> bool:
     """Return whether a <disk> is a CD-ROM or floppy drive."""
     return disk.get("device") in {"cdrom", "floppy"}
 
@@ -124,34 +124,34 @@ def differences(
             "of a disk that is in use is inconsistent"
         )
     if "q35" not in attribute(root, "os/type", "machine"):
-        yield OTHER_CHIPSET
+        yield CHIPSET_DIFFERENCE
     if attribute(root, "devices/tpm/backend", "version") == "1.2":
-        yield OLD_TPM
+        yield TPM_VERSION_DIFFERENCE
     if root.find("os/kernel") is not None:
-        yield f"{left_out('the kernel for direct kernel boot')}: the disk needs a boot loader"
+        yield f"{not_imported('the kernel for direct kernel boot')}: the disk needs a boot loader"
     if root.find("cputune") is not None or root.find("numatune") is not None:
-        yield left_out("CPU and NUMA tuning")
+        yield not_imported("CPU and NUMA tuning")
     if root.find("commandline") is not None:
-        yield left_out("the custom QEMU command line")
+        yield not_imported("the custom QEMU command line")
     if len(root.findall("devices/serial")) > 1:
         yield "only the first serial port is imported"
-    yield from _devices(root)
+    yield from _device_differences(root)
     for disk in disks:
         owner = f"disk {attribute(disk, 'target', 'dev')}"
-        yield from settings_left_out(_DISK.unrecognized(disk), owner)
+        yield from settings_not_imported(_DISK.unrecognized(disk), owner)
     for place, interface in enumerate(interfaces, 1):
-        yield from settings_left_out(_INTERFACE.unrecognized(interface), f"interface {place}")
-    yield from settings_left_out(_DOMAIN.unrecognized(root))
+        yield from settings_not_imported(_INTERFACE.unrecognized(interface), f"interface {place}")
+    yield from settings_not_imported(_DOMAIN.unrecognized(root))
 
 
-def _devices(root: Element) -> Iterator[str]:
+def _device_differences(root: Element) -> Iterator[str]:
     for device in root.iterfind("devices/*"):
-        if device.tag in _LEFT_OUT:
-            yield left_out(_LEFT_OUT[device.tag])
-        elif device.tag == "disk" and is_drive(device) and source_of(device):
-            yield disc_left_out(source_of(device))
+        if device.tag in _UNSUPPORTED_DEVICES:
+            yield not_imported(_UNSUPPORTED_DEVICES[device.tag])
+        elif device.tag == "disk" and is_removable_drive(device) and source_of(device):
+            yield disc_not_imported(source_of(device))
         elif device.tag == "graphics" and device.get("type") != "vnc":
             yield (
-                f"the display is VNC instead of {words(device.get('type', ''))}: open it with "
+                f"the display is VNC instead of {sanitize(device.get('type', ''))}: open it with "
                 "blixard vm display"
             )

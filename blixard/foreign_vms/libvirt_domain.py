@@ -8,16 +8,16 @@ from __future__ import annotations
 import re
 from xml.etree.ElementTree import Element
 
-from blixard.foreign_vms.libvirt_differences import differences, is_drive, source_of
+from blixard.foreign_vms.libvirt_differences import differences, is_removable_drive, source_of
 from blixard.foreign_vms.machine import (
-    Card,
+    ForeignNic,
     Machine,
-    Part,
-    capped,
+    MachineFile,
+    limit_differences,
     check_counts,
-    number,
-    unreadable,
-    words,
+    parse_number,
+    description_error,
+    sanitize,
 )
 from blixard.foreign_vms.text import attribute
 from blixard.model.hardware import GuestClock, GuestOs
@@ -26,17 +26,17 @@ from blixard.model.vm import Firmware
 TPM_STATE = "tpm2-00.permall"
 """The name of the TPM state file, which libvirt keeps in its own directories."""
 
-_BYTES: dict[str, int] = {"b": 1, "bytes": 1} | {
+_BYTES_PER_UNIT: dict[str, int] = {"b": 1, "bytes": 1} | {
     f"{letter}{ending}": base**power
     for power, letter in enumerate("kmgt", 1)
     for ending, base in (("", 1024), ("ib", 1024), ("b", 1000))
 }
-_SYSTEMS = (
+_OS_IDENTIFIERS = (
     ("microsoft.com/win/11", GuestOs.WINDOWS_11),
     ("microsoft.com/win/10", GuestOs.WINDOWS_10),
     ("microsoft.com/win/2k", GuestOs.WINDOWS_SERVER),
 )
-_LAST = 9999
+_LAST_BOOT_ORDER = 9999
 """Sorts after every boot order."""
 
 
@@ -45,8 +45,8 @@ def platform_problem(root: Element) -> str:
     system = root.find("os/type")
     architecture = "" if system is None else system.get("arch", "x86_64")
     if root.get("type") not in {"kvm", "qemu"} or architecture != "x86_64":
-        kind = words(root.get("type", ""))
-        return f"it is not an x86-64 QEMU domain ({kind}, {words(architecture)})"
+        kind = sanitize(root.get("type", ""))
+        return f"it is not an x86-64 QEMU domain ({kind}, {sanitize(architecture)})"
     return ""
 
 
@@ -56,7 +56,7 @@ def hard_disks(root: Element) -> list[Element]:
     Disks without a boot order are sorted as libvirt sorts them: buses in the order of their first
     disk, and on each bus by target name (vda, vdb, ..., vdaa).
     """
-    disks = _listed_disks(root)
+    disks = _disk_elements(root)
     buses = {bus: rank for rank, bus in enumerate(dict.fromkeys(map(_bus, disks)))}
 
     def rank(disk: Element) -> tuple[int, int, int, str]:
@@ -69,15 +69,15 @@ def hard_disks(root: Element) -> list[Element]:
 def read(root: Element) -> Machine:
     """Read a <domain> element. :raises BlixardError: INVALID_ARGUMENT."""
     if problem := platform_problem(root):
-        raise unreadable(problem)
-    listed, interfaces = _listed_disks(root), root.findall("devices/interface")
+        raise description_error(problem)
+    listed, interfaces = _disk_elements(root), root.findall("devices/interface")
     check_counts(len(listed), len(interfaces))
     listed.sort(key=_boot_order)
     disks = hard_disks(root)
     if all(map(_pci_address, interfaces)):
         interfaces.sort(key=_pci_address)
-    most_vcpus, most_mib = number(root.findtext("vcpu", "1"), "<vcpu>"), memory_mib(root)
-    vcpus = number(attribute(root, "vcpu", "current", str(most_vcpus)), "<vcpu current>")
+    most_vcpus, most_mib = parse_number(root.findtext("vcpu", "1"), "<vcpu>"), memory_mib(root)
+    vcpus = parse_number(attribute(root, "vcpu", "current", str(most_vcpus)), "<vcpu current>")
     mib = _mib(root, "currentMemory") if root.find("currentMemory") is not None else 0
     uefi = attribute(root, "os", "firmware") == "efi"
     uefi |= attribute(root, "os/loader", "type") == "pflash"
@@ -89,18 +89,18 @@ def read(root: Element) -> Machine:
         memory_mib=min(mib or most_mib, most_mib),
         max_vcpus=most_vcpus if vcpus < most_vcpus else 0,
         max_memory_mib=most_mib if 0 < mib < most_mib else 0,
-        os=_os(attribute(root, "metadata/libosinfo/os", "id")),
+        os=_guest_os(attribute(root, "metadata/libosinfo/os", "id")),
         firmware=Firmware.UEFI if uefi else Firmware.BIOS,
-        secure_boot=uefi and _secure_boot(root),
+        secure_boot=uefi and _has_secure_boot(root),
         tpm=_has_tpm(root),
         hyperv=root.find("features/hyperv") is not None,
         clock=_clock(root),
         screen=root.find("devices/graphics") is not None,
-        disks=tuple(_disk(root, disk, listed.index(disk)) for disk in disks),
-        cards=tuple(map(_card, interfaces)),
-        variables=_variables(root) if uefi else None,
-        tpm_state=Part("tpm", TPM_STATE, "raw") if emulated else None,
-        differences=capped(differences(root, disks, interfaces)),
+        disks=tuple(_read_disk(root, disk, listed.index(disk)) for disk in disks),
+        cards=tuple(map(_read_nic, interfaces)),
+        variables=_nvram_file(root) if uefi else None,
+        tpm_state=MachineFile("tpm", TPM_STATE, "raw") if emulated else None,
+        differences=limit_differences(differences(root, disks, interfaces)),
     )
 
 
@@ -111,17 +111,17 @@ def memory_mib(root: Element) -> int:
 
 def _mib(root: Element, tag: str) -> int:
     unit = attribute(root, tag, "unit", "KiB")
-    if unit.lower() not in _BYTES:
-        raise unreadable(f"<{tag}> has the unit '{words(unit)}': write KiB, MiB or GiB")
-    return number(root.findtext(tag, ""), f"<{tag}>") * _BYTES[unit.lower()] >> 20
+    if unit.lower() not in _BYTES_PER_UNIT:
+        raise description_error(f"<{tag}> has the unit '{sanitize(unit)}': write KiB, MiB or GiB")
+    return parse_number(root.findtext(tag, ""), f"<{tag}>") * _BYTES_PER_UNIT[unit.lower()] >> 20
 
 
-def _listed_disks(root: Element) -> list[Element]:
-    return [disk for disk in root.iterfind("devices/disk") if not is_drive(disk)]
+def _disk_elements(root: Element) -> list[Element]:
+    return [disk for disk in root.iterfind("devices/disk") if not is_removable_drive(disk)]
 
 
 def _boot_order(disk: Element) -> int:
-    return number(attribute(disk, "boot", "order", str(_LAST)), "<boot>")
+    return parse_number(attribute(disk, "boot", "order", str(_LAST_BOOT_ORDER)), "<boot>")
 
 
 def _bus(disk: Element) -> str:
@@ -145,13 +145,13 @@ def _has_tpm(root: Element) -> bool:
     return any(root.find(path) is not None for path in paths)
 
 
-def _os(identifier: str) -> GuestOs:
+def _guest_os(identifier: str) -> GuestOs:
     if identifier and "microsoft.com" not in identifier and "bsd" not in identifier:
         return GuestOs.LINUX
-    return next((kind for sign, kind in _SYSTEMS if sign in identifier), GuestOs.OTHER)
+    return next((kind for sign, kind in _OS_IDENTIFIERS if sign in identifier), GuestOs.OTHER)
 
 
-def _secure_boot(root: Element) -> bool:
+def _has_secure_boot(root: Element) -> bool:
     if attribute(root, "os/firmware/feature[@name='enrolled-keys']", "enabled") == "no":
         return False  # without enrolled keys the firmware enforces nothing
     if attribute(root, "os/firmware/feature[@name='secure-boot']", "enabled") == "yes":
@@ -164,13 +164,13 @@ def _clock(root: Element) -> GuestClock:
     return GuestClock.LOCAL if values & {"localtime", "timezone"} else GuestClock.UTC
 
 
-def _variables(root: Element) -> Part | None:
+def _nvram_file(root: Element) -> MachineFile | None:
     file = root.findtext("os/nvram", "").strip() or attribute(root, "os/nvram/source", "file")
-    return Part("nvram", file, attribute(root, "os/nvram", "format", "raw")) if file else None
+    return MachineFile("nvram", file, attribute(root, "os/nvram", "format", "raw")) if file else None
 
 
-def _disk(root: Element, disk: Element, position: int) -> Part:
-    label, bus = words(attribute(disk, "target", "dev")), _bus(disk)
+def _read_disk(root: Element, disk: Element, position: int) -> MachineFile:
+    label, bus = sanitize(attribute(disk, "target", "dev")), _bus(disk)
     backing = disk.find("backingStore")
     if bus == "scsi":
         index = attribute(disk, "address", "controller", "0")
@@ -184,18 +184,18 @@ def _disk(root: Element, disk: Element, position: int) -> Part:
             None,
         )
         bus = "scsi" if (model or "").startswith("virtio") else model or "lsilogic"
-    return Part(
+    return MachineFile(
         label=label,
         file=source_of(disk),
         format=attribute(disk, "driver", "type", "raw"),
-        bus=words(bus),
+        bus=sanitize(bus),
         read_only=disk.find("readonly") is not None,
         position=position,
-        backing_file="" if backing is None else words(source_of(backing)),
+        backing_file="" if backing is None else sanitize(source_of(backing)),
     )
 
 
-def _card(interface: Element) -> Card:
+def _read_nic(interface: Element) -> ForeignNic:
     kind = interface.get("type", "")
     source = attribute(interface, "source", kind) or attribute(interface, "source", "dev")
     model = attribute(interface, "model", "type", "rtl8139")
@@ -204,9 +204,9 @@ def _card(interface: Element) -> Card:
         network.append(f"VLAN {' '.join(vlans)}")
     if name := attribute(interface, "filterref", "filter"):
         network.append(f"behind the filter {name}")
-    return Card(
+    return ForeignNic(
         mac=attribute(interface, "mac", "address"),
-        model="virtio" if model.startswith("virtio") else words(model),
-        network=", ".join(map(words, network)),
+        model="virtio" if model.startswith("virtio") else sanitize(model),
+        network=", ".join(map(sanitize, network)),
         connected=attribute(interface, "link", "state") != "down",
     )

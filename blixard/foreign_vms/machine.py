@@ -11,10 +11,10 @@ from blixard.model.vm import Firmware
 from blixard.model.vm_fields import BY_NAME
 
 DIFFERENCES_MAX = 50
-_WORDS_MAX = 120
+_QUOTED_LENGTH_MAX = 120
 
 
-class Part(Value, frozen=True):
+class MachineFile(Value, frozen=True):
     """A file of a foreign VM: a disk, the firmware variables or the TPM state.
 
     `label` is its name in the description, such as ``scsi0``. `file` is a path or a name; empty for
@@ -47,7 +47,7 @@ class Part(Value, frozen=True):
         return tuple(dict.fromkeys((self.file_name, base_name(self.href or self.file))))
 
 
-class Card(Value, frozen=True):
+class ForeignNic(Value, frozen=True):
     """A NIC. `model` is QEMU's name. `network` is descriptive text; '' for user networking."""
 
     mac: str = ""
@@ -79,19 +79,19 @@ class Machine(Value, frozen=True):
     hyperv: bool = False
     clock: GuestClock = GuestClock.UTC
     screen: bool = False
-    disks: tuple[Part, ...] = ()
+    disks: tuple[MachineFile, ...] = ()
     root_disk_guessed: bool = False
-    cards: tuple[Card, ...] = ()
-    variables: Part | None = None
-    tpm_state: Part | None = None
+    cards: tuple[ForeignNic, ...] = ()
+    variables: MachineFile | None = None
+    tpm_state: MachineFile | None = None
     differences: tuple[str, ...] = ()
 
     @property
-    def parts(self) -> tuple[Part, ...]:
+    def parts(self) -> tuple[MachineFile, ...]:
         """All parts that have a file: firmware variables, TPM state, then the disks.
 
         Clients name the files of an upload by their index here, so the order must be the same in
-        every version. It follows `Part.position`, not the order in which the guest gets its disks.
+        every version. It follows `MachineFile.position`, not the order in which the guest gets its disks.
         """
         disks = sorted(self.disks, key=lambda disk: disk.position)
         named = (self.variables, self.tpm_state, *disks)
@@ -103,20 +103,20 @@ def base_name(path: str) -> str:
     return path.replace("\\", "/").rpartition("/")[2]
 
 
-def check_counts(disks: int, cards: int) -> None:
+def check_counts(disks: int, nics: int) -> None:
     """Check the device counts. Readers call this first, which bounds their work per device.
 
     :raises BlixardError: INVALID_ARGUMENT if there are more than a VM can have.
     """
     for count, most, what in (
         (disks, BY_NAME["disks"].maximum + 1, "disks"),
-        (cards, BY_NAME["nics"].maximum, "network interfaces"),
+        (nics, BY_NAME["nics"].maximum, "network interfaces"),
     ):
         if count > most:
-            raise unreadable(f"it has {count} {what}, but a VM can have at most {most}")
+            raise description_error(f"it has {count} {what}, but a VM can have at most {most}")
 
 
-def capped(differences: Iterable[str]) -> tuple[str, ...]:
+def limit_differences(differences: Iterable[str]) -> tuple[str, ...]:
     """Return the first `DIFFERENCES_MAX` distinct differences, and a count of the rest."""
     listed: dict[str, None] = {}
     more = 0
@@ -128,38 +128,38 @@ def capped(differences: Iterable[str]) -> tuple[str, ...]:
     return (*listed, f"{more} more differences are not listed") if more else tuple(listed)
 
 
-def words(text: str) -> str:
+def sanitize(text: str) -> str:
     """Make untrusted text safe to quote: one short line without control characters."""
-    start = text[: 4 * _WORDS_MAX]  # many devices may refer to the same long text
+    start = text[: 4 * _QUOTED_LENGTH_MAX]  # many devices may refer to the same long text
     line = " ".join("".join(char if char.isprintable() else " " for char in start).split())
-    return line if len(line) <= _WORDS_MAX else f"{line[:_WORDS_MAX]}..."
+    return line if len(line) <= _QUOTED_LENGTH_MAX else f"{line[:_QUOTED_LENGTH_MAX]}..."
 
 
-def number(text: str, what: str) -> int:
-    """Parse a non-negative integer. :raises BlixardError: INVALID_ARGUMENT, naming `what`."""
+def parse_number(text: str, label: str) -> int:
+    """Parse a non-negative integer. :raises BlixardError: INVALID_ARGUMENT, naming `label`."""
     digits = text.strip()
     if not (digits.isascii() and digits.isdecimal() and len(digits) < 20):
-        raise unreadable(f"{what} is '{words(text)}', but must be a whole number")
+        raise description_error(f"{label} is '{sanitize(text)}', but must be a whole number")
     return int(digits)
 
 
-def unreadable(problem: str) -> BlixardError:
+def description_error(problem: str) -> BlixardError:
     """Return the error for a description that cannot be imported."""
     return invalid("", f"cannot import the VM description: {problem}")
 
 
-def left_out(what: str) -> str:
+def not_imported(what: str) -> str:
     """Return the sentence that reports an unsupported device."""
-    return f"{words(what)} is not imported"
+    return f"{sanitize(what)} is not imported"
 
 
-def disc_left_out(name: str) -> str:
+def disc_not_imported(name: str) -> str:
     """Return the sentence that reports a CD-ROM image that is not imported."""
-    return f"{left_out(f'the disc {name}')}: import it as an image, and attach it as cdrom"
+    return f"{not_imported(f'the disc {name}')}: import it as an image, and attach it as cdrom"
 
 
-OLD_TPM = "the TPM has version 2.0 instead of 1.2"
-OTHER_CHIPSET = (
+TPM_VERSION_DIFFERENCE = "the TPM has version 2.0 instead of 1.2"
+CHIPSET_DIFFERENCE = (
     "the chipset is Q35 instead of i440FX: device addresses change, so Linux may rename its "
     "network interfaces"
 )

@@ -6,8 +6,8 @@ import hashlib
 import re
 from collections.abc import Iterable
 
-from blixard.foreign_vms.machine import base_name, unreadable, words
-from blixard.foreign_vms.text import decoded
+from blixard.foreign_vms.machine import base_name, description_error, sanitize
+from blixard.foreign_vms.text import decode_text
 from blixard.model.errors import invalid
 
 COMMON_ALGORITHMS = ("sha1", "sha256", "sha512")
@@ -16,14 +16,14 @@ COMMON_ALGORITHMS = ("sha1", "sha256", "sha512")
 BYTES_MAX = 4 << 20
 
 _LINES_MAX = 10_000
-_BY_LENGTH = {40: "sha1", 64: "sha256", 128: "sha512"}
+_ALGORITHM_BY_LENGTH = {40: "sha1", 64: "sha256", 128: "sha512"}
 # The line format of OVF and OpenSSL; OpenSSL 3 writes SHA2-256 for SHA256.
-_TAGGED = re.compile(
+_TAGGED_LINE = re.compile(
     r"(?P<kind>MD5|SHA-?1|SHA(?:2?-)?(?:224|256|384|512))\s*\((?P<name>.+)\)\s*=\s*"
     r"(?P<hex>[0-9a-f]{1,128})",
     re.IGNORECASE | re.ASCII,
 )
-_SHA256SUM = re.compile(r"(?P<hex>[0-9a-f]{40,128})[ \t]+\*?(?P<name>\S.*)", re.IGNORECASE)
+_SHA256SUM_LINE = re.compile(r"(?P<hex>[0-9a-f]{40,128})[ \t]+\*?(?P<name>\S.*)", re.IGNORECASE)
 
 
 class Digests:
@@ -56,21 +56,21 @@ class Manifest:
     def add(self, data: bytes) -> None:
         """Read a manifest file. :raises BlixardError: INVALID_ARGUMENT."""
         if len(data) > BYTES_MAX:
-            raise unreadable(f"its .mf file has more than {BYTES_MAX} bytes")
+            raise description_error(f"its .mf file has more than {BYTES_MAX} bytes")
         self.present = True
-        for place, written in enumerate(decoded(data).splitlines(), 1):
+        for place, written in enumerate(decode_text(data).splitlines(), 1):
             line = written.strip()
             if not line or line.startswith("#"):
                 continue
             self._lines += 1
             if self._lines > _LINES_MAX:
-                raise unreadable(f"its .mf file has more than {_LINES_MAX} lines")
-            if found := _TAGGED.fullmatch(line):
+                raise description_error(f"its .mf file has more than {_LINES_MAX} lines")
+            if found := _TAGGED_LINE.fullmatch(line):
                 algorithm = re.sub(r"2?-", "", found["kind"].lower())
-            elif (found := _SHA256SUM.fullmatch(line)) and len(found["hex"]) in _BY_LENGTH:
-                algorithm = _BY_LENGTH[len(found["hex"])]
+            elif (found := _SHA256SUM_LINE.fullmatch(line)) and len(found["hex"]) in _ALGORITHM_BY_LENGTH:
+                algorithm = _ALGORITHM_BY_LENGTH[len(found["hex"])]
             else:
-                raise unreadable(
+                raise description_error(
                     f"line {place} of its .mf file is not in the format SHA256(FILE)= SUM"
                 )
             name = base_name(found["name"].strip())
@@ -81,14 +81,14 @@ class Manifest:
         """The files that have a checksum."""
         return tuple(self._sums)
 
-    def names_of_description(self, name: str) -> tuple[str, ...]:
+    def description_names(self, name: str) -> tuple[str, ...]:
         """Return the names under which the OVF is listed; users often rename the file."""
         listed = [known for known in self._sums if known.lower().endswith(".ovf")]
         return tuple(listed) if len(listed) == 1 else (name,)
 
     def algorithms(self, names: Iterable[str]) -> set[str]:
         """Return the checksum algorithms listed for a file that has these names."""
-        return {algorithm for algorithm, _ in self._of(names)}
+        return {algorithm for algorithm, _ in self._checksums_for(names)}
 
     def verify(self, names: Iterable[str], digests: Digests, file: str) -> None:
         """Compare a file's hashes with all its checksums.
@@ -96,21 +96,21 @@ class Manifest:
         :param file: what to call the file in the error.
         :raises BlixardError: INVALID_ARGUMENT.
         """
-        for algorithm, expected in self._of(names):
+        for algorithm, expected in self._checksums_for(names):
             found = digests.get(algorithm)
             if not found:
                 raise invalid(
                     "",
-                    f"{words(file)}: its {algorithm.upper()} cannot be verified: put the .mf file "
+                    f"{sanitize(file)}: its {algorithm.upper()} cannot be verified: put the .mf file "
                     "directly after the .ovf file in the archive",
                 )
             if found != expected:
                 raise invalid(
                     "",
-                    f"{words(file)} is damaged: its {algorithm.upper()} does not match the .mf "
+                    f"{sanitize(file)} is damaged: its {algorithm.upper()} does not match the .mf "
                     "file. Get the file again; if you edited it, remove its line from the .mf "
                     "file",
                 )
 
-    def _of(self, names: Iterable[str]) -> list[tuple[str, str]]:
+    def _checksums_for(self, names: Iterable[str]) -> list[tuple[str, str]]:
         return sorted({entry for name in names for entry in self._sums.get(name, ())})

@@ -7,10 +7,10 @@ from itertools import chain
 from urllib.parse import unquote
 from xml.etree.ElementTree import Element
 
-from blixard.foreign_vms.machine import Card, Machine, Part, capped, check_counts, unreadable, words
+from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, limit_differences, check_counts, description_error, sanitize
 from blixard.foreign_vms.ovf_differences import differences
 from blixard.foreign_vms.ovf_envelope import (
-    CARD,
+    NIC,
     CPU,
     IDE,
     MEMORY,
@@ -26,10 +26,10 @@ from blixard.model.errors import BlixardError, invalid
 from blixard.model.hardware import GuestClock, GuestOs
 from blixard.model.vm import Firmware
 
-_POWER = re.compile(r"bytes?(?:\*(2|10)\^(\d{1,2}))?")
+_POWER_UNIT = re.compile(r"bytes?(?:\*(2|10)\^(\d{1,2}))?")
 _UNITS = {"kilobytes": 1 << 10, "megabytes": 1 << 20, "gigabytes": 1 << 30}
 _UNITS |= {"kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30}
-_SYSTEMS = (
+_WINDOWS_PATTERNS = (
     (r"srv|server|windows ?20\d\d", GuestOs.WINDOWS_SERVER),
     (r"windows ?11", GuestOs.WINDOWS_11),
     (r"windows ?(9_|9g|10)", GuestOs.WINDOWS_10),  # VMware calls it 9
@@ -43,7 +43,7 @@ def read(root: Element) -> Machine:
     """Read an <Envelope> element. :raises BlixardError: INVALID_ARGUMENT."""
     old = is_version_0_9(root)
     try:
-        return _machine(Envelope(root))
+        return _read_machine(Envelope(root))
     except BlixardError as error:
         if not old:
             raise
@@ -51,9 +51,9 @@ def read(root: Element) -> Machine:
         raise invalid(error.field, f"{error.message} ({remedy})") from error
 
 
-def _machine(envelope: Envelope) -> Machine:
+def _read_machine(envelope: Envelope) -> Machine:
     system, config = envelope.system, envelope.config
-    disk_items, card_items = envelope.disk_items(), envelope.of_type(CARD)
+    disk_items, card_items = envelope.disk_items(), envelope.items_of_type(NIC)
     check_counts(len(disk_items), len(card_items))
     virtualbox = VirtualBoxSettings(system)
     named = f"{_system_name(system)} {virtualbox.os_type.lower()}"
@@ -61,17 +61,17 @@ def _machine(envelope: Envelope) -> Machine:
     uefi = config.get("firmware") == "efi" or virtualbox.uefi
     secure = {config.get("bootoptions.efisecurebootenabled"), config.get("uefi.secureboot.enabled")}
     tpm = any(map(is_tpm, envelope.items)) or config.get("vtpm.present") == "true"
-    cpu, memory = _only(envelope, CPU, "CPUs"), _only(envelope, MEMORY, "memory")
-    unit = _bytes(text_at(memory, "AllocationUnits") or "MB")
-    disks, guessed = _disks(envelope, disk_items)
+    cpu, memory = _required_item(envelope, CPU, "CPUs"), _required_item(envelope, MEMORY, "memory")
+    unit = _bytes_per_unit(text_at(memory, "AllocationUnits") or "MB")
+    disks, guessed = _read_disks(envelope, disk_items)
     card_items.sort(key=lambda item: _address(item, "AddressOnParent"))
     return Machine(
         is_ovf=True,
         name=text_at(system, "Name") or system.get("id", ""),
         description=text_at(system, "AnnotationSection/Annotation"),
-        vcpus=envelope.quantity(text_at(cpu, "VirtualQuantity"), "the number of CPUs"),
-        memory_mib=envelope.quantity(text_at(memory, "VirtualQuantity"), "the memory") * unit >> 20,
-        os=_os(named, windows=windows),
+        vcpus=envelope.parse_quantity(text_at(cpu, "VirtualQuantity"), "the number of CPUs"),
+        memory_mib=envelope.parse_quantity(text_at(memory, "VirtualQuantity"), "the memory") * unit >> 20,
+        os=_guest_os(named, windows=windows),
         firmware=Firmware.UEFI if uefi else Firmware.BIOS,
         secure_boot=uefi and "true" in secure,
         tpm=tpm or virtualbox.has_tpm,
@@ -80,25 +80,25 @@ def _machine(envelope: Envelope) -> Machine:
         screen=True,
         disks=disks,
         root_disk_guessed=guessed,
-        cards=virtualbox.completed([_card(item) for item in card_items]),
-        differences=capped(chain(differences(envelope), virtualbox.differences())),
+        cards=virtualbox.complete_nics([_read_nic(item) for item in card_items]),
+        differences=limit_differences(chain(differences(envelope), virtualbox.differences())),
     )
 
 
-def _only(envelope: Envelope, kind: str, what: str) -> Element:
+def _required_item(envelope: Envelope, kind: str, label: str) -> Element:
     """Return the last item of a type: a deployment option's item overrides the general item."""
-    found = envelope.of_type(kind)
+    found = envelope.items_of_type(kind)
     if not found:
-        raise unreadable(f"its VirtualHardwareSection has no Item for the {what}")
+        raise description_error(f"its VirtualHardwareSection has no Item for the {label}")
     return found[-1]
 
 
-def _bytes(unit: str) -> int:
+def _bytes_per_unit(unit: str) -> int:
     plain = "".join(unit.lower().split())
-    if power := _POWER.fullmatch(plain):
+    if power := _POWER_UNIT.fullmatch(plain):
         return int(int(power[1] or 1) ** int(power[2] or 0))
     if plain not in _UNITS:
-        raise unreadable(f"the unit '{words(unit)}' is unknown: write it as byte * 2^20")
+        raise description_error(f"the unit '{sanitize(unit)}' is unknown: write it as byte * 2^20")
     return _UNITS[plain]
 
 
@@ -109,10 +109,10 @@ def _system_name(system: Element) -> str:
     return " ".join((attribute(system, "OperatingSystemSection", "osType"), *texts)).lower()
 
 
-def _os(named: str, *, windows: bool) -> GuestOs:
+def _guest_os(system_name: str, *, windows: bool) -> GuestOs:
     if not windows:
-        return GuestOs.LINUX if _LINUX.search(named) else GuestOs.OTHER
-    return next((kind for sign, kind in _SYSTEMS if re.search(sign, named)), GuestOs.OTHER)
+        return GuestOs.LINUX if _LINUX.search(system_name) else GuestOs.OTHER
+    return next((kind for sign, kind in _WINDOWS_PATTERNS if re.search(sign, system_name)), GuestOs.OTHER)
 
 
 def _address(item: Element | None, *tags: str) -> int:
@@ -124,7 +124,7 @@ def _address(item: Element | None, *tags: str) -> int:
     return _NO_ADDRESS
 
 
-def _disks(envelope: Envelope, items: list[Element]) -> tuple[tuple[Part, ...], bool]:
+def _read_disks(envelope: Envelope, items: list[Element]) -> tuple[tuple[MachineFile, ...], bool]:
     """Return the disks with the boot disk first, and whether the boot disk is a guess.
 
     The order is by controller type, controller number and address on the controller. OVF does not
@@ -142,7 +142,7 @@ def _disks(envelope: Envelope, items: list[Element]) -> tuple[tuple[Part, ...], 
         number = _address(controller, "Address", "BusNumber")
         return _controller_type(controller), number, _address(item, "AddressOnParent")
 
-    def boots(item: Element) -> bool:
+    def is_boot_disk(item: Element) -> bool:
         if boot_id:
             return text_at(item, "InstanceID") == boot_id
         return "{}{}:{}".format(*location(item)) == boot_address
@@ -150,48 +150,48 @@ def _disks(envelope: Envelope, items: list[Element]) -> tuple[tuple[Part, ...], 
     def rank(item: Element) -> tuple[bool, int, int, int, int]:
         kind, number, address = location(item)
         instance = _address(controllers[item], "InstanceID")
-        return not boots(item), types.index(kind), number, instance, address
+        return not is_boot_disk(item), types.index(kind), number, instance, address
 
     listed = sorted(items, key=lambda item: text_at(item, "InstanceID") != boot_id)
     disks = tuple(
-        _disk(envelope, item, _bus(controllers[item]), listed.index(item))
+        _read_disk(envelope, item, _bus(controllers[item]), listed.index(item))
         for item in sorted(items, key=rank)
     )
-    return disks, len(types) > 1 and not any(map(boots, items))
+    return disks, len(types) > 1 and not any(map(is_boot_disk, items))
 
 
-def _disk(envelope: Envelope, item: Element, bus: str, position: int) -> Part:
-    label = words(resource_id(item))
+def _read_disk(envelope: Envelope, item: Element, bus: str, position: int) -> MachineFile:
+    label = sanitize(resource_id(item))
     disk = envelope.disks.get(resource_id(item))
     if disk is None:
-        raise unreadable(f"its DiskSection has no entry for the VM's disk '{label}'")
-    capacity = envelope.quantity(disk.get("capacity", ""), f"the capacity of disk {label}")
-    file = _file(envelope, disk, label)
+        raise description_error(f"its DiskSection has no entry for the VM's disk '{label}'")
+    capacity = envelope.parse_quantity(disk.get("capacity", ""), f"the capacity of disk {label}")
+    file = _disk_file(envelope, disk, label)
     href = "" if file is None else file.attrib["href"]
     compressed = file is not None and file.get("compression", "identity") != "identity"
     raw = re.search(r"\braw$", disk.get("format", ""), re.IGNORECASE) and not compressed
-    return Part(
+    return MachineFile(
         label=label,
         file=unquote(href),
         format="raw" if raw else "",
-        size_bytes=capacity * _bytes(disk.get("capacityAllocationUnits", "byte")),
+        size_bytes=capacity * _bytes_per_unit(disk.get("capacityAllocationUnits", "byte")),
         bus=bus,
         position=position,
         href=href,
     )
 
 
-def _file(envelope: Envelope, disk: Element, label: str) -> Element | None:
+def _disk_file(envelope: Envelope, disk: Element, label: str) -> Element | None:
     """Return a disk's <File> element, or None for a disk that starts empty."""
     if disk.get("parentRef"):
-        raise unreadable(f"disk {label} is a delta disk: export the VM without snapshots")
+        raise description_error(f"disk {label} is a delta disk: export the VM without snapshots")
     if not disk.get("fileRef", "").strip():
         return None
     file = envelope.files.get(disk.attrib["fileRef"])
     if file is None or not file.get("href"):
-        raise unreadable(f"its References have no file for disk {label}")
+        raise description_error(f"its References have no file for disk {label}")
     if "chunkSize" in file.attrib:
-        raise unreadable(f"disk {label} is split into chunks: export it without --chunkSize")
+        raise description_error(f"disk {label} is split into chunks: export it without --chunkSize")
     return file
 
 
@@ -208,18 +208,18 @@ def _bus(controller: Element | None) -> str:
     for sign, bus in (("ahci", "sata"), ("nvme", "nvme"), ("virtio", "scsi")):
         if sign in kind:
             return bus
-    return "pvscsi" if kind == "virtualscsi" else words(kind) or "lsilogic"
+    return "pvscsi" if kind == "virtualscsi" else sanitize(kind) or "lsilogic"
 
 
-def _card(item: Element) -> Card:
+def _read_nic(item: Element) -> ForeignNic:
     model = text_at(item, "ResourceSubType").lower() or "e1000"
     at_power_on = (
         text_at(item, "AutomaticAllocation"),
         attribute(item, "Config[@key='connectable.startConnected']", "value"),
     )
-    return Card(
+    return ForeignNic(
         mac=text_at(item, "Address"),
-        model="virtio" if model.startswith("virtio") else words(model),
-        network=words(f"network {text_at(item, 'Connection')}"),
+        model="virtio" if model.startswith("virtio") else sanitize(model),
+        network=sanitize(f"network {text_at(item, 'Connection')}"),
         connected=not any(value.lower() in {"false", "0"} for value in at_power_on),
     )

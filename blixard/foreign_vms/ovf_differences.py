@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from xml.etree.ElementTree import Element
 
-from blixard.foreign_vms.machine import disc_left_out, left_out, words
+from blixard.foreign_vms.machine import disc_not_imported, not_imported, sanitize
 from blixard.foreign_vms.ovf_envelope import (
-    CARD,
+    NIC,
     CPU,
     DRIVES,
     IDE,
@@ -21,21 +21,21 @@ from blixard.foreign_vms.ovf_envelope import (
     resource_type,
 )
 from blixard.foreign_vms.text import text_at
-from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_left_out
+from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_not_imported
 
 _VIDEO = "24"
-_IMPORTED = frozenset({CPU, MEMORY, IDE, SCSI, STORAGE, CARD, _VIDEO})
+_IMPORTED_TYPES = frozenset({CPU, MEMORY, IDE, SCSI, STORAGE, NIC, _VIDEO})
 _DEVICE_NAMES = {
     "21": "the serial port",
     "22": "the parallel port",
     "23": "the USB controller",
     "35": "the sound card",
 }
-_READ_CONFIG = frozenset({
+_KNOWN_CONFIG_KEYS = frozenset({
     "firmware", "bootoptions.efisecurebootenabled", "uefi.secureboot.enabled", "vtpm.present",
     "bios.hddorder",
 })  # fmt: skip
-_READ_ITEM_CONFIG = frozenset({"slotinfo.pcislotnumber", "connectable.startconnected"})
+_KNOWN_ITEM_CONFIG_KEYS = frozenset({"slotinfo.pcislotnumber", "connectable.startconnected"})
 
 # Each entry is imported, is only text for people, or has its own sentence in `differences`.
 _TEXT_SECTIONS = ("Info", "Name", "AnnotationSection", "EulaSection", "ProductSection")
@@ -79,18 +79,18 @@ _ITEM = Vocabulary({
 def differences(envelope: Envelope) -> Iterator[str]:
     """Yield one sentence per difference."""
     system = envelope.system
-    if envelope.of_type(CARD):
+    if envelope.items_of_type(NIC):
         yield (
             "the PCI addresses of the network interfaces change, so Linux may rename them: "
             "enp1s0, enp2s0"
         )
     if keys := [entry.get("key", "") for entry in envelope.root.iter("Property")]:
         yield (
-            f"OVF properties are not passed to the guest ({words(', '.join(keys))}): configure "
+            f"OVF properties are not passed to the guest ({sanitize(', '.join(keys))}): configure "
             "the guest with user_data"
         )
     if len(envelope.root.findall("DeploymentOptionSection/Configuration")) > 1:
-        yield f"the VM has the appliance's default size, {words(envelope.deployment_option)}"
+        yield f"the VM has the appliance's default size, {sanitize(envelope.deployment_option)}"
     if len(system.findall("VirtualHardwareSection")) > 1:
         yield "only the first VirtualHardwareSection is read"
     if any(item.get("bound", "normal") != "normal" for item in envelope.hardware):
@@ -98,32 +98,32 @@ def differences(envelope: Envelope) -> Iterator[str]:
     disks = set(envelope.disk_items())
     imported = []
     for item in envelope.items:
-        if item in disks or resource_type(item) in _IMPORTED:
+        if item in disks or resource_type(item) in _IMPORTED_TYPES:
             imported.append(item)
         elif not is_tpm(item):
-            yield from _device_left_out(envelope, item)
+            yield from _device_differences(envelope, item)
     yield from _unused_files(envelope, {resource_id(item) for item in disks})
-    config = list(_config_keys(envelope.hardware, _READ_CONFIG))
+    config = list(_unknown_config_keys(envelope.hardware, _KNOWN_CONFIG_KEYS))
     if envelope.config.get("firmware", "bios") not in {"bios", "efi"}:
         config.append("firmware")
-    yield from settings_left_out(
+    yield from settings_not_imported(
         (*_ENVELOPE.unrecognized(envelope.root), *_SYSTEM.unrecognized(system), *config)
     )
     for item in imported:
-        names = (*_ITEM.unrecognized(item), *_config_keys(list(item), _READ_ITEM_CONFIG))
-        yield from settings_left_out(names, _name(item))
+        names = (*_ITEM.unrecognized(item), *_unknown_config_keys(list(item), _KNOWN_ITEM_CONFIG_KEYS))
+        yield from settings_not_imported(names, _item_name(item))
 
 
-def _device_left_out(envelope: Envelope, item: Element) -> Iterator[str]:
+def _device_differences(envelope: Envelope, item: Element) -> Iterator[str]:
     kind = resource_type(item)
     if kind not in DRIVES:
         subtype = text_at(item, "ResourceSubType")
-        described = f"the device {_name(item)}" + (f" ({subtype})" if subtype else "")
-        yield left_out(_DEVICE_NAMES.get(kind, described))
+        described = f"the device {_item_name(item)}" + (f" ({subtype})" if subtype else "")
+        yield not_imported(_DEVICE_NAMES.get(kind, described))
     elif (file := envelope.files.get(resource_id(item))) is not None:
-        yield disc_left_out(words(file.get("href", "")))
+        yield disc_not_imported(sanitize(file.get("href", "")))
     elif resource_id(item):
-        yield disc_left_out(resource_id(item))
+        yield disc_not_imported(resource_id(item))
 
 
 def _unused_files(envelope: Envelope, attached: set[str]) -> Iterator[str]:
@@ -131,20 +131,20 @@ def _unused_files(envelope: Envelope, attached: set[str]) -> Iterator[str]:
     used |= {disk.get("fileRef", "") for disk in envelope.disks.values()}
     for name in envelope.disks:
         if name not in attached:
-            yield left_out(f"disk {name}, which is not attached,")
+            yield not_imported(f"disk {name}, which is not attached,")
     for name, file in envelope.files.items():
         if name not in used:
-            yield left_out(f"the file {file.get('href', '')}")
+            yield not_imported(f"the file {file.get('href', '')}")
 
 
-def _config_keys(entries: list[Element], read: frozenset[str]) -> Iterator[str]:
+def _unknown_config_keys(entries: list[Element], known: frozenset[str]) -> Iterator[str]:
     for entry in entries:
         key = entry.get("key", "")
-        if entry.tag in {"Config", "ExtraConfig"} and key.lower() not in read:
+        if entry.tag in {"Config", "ExtraConfig"} and key.lower() not in known:
             yield key
 
 
-def _name(item: Element) -> str:
+def _item_name(item: Element) -> str:
     names = (text_at(item, tag) for tag in ("ElementName", "Caption", "Description"))
     unnamed = f"item {text_at(item, 'InstanceID')} of type {text_at(item, 'ResourceType')}"
-    return words(next(filter(None, names), unnamed))
+    return sanitize(next(filter(None, names), unnamed))

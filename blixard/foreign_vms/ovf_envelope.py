@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from xml.etree.ElementTree import Element
 
-from blixard.foreign_vms.machine import number, unreadable, words
+from blixard.foreign_vms.machine import parse_number, description_error, sanitize
 from blixard.foreign_vms.text import text_at
 
-CPU, MEMORY, IDE, SCSI, CARD = "3", "4", "5", "6", "10"
+CPU, MEMORY, IDE, SCSI, NIC = "3", "4", "5", "6", "10"
 DISK, STORAGE, LOGICAL_DISK = "17", "20", "31"
 DRIVES = frozenset({"14", "15", "16"})
 ITEMS = frozenset({"Item", "StorageItem", "EthernetPortItem"})
@@ -31,9 +31,9 @@ class Envelope:
         _upgrade_0_9(root)
         systems = list(root.iter("VirtualSystem"))
         if not systems:
-            raise unreadable("it has no VirtualSystem, so it describes no VM")
+            raise description_error("it has no VirtualSystem, so it describes no VM")
         if len(systems) > 1:
-            raise unreadable(f"it describes {len(systems)} VMs: export one VM at a time")
+            raise description_error(f"it describes {len(systems)} VMs: export one VM at a time")
         self.root, self.system = root, systems[0]
         self.files = {file.get("id", ""): file for file in root.iterfind("References/File")}
         self.disks = {disk.get("diskId", ""): disk for disk in root.iterfind("DiskSection/Disk")}
@@ -44,7 +44,7 @@ class Envelope:
         items = [
             item
             for item in self.hardware
-            if item.tag in ITEMS and item.get("bound", "normal") == "normal" and self._applies(item)
+            if item.tag in ITEMS and item.get("bound", "normal") == "normal" and self._is_in_deployment_option(item)
         ]
         self.items = sorted(items, key=lambda item: "configuration" in item.attrib)
         """The devices of the default deployment option; option-specific items come last."""
@@ -56,28 +56,28 @@ class Envelope:
         """VMware's Config and ExtraConfig entries, in lower case."""
         self._properties = self._property_values()
 
-    def of_type(self, kind: str) -> list[Element]:
+    def items_of_type(self, kind: str) -> list[Element]:
         """Return the items of a resource type."""
         return [item for item in self.items if resource_type(item) == kind]
 
     def disk_items(self) -> list[Element]:
         """Return the items that are hard disks, in the order of the description."""
-        logical = [item for item in self.of_type(LOGICAL_DISK) if resource_id(item) in self.disks]
-        return [*self.of_type(DISK), *logical]
+        logical = [item for item in self.items_of_type(LOGICAL_DISK) if resource_id(item) in self.disks]
+        return [*self.items_of_type(DISK), *logical]
 
-    def quantity(self, text: str, what: str) -> int:
+    def parse_quantity(self, text: str, label: str) -> int:
         """Parse an integer, or the default value of the property that ``${key}`` refers to."""
         text = text.strip()
         if text.startswith("${") and text.endswith("}"):
             if not self._properties.get(text[2:-1]):
-                raise unreadable(
-                    f"{what} refers to the property {words(text)}, which has no default value: "
+                raise description_error(
+                    f"{label} refers to the property {sanitize(text)}, which has no default value: "
                     "replace the reference with a number"
                 )
             text = self._properties[text[2:-1]]
-        return number(text, what)
+        return parse_number(text, label)
 
-    def _applies(self, element: Element) -> bool:
+    def _is_in_deployment_option(self, element: Element) -> bool:
         options = element.get("configuration")
         return options is None or self.deployment_option in options.split()
 
@@ -87,7 +87,7 @@ class Envelope:
             # Bounded, because they become part of every key of the section.
             prefix, suffix = section.get("class", "")[:256], section.get("instance", "")[:256]
             for entry in section.iterfind("Property"):
-                chosen = filter(self._applies, entry.iterfind("Value"))
+                chosen = filter(self._is_in_deployment_option, entry.iterfind("Value"))
                 value = next(chosen, entry).get("value", entry.get("defaultValue", ""))
                 key = entry.get("key", "")
                 values[key] = values[".".join(filter(None, (prefix, key, suffix)))] = value

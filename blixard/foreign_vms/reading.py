@@ -7,8 +7,8 @@ import re
 from msgspec.structs import replace
 
 from blixard.foreign_vms import libvirt_domain, ovf, proxmox
-from blixard.foreign_vms.machine import Machine, base_name, unreadable, words
-from blixard.foreign_vms.text import decoded, tree
+from blixard.foreign_vms.machine import Machine, base_name, description_error, sanitize
+from blixard.foreign_vms.text import decode_text, parse_xml
 from blixard.model.errors import invalid
 
 SUFFIXES = (".ovf", ".conf", ".xml")
@@ -32,17 +32,17 @@ def read(data: bytes, root_disk: str = "") -> Machine:
     :raises BlixardError: INVALID_ARGUMENT, with the problem and its location.
     """
     if len(data) > DESCRIPTION_MAX:
-        raise unreadable(f"it has more than {DESCRIPTION_MAX} bytes")
-    machine = _of_any_kind(decoded(data))
+        raise description_error(f"it has more than {DESCRIPTION_MAX} bytes")
+    machine = _detect_and_read(decode_text(data))
     if not machine.disks:
-        raise unreadable("it lists no disk: create the VM with blixard vm create")
+        raise description_error("it lists no disk: create the VM with blixard vm create")
     for part in machine.parts:
         if max(len(part.file), len(part.href)) > _PATH_MAX:
-            raise unreadable(f"the file name of {part.label} has more than {_PATH_MAX} characters")
+            raise description_error(f"the file name of {part.label} has more than {_PATH_MAX} characters")
     if root_disk:
         machine = _with_root_disk(machine, root_disk)
     if not machine.disks[0].file:
-        raise unreadable(
+        raise description_error(
             f"the boot disk {machine.disks[0].label} is not a file: choose another root disk with "
             "--root-disk"
         )
@@ -55,23 +55,23 @@ def _with_root_disk(machine: Machine, name: str) -> Machine:
     if len(named) != 1:
         labels = ", ".join(disk.label for disk in machine.disks)
         matches = f"{len(named)} disks" if named else "no disk"
-        raise invalid("root_disk", f"'{words(name)}' matches {matches}: give one of {labels}")
+        raise invalid("root_disk", f"'{sanitize(name)}' matches {matches}: give one of {labels}")
     others = (disk for disk in machine.disks if disk is not named[0])
     return replace(machine, disks=(named[0], *others), root_disk_guessed=False)
 
 
-def _of_any_kind(text: str) -> Machine:
+def _detect_and_read(text: str) -> Machine:
     if _VMX.search(text):
-        raise unreadable("it is a .vmx file: export the VM as OVF (ovftool NAME.vmx NAME.ovf)")
+        raise description_error("it is a .vmx file: export the VM as OVF (ovftool NAME.vmx NAME.ovf)")
     if text.startswith("# Disk DescriptorFile"):
-        raise unreadable(f"it is the descriptor of a VMDK disk, not of a VM: {BARE_DISK_REMEDY}")
+        raise description_error(f"it is the descriptor of a VMDK disk, not of a VM: {BARE_DISK_REMEDY}")
     if not text.lstrip().startswith("<"):
         return proxmox.read(text)
-    root = tree(text)
+    root = parse_xml(text)
     if root.tag == "Envelope":
         return ovf.read(root)
     if root.tag == "domain":
         return libvirt_domain.read(root)
-    raise unreadable(
-        f"its root element is <{words(root.tag)}>; expected <Envelope> (OVF) or <domain> (libvirt)"
+    raise description_error(
+        f"its root element is <{sanitize(root.tag)}>; expected <Envelope> (OVF) or <domain> (libvirt)"
     )

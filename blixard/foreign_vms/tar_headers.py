@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from typing import NamedTuple
 
-from blixard.foreign_vms.machine import base_name, words
+from blixard.foreign_vms.machine import base_name, sanitize
 from blixard.model.errors import BlixardError
 from blixard.model.vm_archive import BLOCK_BYTES, padding, refused
 
@@ -27,7 +27,7 @@ class Kind(Enum):
     """What to do with the bytes that follow a header."""
 
     FILE = auto()  # they are a file's content
-    EXTENSION = auto()  # pass them to `HeaderParser.extend`
+    EXTENSION = auto()  # pass them to `HeaderParser.add_extension`
     OTHER = auto()  # skip them
 
 
@@ -63,7 +63,7 @@ class HeaderParser:
         except tarfile.HeaderError as error:
             raise refused(f"is not a tar archive, or is damaged ({error})") from error
         if header.size < 0:
-            raise refused(f"contains {words(header.name)} with a negative size")
+            raise refused(f"contains {sanitize(header.name)} with a negative size")
         if header.type in _EXTENSIONS:
             self._extension_type = header.type
             self._extension_bytes += len(block) + header.size
@@ -78,14 +78,14 @@ class HeaderParser:
         pending, self._pending = self._pending, {}
         name = pending.get(b"path", b"").decode("utf-8", "surrogateescape") or header.name
         if header.issparse() or any(key.startswith(b"GNU.sparse.") for key in pending):
-            raise refused(f"contains {words(name)} as a sparse member: create it without --sparse")
-        size = _decimal(pending[b"size"]) if b"size" in pending else header.size
+            raise refused(f"contains {sanitize(name)} as a sparse member: create it without --sparse")
+        size = _parse_decimal(pending[b"size"]) if b"size" in pending else header.size
         if header.isdir() or header.issym() or header.islnk() or header.isdev():
             return Entry(Kind.OTHER, name, 0)
         wanted = header.isreg() and not base_name(name).startswith("._")  # macOS metadata
         return Entry(Kind.FILE if wanted else Kind.OTHER, name, size)
 
-    def extend(self, data: bytes) -> None:
+    def add_extension(self, data: bytes) -> None:
         """Take the content of an extended header, which describes the next entry."""
         if self._extension_type == tarfile.GNUTYPE_LONGNAME:
             self._pending[b"path"] = data.partition(b"\0")[0]
@@ -104,19 +104,19 @@ def members(read: Callable[[int, int], bytes], size: int) -> Iterator[Member]:
     parser, offset = HeaderParser(), 0
     while offset < size and any(block := read(offset, BLOCK_BYTES)):
         if len(block) < BLOCK_BYTES:
-            raise cut_short(size, "a header")
+            raise truncated_error(size, "a header")
         entry = parser.parse(block)
         offset += BLOCK_BYTES
         if entry.kind is Kind.FILE:
             yield Member(entry.name, offset, entry.size)
         if offset + entry.size > size:
-            raise cut_short(size, entry.name)
+            raise truncated_error(size, entry.name)
         if entry.kind is Kind.EXTENSION:
-            parser.extend(read(offset, entry.size))
+            parser.add_extension(read(offset, entry.size))
         offset += entry.size + padding(entry.size)
 
 
-def first_name(start: bytes) -> str | None:
+def first_member_name(start: bytes) -> str | None:
     """Return the name in the first header, given a file's first bytes; None if it is not tar."""
     try:
         return tarfile.TarInfo.frombuf(start[:BLOCK_BYTES], "utf-8", "surrogateescape").name
@@ -124,9 +124,9 @@ def first_name(start: bytes) -> str | None:
         return None
 
 
-def cut_short(size: int, name: str) -> BlixardError:
+def truncated_error(size: int, name: str) -> BlixardError:
     """Return the error for an archive that ends inside a member."""
-    return refused(f"is truncated: it ends after {size} bytes, in {words(name)}")
+    return refused(f"is truncated: it ends after {size} bytes, in {sanitize(name)}")
 
 
 def _pax_records(data: bytes) -> dict[bytes, bytes]:
@@ -134,7 +134,7 @@ def _pax_records(data: bytes) -> dict[bytes, bytes]:
     records, start = {}, 0
     while start < len(data) and data[start]:
         digits = data[start : start + 21].partition(b" ")[0]
-        end = start + _decimal(digits)
+        end = start + _parse_decimal(digits)
         if not start + len(digits) + 1 < end <= len(data):
             raise refused("is damaged: an extended header has a record of the wrong length")
         key, _, value = data[start + len(digits) + 1 : end - 1].partition(b"=")
@@ -143,7 +143,7 @@ def _pax_records(data: bytes) -> dict[bytes, bytes]:
     return records
 
 
-def _decimal(digits: bytes) -> int:
+def _parse_decimal(digits: bytes) -> int:
     if not (digits.isdigit() and len(digits) <= 20):
         raise refused("is damaged: an extended header has an invalid number")
     return int(digits)

@@ -6,7 +6,7 @@ import re
 from xml.etree.ElementTree import Element, TreeBuilder
 from xml.parsers import expat
 
-from blixard.foreign_vms.machine import unreadable
+from blixard.foreign_vms.machine import description_error
 from blixard.model import saved_text
 
 DEPTH_MAX = 64
@@ -16,15 +16,15 @@ NAME_MAX = 256
 _DECLARATION = re.compile(r"\A\s*<\?xml[^>]*\?>")
 
 
-def decoded(data: bytes) -> str:
+def decode_text(data: bytes) -> str:
     """Decode text as editors and shells save it. :raises BlixardError: INVALID_ARGUMENT."""
     try:
         return saved_text.decode(data)
     except saved_text.NotText as error:
-        raise unreadable(str(error)) from error
+        raise description_error(str(error)) from error
 
 
-def tree(text: str) -> Element:
+def parse_xml(text: str) -> Element:
     """Parse XML and return the root. Namespaces are stripped, as they vary between exporters.
 
     :raises BlixardError: INVALID_ARGUMENT, with the line.
@@ -33,7 +33,7 @@ def tree(text: str) -> Element:
     # would grow with the product of the URI's length and the number of names.
     parser, builder = expat.ParserCreate(), _BoundedBuilder()
     parser.buffer_text = True
-    parser.StartDoctypeDeclHandler = _refuse_doctype
+    parser.StartDoctypeDeclHandler = _reject_doctype
     parser.StartElementHandler = builder.start
     parser.EndElementHandler = builder.end
     parser.CharacterDataHandler = builder.tree.data
@@ -42,7 +42,7 @@ def tree(text: str) -> Element:
     try:
         parser.Parse(body, True)
     except expat.ExpatError as error:
-        raise unreadable(f"it is not well-formed XML: {error}") from error
+        raise description_error(f"it is not well-formed XML: {error}") from error
     return builder.tree.close()
 
 
@@ -58,24 +58,24 @@ class _BoundedBuilder:
         self._depth += 1
         self._nodes += 1 + len(attributes)
         if self._depth > DEPTH_MAX:
-            raise unreadable(f"its elements are nested more than {DEPTH_MAX} levels deep")
+            raise description_error(f"its elements are nested more than {DEPTH_MAX} levels deep")
         if self._nodes > NODES_MAX:
-            raise unreadable(f"it has more than {NODES_MAX} elements and attributes")
+            raise description_error(f"it has more than {NODES_MAX} elements and attributes")
         own = {
-            _local(name): value
+            _local_name(name): value
             for name, value in attributes.items()
             if name.partition(":")[0] != "xmlns"
         }
-        self.tree.start(_local(tag), own)
+        self.tree.start(_local_name(tag), own)
 
     def end(self, tag: str) -> None:
         self._depth -= 1
-        self.tree.end(_local(tag))
+        self.tree.end(_local_name(tag))
 
 
-def _refuse_doctype(*_: object) -> None:
+def _reject_doctype(*_: object) -> None:
     """Reject a DOCTYPE, because it can define entities that expand without limit."""
-    raise unreadable(
+    raise description_error(
         "it has a DOCTYPE, which neither OVF tools nor libvirt write: remove the DOCTYPE"
     )
 
@@ -91,7 +91,7 @@ def text_at(element: Element, path: str) -> str:
     return element.findtext(path, "").strip()
 
 
-def _local(name: str) -> str:
+def _local_name(name: str) -> str:
     if len(name) > NAME_MAX:
-        raise unreadable(f"it has an element or attribute name of more than {NAME_MAX} characters")
+        raise description_error(f"it has an element or attribute name of more than {NAME_MAX} characters")
     return name.rpartition(":")[2]

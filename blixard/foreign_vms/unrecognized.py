@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from xml.etree.ElementTree import Element
 
-from blixard.foreign_vms.machine import words
+from blixard.foreign_vms.machine import sanitize
 
 ANYTHING = "*"
 _NAMES_PER_LINE = 10
@@ -24,7 +24,7 @@ class Vocabulary:
     """
 
     def __init__(self, paths: Mapping[str, str]) -> None:
-        self._complete = {path for path, rules in paths.items() if rules == ANYTHING}
+        self._wildcard_paths = {path for path, rules in paths.items() if rules == ANYTHING}
         self._values = {
             path: {
                 name: frozenset(values.split("|") if values else ())
@@ -35,7 +35,7 @@ class Vocabulary:
 
     def unrecognized(self, element: Element, path: str = "") -> Iterator[str]:
         """Yield the paths of unrecognized elements and attributes, like ``driver/@cache``."""
-        if path in self._complete:
+        if path in self._wildcard_paths:
             return
         values = self._values.get(path)
         if values is None:
@@ -51,10 +51,10 @@ class Vocabulary:
             yield from self.unrecognized(child, prefix + child.tag)
 
 
-def settings_left_out(names: Iterable[str], owner: str = "") -> Iterator[str]:
+def settings_not_imported(names: Iterable[str], owner: str = "") -> Iterator[str]:
     """Yield sentences that name these settings. Values are omitted: some are passwords."""
     distinct = list(dict.fromkeys(names))
-    of_owner = f" of {words(owner)}" if owner else ""
+    of_owner = f" of {sanitize(owner)}" if owner else ""
     for start in range(0, len(distinct), _NAMES_PER_LINE):
-        line = ", ".join(map(words, distinct[start : start + _NAMES_PER_LINE]))
+        line = ", ".join(map(sanitize, distinct[start : start + _NAMES_PER_LINE]))
         yield f"these settings{of_owner} are not imported: {line}"

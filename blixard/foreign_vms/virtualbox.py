@@ -10,9 +10,9 @@ from xml.etree.ElementTree import Element
 
 from msgspec.structs import replace
 
-from blixard.foreign_vms.machine import OLD_TPM, Card, number
+from blixard.foreign_vms.machine import TPM_VERSION_DIFFERENCE, ForeignNic, parse_number
 from blixard.foreign_vms.text import attribute
-from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_left_out
+from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_not_imported
 from blixard.model.hardware import GuestClock
 
 _ADAPTER = "Hardware/Network/Adapter"
@@ -53,22 +53,22 @@ class VirtualBoxSettings:
         value = attribute(self._machine, ".//RTC", "localOrUTC").lower()
         return {"utc": GuestClock.UTC, "local": GuestClock.LOCAL}.get(value, default)
 
-    def completed(self, cards: Sequence[Card]) -> tuple[Card, ...]:
+    def complete_nics(self, nics: Sequence[ForeignNic]) -> tuple[ForeignNic, ...]:
         """Return the NICs with MACs and link states added. The OVF has one per enabled slot."""
         adapters = self._machine.findall(f"{_ADAPTER}[@enabled='true']")
-        adapters.sort(key=lambda adapter: number(adapter.get("slot", "0"), "an adapter's slot"))
+        adapters.sort(key=lambda adapter: parse_number(adapter.get("slot", "0"), "an adapter's slot"))
         known = [
             replace(
                 card,
                 mac=card.mac or adapter.get("MACAddress", ""),
                 connected=card.connected and adapter.get("cable") != "false",
             )
-            for card, adapter in zip(cards, adapters, strict=False)
+            for card, adapter in zip(nics, adapters, strict=False)
         ]
-        return (*known, *cards[len(known) :])
+        return (*known, *nics[len(known) :])
 
     def differences(self) -> Iterator[str]:
         """Yield a sentence for each VirtualBox setting that cannot be imported."""
         if self._tpm == "v1_2":
-            yield OLD_TPM
-        yield from settings_left_out(_MACHINE.unrecognized(self._machine), "VirtualBox")
+            yield TPM_VERSION_DIFFERENCE
+        yield from settings_not_imported(_MACHINE.unrecognized(self._machine), "VirtualBox")

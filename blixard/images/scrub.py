@@ -10,28 +10,28 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from blixard.aiokit.own_thread import OwnThread
-from blixard.images.blobs.scrub_plan import Due, next_due, pause_seconds
-from blixard.images.blobs.verify import Rehash
+from blixard.aiokit.own_thread import DedicatedThread
+from blixard.images.blobs.scrub_plan import DueImage, next_due, pause_seconds
+from blixard.images.blobs.verify import FileHasher
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
 
 SLICE_BYTES = 4 << 20
 """The bytes read between two pauses: a fifth of a second's worth at the usual rate."""
 
-LOOK_AGAIN_SECONDS = 3600.0
+RECHECK_SECONDS = 3600.0
 """The longest sleep between checks, because the clock and the stored files can change."""
 
 RETRY_SECONDS = 3600.0
 
 # From linux/ioprio.h. The idle class gets the disk only when it is otherwise idle; bfq honours it.
 _IOPRIO_SET = {"x86_64": 251, "aarch64": 30}
-_WHO_PROCESS, _IDLE = 1, 3 << 13
+_WHO_PROCESS, _IDLE_PRIORITY = 1, 3 << 13
 
 _log = structlog.get_logger(__name__)
 
 
-class Scrub:
+class ImageScrubber:
     """Verifies the images of a store, one at a time.
 
     :param interval_seconds: the time between two verifications of an image; 0 disables them.
@@ -62,22 +62,22 @@ class Scrub:
 
     async def run(self) -> None:
         """Run until cancelled. An interrupted verification later restarts from the beginning."""
-        thread = OwnThread("scrub", lambda: None)
+        thread = DedicatedThread("scrub", lambda: None)
         try:
-            await thread.run(_be_idle)
+            await thread.run(_set_idle_io_priority)
             while True:
-                await self._told()
+                await self._try_report()
                 await self._expire()
-                due = await self._due()
-                wait = LOOK_AGAIN_SECONDS if due is None else due.at - self._clock()
+                due = await self._next_due()
+                wait = RECHECK_SECONDS if due is None else due.due_at - self._clock()
                 if due is None or wait > 0:
-                    await asyncio.sleep(min(wait, LOOK_AGAIN_SECONDS))
+                    await asyncio.sleep(min(wait, RECHECK_SECONDS))
                 else:
                     await self._verify(thread, due.sha256)
         finally:
             thread.close()
 
-    async def _told(self) -> None:
+    async def _try_report(self) -> None:
         try:
             await self._report()
         except BlixardError as error:
@@ -89,7 +89,7 @@ class Scrub:
         except BlixardError as error:
             _log.error("failed to remove expired partial images", error=str(error))
 
-    async def _due(self) -> Due | None:
+    async def _next_due(self) -> DueImage | None:
         if not self._interval_seconds:
             return None
         try:
@@ -107,15 +107,15 @@ class Scrub:
             postponed=self._postponed,
         )
 
-    async def _verify(self, thread: OwnThread, sha256: str) -> None:
+    async def _verify(self, thread: DedicatedThread, sha256: str) -> None:
         started = time.monotonic()
 
-        async def step(work: Rehash) -> bool:
-            before = work.done_bytes
-            more = await thread.run(lambda: work.step(SLICE_BYTES))
-            self._observe(work.done_bytes - before)
+        async def step(hasher: FileHasher) -> bool:
+            before = hasher.done_bytes
+            more = await thread.run(lambda: hasher.step(SLICE_BYTES))
+            self._observe(hasher.done_bytes - before)
             pause = pause_seconds(
-                work.done_bytes, time.monotonic() - started, self._bytes_per_second
+                hasher.done_bytes, time.monotonic() - started, self._bytes_per_second
             )
             await asyncio.sleep(pause)
             return more
@@ -135,13 +135,13 @@ class Scrub:
         )
 
 
-def _be_idle() -> None:
+def _set_idle_io_priority() -> None:
     """Give the calling thread idle I/O priority, if the kernel supports that."""
     number = _IOPRIO_SET.get(platform.machine())
     if number is None:
         return
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.syscall(ctypes.c_long(number), _WHO_PROCESS, 0, _IDLE) != 0:
+    if libc.syscall(ctypes.c_long(number), _WHO_PROCESS, 0, _IDLE_PRIORITY) != 0:
         _log.info(
             "scrubbing images at normal IO priority because idle priority is unavailable",
             errno=ctypes.get_errno(),

@@ -21,22 +21,22 @@ from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files, manifests
 from blixard.images.blobs.errors import storage_errors
-from blixard.images.blobs.layout import Layout, check_sha256, set_mark
-from blixard.images.blobs.leases import Holds
+from blixard.images.blobs.layout import Layout, check_sha256, set_marker
+from blixard.images.blobs.leases import ImageLocks
 from blixard.images.blobs.space import Reservation
 from blixard.images.blobs.stored import StoredImage, read
-from blixard.images.blobs.usage import Room
-from blixard.images.blobs.verify import Progress, Step, at_once, last_verified, note, rehashed
+from blixard.images.blobs.usage import StoreSpace
+from blixard.images.blobs.verify import ProgressListener, HashStep, unthrottled_step, last_verified, record_result, verify_file
 from blixard.images.formats import containers
 from blixard.images.formats.detect import MAX_VIRTUAL_SIZE_BYTES, parse_declared_format
-from blixard.images.formats.manifest import Kind
-from blixard.images.importing.checksums import Published, check_hashes, hashed
-from blixard.images.importing.compare import Comparison
+from blixard.images.formats.manifest import HashKind
+from blixard.images.importing.checksums import ImportOptions, check_hashes, hash_file
+from blixard.images.importing.compare import VerifyOnlyUpload
 from blixard.images.importing.from_file import check_unchanged, precheck
 from blixard.images.importing.partial import PartialFile, remove_stale
-from blixard.images.importing.prepare import Preparer, form_of
-from blixard.images.importing.resume import Keeping, Kept
-from blixard.images.importing.upload import Examine, Upload
+from blixard.images.importing.prepare import Preparer, detect_source_format
+from blixard.images.importing.resume import ResumeState, SavedPrefix
+from blixard.images.importing.upload import ImageCheck, Upload
 from blixard.model.errors import BlixardError, Code, invalid
 
 _log = structlog.get_logger(__name__)
@@ -48,7 +48,7 @@ class ImageStore:
     :param root: the store's directory, created by `open`.
     :param max_bytes: the limit on the disk usage of all images, or None for no limit.
     :param max_virtual_size_bytes: the maximum virtual disk size of an imported image.
-    :param examine: checks a qcow2 image, given its descriptor, before the image is stored, and
+    :param check_tables: checks a qcow2 image, given its descriptor, before the image is stored, and
         raises BlixardError to reject it. If None, only the header is checked.
     :param manifest_kind: returns the kind of manifest to create for a new import.
     """
@@ -59,19 +59,19 @@ class ImageStore:
         *,
         max_bytes: int | None = None,
         max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
-        examine: Examine | None = None,
-        manifest_kind: Callable[[], Kind] = lambda: Kind.SHA256,
+        check_tables: ImageCheck | None = None,
+        manifest_kind: Callable[[], HashKind] = lambda: HashKind.SHA256,
     ) -> None:
         self._manifest_kind = manifest_kind
         self.root = root
-        self._examine = examine
+        self._check_tables = check_tables
         self._max_virtual_size_bytes = max_virtual_size_bytes
         self._layout = Layout(root)
-        self._room = Room(self._layout, max_bytes)
-        self._holds = Holds(root)
+        self._space = StoreSpace(self._layout, max_bytes)
+        self._locks = ImageLocks(root)
         self._preparer = Preparer(
             root,
-            lambda declared: self._upload(None, 0, declared, "", None),
+            lambda declared: self._new_upload(None, 0, declared, "", None),
             max_virtual_size_bytes=max_virtual_size_bytes,
         )
 
@@ -84,9 +84,9 @@ class ImageStore:
         """
 
         def prepare() -> None:
-            self._layout.make()
+            self._layout.create_directories()
             remove_stale(self._layout.partial)
-            incoming_files.remove_old(self._layout, time.time())
+            incoming_files.remove_expired(self._layout, time.time())
             manifests.remove_orphans(self._layout)
 
         with storage_errors(self.root, "open the image store"):
@@ -98,20 +98,20 @@ class ImageStore:
         size: int | None,
         declared_format: str = "",
         expected_sha256: str = "",
-        published: Published | None = None,
-    ) -> Upload | Comparison:
+        options: ImportOptions | None = None,
+    ) -> Upload | VerifyOnlyUpload:
         """Start an upload. If the expected image is already stored, the bytes are only verified.
 
         :param size: the expected number of bytes, or None if unknown.
         :param declared_format: ``raw``, ``qcow2``, or ``""`` to detect the format.
         :param expected_sha256: the content's hash, or ``""`` to accept any content.
-        :param published: if given, the source may need unpacking or conversion. The expected hash
+        :param options: if given, the source may need unpacking or conversion. The expected hash
             then applies to the source, and the declared format to the resulting image.
         :raises BlixardError: INVALID_ARGUMENT; RESOURCE_EXHAUSTED if the image does not fit.
         """
         if size is not None and size < 0:
             raise invalid("size", f"the size must not be negative: {size} bytes")
-        return await self._begin(size, size or 0, declared_format, expected_sha256, published)
+        return await self._begin(size, size or 0, declared_format, expected_sha256, options)
 
     async def import_fd(
         self,
@@ -119,8 +119,8 @@ class ImageStore:
         *,
         declared_format: str = "",
         expected_sha256: str = "",
-        progress: Progress | None = None,
-        published: Published | None = None,
+        progress: ProgressListener | None = None,
+        options: ImportOptions | None = None,
     ) -> StoredImage:
         """Copy an open regular file into the store.
 
@@ -134,26 +134,26 @@ class ImageStore:
                     fd,
                     declared_format,
                     max_virtual_size_bytes=self._max_virtual_size_bytes,
-                    any_form=published is not None,
+                    any_format=options is not None,
                 )
             )
-            if published is not None and await in_thread(
-                lambda: _is_read_in_place(fd, declared_format)
+            if options is not None and await in_thread(
+                lambda: _can_read_in_place(fd, declared_format)
             ):
-                return await self._prepare(fd, declared_format, expected_sha256, published)
-        upload = await self._begin(None, needed, declared_format, expected_sha256, published)
+                return await self._prepare(fd, declared_format, expected_sha256, options)
+        upload = await self._begin(None, needed, declared_format, expected_sha256, options)
         async with upload:
             await upload.copy_from(fd, progress)
             return await upload.commit()
 
-    async def kept(self, key: str) -> Kept | None:
-        """Return the prefix that an interrupted import saved under `key`; see `Published`."""
+    async def saved_prefix(self, key: str) -> SavedPrefix | None:
+        """Return the prefix that an interrupted import saved under `key`; see `ImportOptions`."""
         with storage_errors(self.root, "look up an interrupted import"):
-            return await in_thread(Keeping(self._layout, key).look)
+            return await in_thread(ResumeState(self._layout, key).load)
 
     async def is_archive(self, sha256: str) -> bool:
         """Return whether an image is a tar or zip archive that was imported as a raw disk."""
-        return await in_thread(lambda: _stored_form(self.path(sha256), "")) in containers.ARCHIVES
+        return await in_thread(lambda: _stored_source_format(self.path(sha256), "")) in containers.ARCHIVES
 
     def path(self, sha256: str) -> Path:
         """Return the path of an image, which need not exist. Use `hold` to access the file.
@@ -167,12 +167,12 @@ class ImageStore:
 
         :raises BlixardError: INTERNAL if the stored file's header turns out to be damaged.
         """
-        path, mark = self.path(sha256), self._layout.damage_mark(sha256)
+        path, mark = self.path(sha256), self._layout.damage_marker(sha256)
         with storage_errors(self.root, f"read image {sha256}"):
             return await in_thread(lambda: None if mark.exists() else read(self._layout, path))
 
     async def verify(
-        self, sha256: str, *, progress: Progress | None = None, step: Step | None = None
+        self, sha256: str, *, progress: ProgressListener | None = None, step: HashStep | None = None
     ) -> str:
         """Read and hash an image; return a description of the problem, or '' if it is intact.
 
@@ -180,10 +180,10 @@ class ImageStore:
         returns None, until an import of the same content repairs it or a later verification
         succeeds. Existing disks that are based on the image are not stopped.
 
-        :param step: reads the next slice, like `Rehash.step`. The default is not rate-limited.
+        :param step: reads the next slice, like `FileHasher.step`. The default is not rate-limited.
         :raises BlixardError: INTERNAL if the damage marker cannot be written.
         """
-        path, mark = self.path(sha256), self._layout.damage_mark(sha256)
+        path, mark = self.path(sha256), self._layout.damage_marker(sha256)
         with storage_errors(self.root, f"verify image {sha256}"):
             try:
                 fd = await in_thread(
@@ -193,25 +193,25 @@ class ImageStore:
             except FileNotFoundError:
                 return "its file is missing"
             try:
-                problem = await rehashed(fd, sha256, progress, step or at_once)
+                problem = await verify_file(fd, sha256, progress, step or unthrottled_step)
                 stamp = self._layout.verified_stamp(sha256)
-                await in_thread(lambda: note(fd, path, mark, stamp, problem))
+                await in_thread(lambda: record_result(fd, path, mark, stamp, problem))
             finally:
                 await in_thread(lambda: os.close(fd))
         if problem:
             _log.error("image %s is damaged: %s", sha256, problem)
         return problem
 
-    async def _is_whole(self, sha256: str) -> bool:
+    async def _is_usable(self, sha256: str) -> bool:
         """Return whether an image exists, is not marked as damaged, and has a valid header."""
         try:
             return await self.get(sha256) is not None
         except BlixardError:
             return False
 
-    async def is_sound(self, sha256: str) -> bool:
+    async def is_intact(self, sha256: str) -> bool:
         """Return whether an image exists and is not marked as damaged. The file is not read."""
-        path, mark = self.path(sha256), self._layout.damage_mark(sha256)
+        path, mark = self.path(sha256), self._layout.damage_marker(sha256)
         with storage_errors(self.root, f"look up image {sha256}"):
             return await in_thread(lambda: path.exists() and not mark.exists())
 
@@ -243,7 +243,7 @@ class ImageStore:
         :raises BlixardError: FAILED_PRECONDITION if the image is held or already claimed.
         """
         path = self.path(sha256)
-        async with self._holds.claim(path) as is_there:
+        async with self._locks.claim(path) as is_there:
 
             async def remove() -> bool:
                 if is_there:
@@ -260,8 +260,8 @@ class ImageStore:
         :raises BlixardError: NOT_FOUND if the image does not exist; FAILED_PRECONDITION if the
             image is marked as damaged.
         """
-        path, mark = self.path(sha256), self._layout.damage_mark(sha256)
-        async with self._holds.hold(path):
+        path, mark = self.path(sha256), self._layout.damage_marker(sha256)
+        async with self._locks.hold(path):
             if await in_thread(mark.exists):
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
@@ -275,48 +275,48 @@ class ImageStore:
         :raises BlixardError: INTERNAL when the disk fails.
         """
         with storage_errors(self.root, "remove expired partial images"):
-            await in_thread(lambda: incoming_files.remove_old(self._layout, time.time()))
+            await in_thread(lambda: incoming_files.remove_expired(self._layout, time.time()))
 
-    async def room(self) -> tuple[int, int]:
+    async def usage(self) -> tuple[int, int]:
         """Return the bytes that images use and the bytes still available to images.
 
         :raises BlixardError: INTERNAL if the file system cannot be queried.
         """
-        return await self._room.measured()
+        return await self._space.usage()
 
     async def _begin(
         self,
         size: int | None,
-        needed: int,
+        needed_bytes: int,
         declared_format: str,
         expected_sha256: str,
-        published: Published | None,
-    ) -> Upload | Comparison:
+        options: ImportOptions | None,
+    ) -> Upload | VerifyOnlyUpload:
         parse_declared_format(declared_format)
         if expected_sha256:
             check_sha256(expected_sha256)
-        compares = published is None or not (published.sha512 or published.kept)
-        if compares and expected_sha256 and await self._is_whole(expected_sha256):
+        compares = options is None or not (options.sha512 or options.saved_prefix)
+        if compares and expected_sha256 and await self._is_usable(expected_sha256):
             # Older versions stored an archive as a raw disk, but this import has to unpack it.
             form = await in_thread(
-                lambda: _stored_form(self.path(expected_sha256), declared_format)
+                lambda: _stored_source_format(self.path(expected_sha256), declared_format)
             )
-            if published is None or form in containers.STORED:
-                return Comparison(
+            if options is None or form in containers.STORED:
+                return VerifyOnlyUpload(
                     expected_sha256, self.get, size=size, declared_format=declared_format
                 )
-        return await self._upload(size, needed, declared_format, expected_sha256, published)
+        return await self._new_upload(size, needed_bytes, declared_format, expected_sha256, options)
 
-    async def _upload(
+    async def _new_upload(
         self,
         size: int | None,
-        needed: int,
+        needed_bytes: int,
         declared_format: str,
         expected_sha256: str,
-        published: Published | None,
+        import_options: ImportOptions | None,
     ) -> Upload:
-        options = published or Published()
-        keeping = Keeping(self._layout, options.keep_as) if options.keep_as else None
+        options = import_options or ImportOptions()
+        keeping = ResumeState(self._layout, options.resume_key) if options.resume_key else None
         kind = self._manifest_kind()
         with storage_errors(self.root, "create a file", needed_bytes=size):
             partial = await in_thread(
@@ -324,53 +324,53 @@ class ImageStore:
                     self._layout,
                     with_sha512=bool(options.sha512),
                     kind=kind,
-                    keeping=keeping,
-                    kept=options.kept,
+                    resume_state=keeping,
+                    saved_prefix=options.saved_prefix,
                 ),
                 undo=PartialFile.discard,
             )
         reservation = Reservation()
         upload = Upload(
-            self._room,
+            self._space,
             partial,
             reservation,
             size=size,
             declared_format=declared_format,
             expected_sha256=expected_sha256,
             max_virtual_size_bytes=self._max_virtual_size_bytes,
-            examine=self._examine,
+            check_tables=self._check_tables,
             preparer=self._preparer,
-            published=published,
+            options=import_options,
         )
         try:
-            resumed_bytes = 0 if options.kept is None else options.kept.size_bytes
-            await self._room.reserve(reservation, max(0, needed - resumed_bytes))
-            if options.kept is not None:
-                await upload.go_on(
-                    options.kept, lambda done, _: options.progress("resuming", done, resumed_bytes)
+            resumed_bytes = 0 if options.saved_prefix is None else options.saved_prefix.size_bytes
+            await self._space.reserve(reservation, max(0, needed_bytes - resumed_bytes))
+            if options.saved_prefix is not None:
+                await upload.resume_upload(
+                    options.saved_prefix, lambda done, _: options.progress("resuming", done, resumed_bytes)
                 )
         except BaseException:
-            self._room.release(reservation)
-            await upload.leave()
+            self._space.release(reservation)
+            await upload.cancel_unstarted()
             raise
         return upload
 
     async def _prepare(
-        self, fd: int, declared_format: str, expected_sha256: str, published: Published
+        self, fd: int, declared_format: str, expected_sha256: str, options: ImportOptions
     ) -> StoredImage:
         """Unpack or convert a source in place, and hash the source concurrently."""
         before = os.fstat(fd)
-        work = hashed(fd, with_sha512=bool(published.sha512))
+        work = hash_file(fd, with_sha512=bool(options.sha512))
         hashing = spawn(work, name="hash an image's source", on_failure=lambda _: None)
 
         async def check() -> None:
-            check_hashes(await hashing, expected_sha256, published.sha512)
+            check_hashes(await hashing, expected_sha256, options.sha512)
             check_unchanged(fd, before)
 
         try:
             try:
                 image, layers = await self._preparer.prepare(
-                    fd, declared_format, published.progress, done_with=check
+                    fd, declared_format, options.progress, release_source=check
                 )
             except BlixardError:
                 await check()  # a wrong or modified source is the more useful error to report
@@ -380,22 +380,22 @@ class ImageStore:
             await cancel_and_wait(hashing)
 
 
-def _is_read_in_place(fd: int, declared_format: str) -> bool:
+def _can_read_in_place(fd: int, declared_format: str) -> bool:
     """Return whether a source can be unpacked or converted without being copied first.
 
     qemu-img reopens the file as the sandbox user, so its input has to be world-readable.
     """
-    form = form_of(fd, declared_format)
-    if form in containers.CONVERTED or form is containers.Form.TAR:
+    form = detect_source_format(fd, declared_format)
+    if form in containers.CONVERTED or form is containers.SourceFormat.TAR:
         return bool(os.fstat(fd).st_mode & stat.S_IROTH)
     return form not in containers.STORED
 
 
-def _stored_form(path: Path, declared_format: str) -> containers.Form | None:
+def _stored_source_format(path: Path, declared_format: str) -> containers.SourceFormat | None:
     """Return the format that an import would detect in a stored file, or None if it is no disk."""
     try:
         with path.open("rb") as file:
-            return form_of(file.fileno(), declared_format)
+            return detect_source_format(file.fileno(), declared_format)
     except (BlixardError, OSError):
         return None
 
@@ -403,7 +403,7 @@ def _stored_form(path: Path, declared_format: str) -> containers.Form | None:
 def _remove(layout: Layout, path: Path) -> None:
     path.unlink()
     sync_directory(path.parent)
-    set_mark(layout.damage_mark(path.name), False)
+    set_marker(layout.damage_marker(path.name), False)
     layout.verified_stamp(path.name).unlink(missing_ok=True)
     manifests.remove(layout, path.name)
 

@@ -12,14 +12,14 @@ STATE_MAX = 1 << 20
 """Maximum accepted size of a TPM state. A TPM 2.0 stores less than 200 KiB."""
 
 # UEFI Platform Initialization, volume 3, 3.2.1: the length and signature of a firmware volume.
-_VOLUME = struct.Struct("<32xQ4s")
+_FIRMWARE_VOLUME_HEADER = struct.Struct("<32xQ4s")
 # Header of swtpm's single-file storage, which Proxmox uses: magic, version and header length, then
 # the offset and length of each state. The first state is the permanent state.
-_LINEAR = struct.Struct("<8s4xII")
+_LINEAR_HEADER = struct.Struct("<8s4xII")
 _LINEAR_MAGIC = b"nilmptws"
 # Header of one swtpm state: version, oldest compatible version, flags, total length.
-_STATE = struct.Struct(">BB2xHI")
-_ENCRYPTED = 0x1F
+_STATE_HEADER = struct.Struct(">BB2xHI")
+_ENCRYPTED_FLAGS = 0x1F
 
 
 class BootState(Value, frozen=True):
@@ -31,17 +31,17 @@ class BootState(Value, frozen=True):
 
 def variables_in(data: bytes) -> bytes:
     """Return the UEFI variables at the start of `data`, or b'' if this firmware cannot use them."""
-    if len(data) < VARIABLES_BYTES or _VOLUME.unpack_from(data) != (VARIABLES_BYTES, b"_FVH"):
+    if len(data) < VARIABLES_BYTES or _FIRMWARE_VOLUME_HEADER.unpack_from(data) != (VARIABLES_BYTES, b"_FVH"):
         return b""
     return data[:VARIABLES_BYTES]
 
 
 def tpm_in(data: bytes) -> bytes:
     """Return the TPM state in either swtpm file format, or b'' if it is invalid or encrypted."""
-    if len(data) >= _LINEAR.size and data.startswith(_LINEAR_MAGIC):
-        _, offset, length = _LINEAR.unpack_from(data)
+    if len(data) >= _LINEAR_HEADER.size and data.startswith(_LINEAR_MAGIC):
+        _, offset, length = _LINEAR_HEADER.unpack_from(data)
         data = data[offset : offset + length]
-    if not _STATE.size < len(data) <= STATE_MAX:
+    if not _STATE_HEADER.size < len(data) <= STATE_MAX:
         return b""
-    version, _, flags, length = _STATE.unpack_from(data)
-    return data if version in {1, 2} and length == len(data) and not flags & _ENCRYPTED else b""
+    version, _, flags, length = _STATE_HEADER.unpack_from(data)
+    return data if version in {1, 2} and length == len(data) and not flags & _ENCRYPTED_FLAGS else b""

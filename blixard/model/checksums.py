@@ -11,12 +11,12 @@ from blixard.model.errors import invalid
 TEXT_BYTES_MAX = 1 << 20
 """Maximum size of a checksum list."""
 
-_BY_LENGTH = {32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512"}
-_KIND = r"(?P<kind>md5|sha-?1|sha(?:2?-)?(?:224|256|384|512))"
+_ALGORITHM_BY_LENGTH = {32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512"}
+_ALGORITHM = r"(?P<kind>md5|sha-?1|sha(?:2?-)?(?:224|256|384|512))"
 _HEX = r"(?P<hex>[0-9a-f]{32,128})"
-_LINES = (
-    rf"(?:{_KIND}(?:sum)?[\s:=]+)?\\?{_HEX}(?:\s+\*?(?P<name>\S.*))?",  # GNU, or a bare digest
-    rf"{_KIND} ?\((?P<name>.*)\) ?= ?{_HEX}",  # BSD, Fedora, openssl
+_LINE_PATTERNS = (
+    rf"(?:{_ALGORITHM}(?:sum)?[\s:=]+)?\\?{_HEX}(?:\s+\*?(?P<name>\S.*))?",  # GNU, or a bare digest
+    rf"{_ALGORITHM} ?\((?P<name>.*)\) ?= ?{_HEX}",  # BSD, Fedora, openssl
 )
 _NAMES_SHOWN = 3
 
@@ -64,7 +64,7 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
     """
     if not text:
         return Checksums()
-    entries = [found for line in text.lstrip("\ufeff").splitlines() if (found := _entry(line))]
+    entries = [found for line in text.lstrip("\ufeff").splitlines() if (found := _parse_line(line))]
     if not entries:
         raise invalid(
             field,
@@ -89,14 +89,14 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
             "the line for this file",
         )
     for _, stated, digits in entries:
-        if _BY_LENGTH.get(len(digits)) is None or stated not in {"", _BY_LENGTH[len(digits)]}:
+        if _ALGORITHM_BY_LENGTH.get(len(digits)) is None or stated not in {"", _ALGORITHM_BY_LENGTH[len(digits)]}:
             raise invalid(
                 field,
                 f"{len(digits)} hexadecimal digits are not a valid {stated or 'checksum'}: "
                 "SHA-256 has 64, SHA-512 has 128",
             )
     for kind in ("sha256", "sha512"):
-        found_digits = {digits for _, _, digits in entries if _BY_LENGTH[len(digits)] == kind}
+        found_digits = {digits for _, _, digits in entries if _ALGORITHM_BY_LENGTH[len(digits)] == kind}
         if len(found_digits) > 1:
             raise invalid(
                 field,
@@ -104,13 +104,13 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
             )
         if found_digits:
             return Checksums(**{kind: found_digits.pop()})
-    weak = _BY_LENGTH[len(entries[0][2])].upper()
+    weak = _ALGORITHM_BY_LENGTH[len(entries[0][2])].upper()
     raise invalid(field, f"{weak} checksums are not accepted: give the SHA-256 or the SHA-512")
 
 
-def _entry(line: str) -> tuple[str, str, str] | None:
+def _parse_line(line: str) -> tuple[str, str, str] | None:
     """Parse a line into (file name without directories, named algorithm, hex digits)."""
-    for pattern in _LINES if len(line) >= min(_BY_LENGTH) else ():
+    for pattern in _LINE_PATTERNS if len(line) >= min(_ALGORITHM_BY_LENGTH) else ():
         if found := re.fullmatch(pattern, line.strip(), re.IGNORECASE | re.ASCII):
             kind = re.sub(r"2?-", "", (found["kind"] or "").lower())
             return (found["name"] or "").rpartition("/")[2], kind, found["hex"].lower()

@@ -14,7 +14,7 @@ FORWARDS_MAX = 32
 """Maximum number of forwards per interface."""
 HOST_PORT_MIN, PORT_MAX = 1024, 65535
 
-_RESERVED = {
+_RESERVED_PORTS = {
     **dict.fromkeys((7001, 7002, 7003, 7004, 8001), "Blixard"),
     **dict.fromkeys((2379, 2380), "etcd"),
     **dict.fromkeys((16509, 16514), "libvirt"),
@@ -56,22 +56,22 @@ def completed(forwards: tuple[Forward, ...]) -> tuple[Forward, ...]:
     )
 
 
-def _guest_port(value: int, field: str) -> None:
+def _check_guest_port(value: int, field: str) -> None:
     if not 1 <= value <= PORT_MAX:
         raise invalid(field, f"{value} is out of range: 1 to {PORT_MAX}")
 
 
-def _host_port(value: int, field: str) -> None:
+def _check_host_port(value: int, field: str) -> None:
     if not HOST_PORT_MIN <= value <= PORT_MAX:
         right = f"{HOST_PORT_MIN} to {PORT_MAX}; lower ports are reserved for the host"
         raise invalid(field, f"{value} is out of range: {right}")
-    if value in _RESERVED:
+    if value in _RESERVED_PORTS:
         raise invalid(
-            field, f"port {value} is reserved for {_RESERVED[value]}: choose another port"
+            field, f"port {value} is reserved for {_RESERVED_PORTS[value]}: choose another port"
         )
 
 
-def _host_address(value: str, field: str) -> None:
+def _check_host_address(value: str, field: str) -> None:
     try:
         address = ipaddress.ip_address(value)
     except ValueError:
@@ -84,17 +84,17 @@ def _host_address(value: str, field: str) -> None:
 
 
 FORWARD: Mapping[str, Rule] = {
-    "host_port": Rule(_host_port, {"minimum": HOST_PORT_MIN, "maximum": PORT_MAX}, required=True),
-    "guest_port": Rule(_guest_port, {"minimum": 1, "maximum": PORT_MAX}, required=True),
-    "host_address": if_given(Rule(_host_address)),
+    "host_port": Rule(_check_host_port, {"minimum": HOST_PORT_MIN, "maximum": PORT_MAX}, required=True),
+    "guest_port": Rule(_check_guest_port, {"minimum": 1, "maximum": PORT_MAX}, required=True),
+    "host_address": if_given(Rule(_check_host_address)),
 }
 
 
-def _forwards(value: tuple[Forward, ...], field: str) -> None:
+def _check_forwards(value: tuple[Forward, ...], field: str) -> None:
     if len(value) > FORWARDS_MAX:
         raise invalid(field, f"too many port forwards ({len(value)}): at most {FORWARDS_MAX}")
     for index, forward in enumerate(value):
         check_fields(forward, FORWARD, f"{field}[{index}].")
 
 
-FORWARDS = if_given(Rule(_forwards, {"maxItems": FORWARDS_MAX}))
+FORWARDS = if_given(Rule(_check_forwards, {"maxItems": FORWARDS_MAX}))

@@ -6,7 +6,7 @@ request that is retried at a leader of the other version must still compare as t
 
 from __future__ import annotations
 
-_EMPTY_ENDS = (
+_EMPTY_REQUEST_SUFFIXES = (
     b',"root_disk":""}',
     b',"backup_limits":null}',
     b',"new_labels":{},"drop_labels":[]}',
@@ -32,7 +32,7 @@ _EMPTY_ENDS = (
     b',"tenants":[],"certificate_request":""}',
 )
 """Suffixes of requests whose newer fields, which come last, are empty. Newest first."""
-_EMPTY_IN_SPEC = (
+_EMPTY_SPEC_SUFFIXES = (
     b',"quiesce_replicas":"never","quiesce_backups":"auto"}',
     b',"protect":{"copies":0,"every_seconds":0}}',
     b',"os":"other","disk_bus":"virtio","nic_model":"virtio","clock":"utc","tpm":false,'
@@ -48,9 +48,9 @@ string value, because quotes are escaped there.
 
 def older_form(data: bytes) -> bytes:
     """Return an encoded request with its empty newer fields removed."""
-    for end in _EMPTY_ENDS:
+    for end in _EMPTY_REQUEST_SUFFIXES:
         if data.endswith(end):
             data = data[: -len(end)] + b"}"
-    for end in _EMPTY_IN_SPEC:
+    for end in _EMPTY_SPEC_SUFFIXES:
         data = data.replace(end, b"}")
     return data

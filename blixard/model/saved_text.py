@@ -31,7 +31,7 @@ _ENCODINGS = (
     ("utf-16-le", codecs.BOM_UTF16_LE, rb"[^\0]\0[^\0]\0"),
     ("utf-16-be", codecs.BOM_UTF16_BE, rb"\0[^\0]\0[^\0]"),
 )
-_NO_TEXT = (
+_NON_TEXT_SIGNATURES = (
     (b"\x1f\x8b", "compressed with gzip: unpack it"),
     (b"PK\x03\x04", "a zip archive or an office document: save it as plain text"),
     (b"%PDF-", "a PDF document: save it as plain text"),
@@ -54,7 +54,7 @@ def decode(data: bytes) -> str:
 
     :raises NotText: for other data, including legacy encodings, which cannot be told apart.
     """
-    for beginning, problem in _NO_TEXT:
+    for beginning, problem in _NON_TEXT_SIGNATURES:
         if data.startswith(beginning):
             raise NotText(1, problem)
     known = (

@@ -24,7 +24,7 @@ def format_mib(mib: int) -> str:
     for unit, factor in (("TiB", 1 << 20), ("GiB", 1 << 10)):
         tenths, rest = divmod(mib * 10, factor)
         if mib >= factor and not rest:
-            return f"{tenths // 10} {unit}" if tenths % 10 == 0 else f"{_tenths(tenths)} {unit}"
+            return f"{tenths // 10} {unit}" if tenths % 10 == 0 else f"{_format_tenths(tenths)} {unit}"
     return f"{mib} MiB"
 
 
@@ -36,9 +36,9 @@ def format_bytes(count: int) -> str:
         factor = 1 << 10 * power
         tenths = (count * 10 + factor // 2) // factor
         if tenths < 10240 or unit == _UNITS[-1]:
-            return f"{_tenths(tenths)} {unit}"
+            return f"{_format_tenths(tenths)} {unit}"
     raise AssertionError("unreachable: the largest unit fits every size")
 
 
-def _tenths(tenths: int) -> str:
+def _format_tenths(tenths: int) -> str:
     return f"{tenths // 10}.{tenths % 10}"

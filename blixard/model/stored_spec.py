@@ -17,10 +17,10 @@ from msgspec.structs import astuple, replace
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmSpec
 
-_FIRST = 11
+_ORIGINAL_FIELD_COUNT = 11
 """Number of VmSpec fields in the original state snapshot format. Newer fields follow them."""
 
-_EMPTY = astuple(VmSpec())
+_EMPTY_VALUES = astuple(VmSpec())
 
 
 def stored(vm: VmRecord) -> VmRecord:
@@ -32,11 +32,11 @@ def stored(vm: VmRecord) -> VmRecord:
 def stored_spec(spec: VmSpec) -> VmSpec:
     """Return the spec in stored form. Use the result only for encoding."""
     values = astuple(spec)
-    kept = (True,) * _FIRST + tuple(map(ne, values[_FIRST:], _EMPTY[_FIRST:]))
-    return spec if all(kept) else cast("VmSpec", _form(kept)(*compress(values, kept)))
+    kept = (True,) * _ORIGINAL_FIELD_COUNT + tuple(map(ne, values[_ORIGINAL_FIELD_COUNT:], _EMPTY_VALUES[_ORIGINAL_FIELD_COUNT:]))
+    return spec if all(kept) else cast("VmSpec", _struct_type(kept)(*compress(values, kept)))
 
 
 @cache
-def _form(kept: tuple[bool, ...]) -> Any:
-    names = compress(VmSpec.__struct_fields__, kept)
+def _struct_type(included: tuple[bool, ...]) -> Any:
+    names = compress(VmSpec.__struct_fields__, included)
     return msgspec.defstruct("StoredSpec", [(name, Any) for name in names])

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv4Network
 
-_WORD = (1 << 32) - 1
+_UINT32_MASK = (1 << 32) - 1
 
 
 def hosts_address(subnet: str) -> str:
@@ -49,5 +49,5 @@ def _sdbm(data: bytes) -> int:
     """Return the 32-bit sdbm hash, which dnsmasq computes of a MAC address."""
     value = 0
     for byte in data:
-        value = (byte + (value << 6) + (value << 16) - value) & _WORD
+        value = (byte + (value << 6) + (value << 16) - value) & _UINT32_MASK
     return value or 1

@@ -10,7 +10,7 @@ from blixard.model.record import VmRecord
 
 QEMU_MIB = 96
 """Memory overhead of a QEMU process. 92 MiB was measured with two emulated CPUs after some load."""
-_PAGE_TABLES = 512
+_PAGE_TABLE_RATIO = 512
 """Bytes of guest memory per byte of page tables."""
 
 
@@ -29,22 +29,22 @@ def taken(vm: VmRecord, *, revert_to: str = "") -> Taken:
 
     :param revert_to: the snapshot of a revert that is about to be requested.
     """
-    vcpus = _larger(vm.spec.vcpus, vm.report.vcpus)
-    memory_mib = _larger(vm.spec.memory_mib, vm.report.memory_mib)
+    vcpus = _max_if_set(vm.spec.vcpus, vm.report.vcpus)
+    memory_mib = _max_if_set(vm.spec.memory_mib, vm.report.memory_mib)
     order = vm.reverting_to
     name = revert_to or ("" if order is None else order.snapshot)
     for snapshot in vm.kept_snapshots if name else ():
         if snapshot.name == name:
-            vcpus = _larger(vcpus, snapshot.vcpus)
-            memory_mib = _larger(memory_mib, snapshot.memory_mib)
+            vcpus = _max_if_set(vcpus, snapshot.vcpus)
+            memory_mib = _max_if_set(memory_mib, snapshot.memory_mib)
     return Taken(vcpus, memory_mib)
 
 
 def taken_of_host(vm: VmRecord) -> Taken:
     """Return the host resources that the running VM uses, including QEMU and kernel overhead."""
     vcpus, memory_mib = taken(vm)
-    return Taken(vcpus, memory_mib + QEMU_MIB + memory_mib // _PAGE_TABLES)
+    return Taken(vcpus, memory_mib + QEMU_MIB + memory_mib // _PAGE_TABLE_RATIO)
 
 
-def _larger(amount: int, known: int | UnsetType) -> int:
+def _max_if_set(amount: int, known: int | UnsetType) -> int:
     return amount if known is UNSET or known < amount else known

@@ -27,7 +27,7 @@ def times(texts: Iterable[str]) -> tuple[str, ...]:
 
     :raises SpellingError: if a time is invalid.
     """
-    return tuple(sorted(set(map(_time, _parts(texts)))))
+    return tuple(sorted(set(map(_parse_time, _split_commas(texts)))))
 
 
 def weekdays(texts: Iterable[str]) -> tuple[str, ...]:
@@ -37,15 +37,15 @@ def weekdays(texts: Iterable[str]) -> tuple[str, ...]:
 
     :raises SpellingError: if a day is invalid.
     """
-    found = {day for part in _parts(texts) for day in _days(part)}
+    found = {day for part in _split_commas(texts) for day in _parse_days(part)}
     return () if len(found) == len(_DAYS) else tuple(WEEKDAYS[day] for day in sorted(found))
 
 
-def _parts(texts: Iterable[str]) -> Iterator[str]:
+def _split_commas(texts: Iterable[str]) -> Iterator[str]:
     return (part.strip() for text in texts for part in text.split(","))
 
 
-def _time(text: str) -> str:
+def _parse_time(text: str) -> str:
     given = text.lower()
     if given in _NAMED_TIMES:
         return _NAMED_TIMES[given]
@@ -62,15 +62,15 @@ def _time(text: str) -> str:
     return f"{hour:02}:{minute:02}"
 
 
-def _days(text: str) -> Iterable[int]:
+def _parse_days(text: str) -> Iterable[int]:
     given = text.lower()
     if given in _NAMED_DAYS:
         return _NAMED_DAYS[given]
-    ends = [_day(word, text) for word in _RANGE.split(given, maxsplit=1)]
+    ends = [_parse_day(word, text) for word in _RANGE.split(given, maxsplit=1)]
     return [(ends[0] + step) % 7 for step in range((ends[-1] - ends[0]) % 7 + 1)]
 
 
-def _day(word: str, text: str) -> int:
+def _parse_day(word: str, text: str) -> int:
     if word.isdecimal():
         raise SpellingError(
             f"{shown(text)} is ambiguous, because a week can start on Sunday or on Monday: write "

@@ -38,27 +38,27 @@ _TOKEN_ID = re.compile(r"[0-9a-f]{12}")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")  # C0, DEL and C1, which terminals act on
 _LINE = r"[^\u0000-\u001f\u007f-\u009f]*"
 MAP_VALUE_BYTES = 1024
-_VALUE_SHOWN = 60
+_SHOWN_LENGTH_MAX = 60
 NETWORK_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 DISK_SERIAL_BYTES = 20
 
 
 def shown(value: str) -> str:
     """Format a value for an error message: escaped, and truncated if it is long."""
-    text = ascii(value[:_VALUE_SHOWN])
-    return text if len(value) <= _VALUE_SHOWN else f"{text} (truncated, {len(value)} characters)"
+    text = ascii(value[:_SHOWN_LENGTH_MAX])
+    return text if len(value) <= _SHOWN_LENGTH_MAX else f"{text} (truncated, {len(value)} characters)"
 
 
-def _match(pattern: re.Pattern[str], field: str, value: str, right: str) -> None:
+def _check_pattern(pattern: re.Pattern[str], field: str, value: str, expected: str) -> None:
     if not value:
-        raise invalid(field, f"missing: {right}")
+        raise invalid(field, f"missing: {expected}")
     if not pattern.fullmatch(value):
-        raise invalid(field, f"{shown(value)} is not valid: {right}")
+        raise invalid(field, f"{shown(value)} is not valid: {expected}")
 
 
 def vm_name(value: str, field: str = "name") -> None:
     """Raise INVALID_ARGUMENT unless the value is a VM name: a DNS label (RFC 1123)."""
-    _match(
+    _check_pattern(
         _DNS_LABEL,
         field,
         value,
@@ -73,12 +73,12 @@ def hostname(value: str, field: str = "hostname") -> None:
     right = f"a lower-case DNS name of at most {limit} characters"
     if len(value) > limit:
         raise invalid(field, f"{shown(value)} is not valid: {right}")
-    _match(_DNS_NAME, field, value, right)
+    _check_pattern(_DNS_NAME, field, value, right)
 
 
 def image_name(value: str, field: str = "name") -> None:
     """Raise INVALID_ARGUMENT unless the value is a valid image name."""
-    _match(
+    _check_pattern(
         _IMAGE_NAME,
         field,
         value,
@@ -91,7 +91,7 @@ def image_name(value: str, field: str = "name") -> None:
 
 def image_version(value: str, field: str = "version") -> None:
     """Raise INVALID_ARGUMENT unless the value is a valid image version."""
-    _match(
+    _check_pattern(
         _IMAGE_VERSION,
         field,
         value,
@@ -102,12 +102,12 @@ def image_version(value: str, field: str = "version") -> None:
 
 def sha256(value: str, field: str = "sha256") -> None:
     """Raise INVALID_ARGUMENT unless the value is a SHA-256 in lower-case hexadecimal."""
-    _match(_SHA256, field, value, "64 lower-case hexadecimal digits")
+    _check_pattern(_SHA256, field, value, "64 lower-case hexadecimal digits")
 
 
 def token_id(value: str, field: str = "id") -> None:
     """Raise INVALID_ARGUMENT unless the value is a valid token ID."""
-    _match(_TOKEN_ID, field, value, "12 lower-case hexadecimal digits")
+    _check_pattern(_TOKEN_ID, field, value, "12 lower-case hexadecimal digits")
 
 
 def image_reference(value: str, field: str = "spec.image") -> tuple[str, str, str]:
@@ -143,15 +143,15 @@ def string_map(
                 f"key {shown(key)} is not valid: 1 to 128 letters, digits, dots, slashes, hyphens "
                 "and underscores, starting and ending with a letter or digit",
             )
-        _text(f"{field}.{key}", item, bytes_max, multiline=False)
+        _check_text(f"{field}.{key}", item, bytes_max, multiline=False)
 
 
 def text(field: str, value: str, bytes_max: int) -> None:
     """Raise INVALID_ARGUMENT unless the value is one line of at most `bytes_max` bytes."""
-    _text(field, value, bytes_max, multiline=False)
+    _check_text(field, value, bytes_max, multiline=False)
 
 
-def _text(field: str, value: str, bytes_max: int, *, multiline: bool) -> None:
+def _check_text(field: str, value: str, bytes_max: int, *, multiline: bool) -> None:
     try:
         size = len(value.encode())
     except UnicodeEncodeError as error:  # the text may be secret, so do not quote it
@@ -166,7 +166,7 @@ def _text(field: str, value: str, bytes_max: int, *, multiline: bool) -> None:
         raise invalid(field, f"must be one line, without control characters like {found[0]!a}")
 
 
-def _integer(row: Field, value: int, field: str) -> None:
+def _check_integer(row: Field, value: int, field: str) -> None:
     unit = f" {row.unit}" if row.unit else ""
     if value < row.minimum:
         raise invalid(field, f"{value} is too small: at least {row.minimum}{unit}")
@@ -176,7 +176,7 @@ def _integer(row: Field, value: int, field: str) -> None:
 
 def network_name(value: str, field: str = "network") -> None:
     """Raise INVALID_ARGUMENT unless the value is a valid network name."""
-    _match(
+    _check_pattern(
         NETWORK_NAME,
         field,
         value,
@@ -190,7 +190,7 @@ def mac(value: str, field: str = "mac") -> None:
 
     `blixard.model.spelling.mac` produces that form.
     """
-    _match(_MAC, field, value, "six hexadecimal pairs, as in 52:54:00:12:34:56")
+    _check_pattern(_MAC, field, value, "six hexadecimal pairs, as in 52:54:00:12:34:56")
     if int(value[:2], 16) & 1:
         raise invalid(field, f"{value} is a multicast address: make the first pair even")
     if value == "00:00:00:00:00:00" or value.startswith("fe:"):
@@ -200,7 +200,7 @@ def mac(value: str, field: str = "mac") -> None:
 
 def nat_address(value: str, field: str = "address") -> None:
     """Raise INVALID_ARGUMENT unless the value is an IPv4 address, as network nat requires."""
-    _match(_IPV4, field, value, "an IPv4 address such as 192.168.147.10")
+    _check_pattern(_IPV4, field, value, "an IPv4 address such as 192.168.147.10")
 
 
 def nics(value: tuple[NicSpec, ...], field: str) -> None:
@@ -229,7 +229,7 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
             seen.add(value_)
 
 
-def _networks(value: tuple[str, ...], field: str) -> None:
+def _check_networks(value: tuple[str, ...], field: str) -> None:
     if len(value) > (limit := BY_NAME["nics"].maximum):
         raise invalid(field, f"too many networks ({len(value)}): at most {limit}")
     for index, name in enumerate(value):
@@ -302,7 +302,7 @@ def placement(value: PlacementSpec, field: str) -> None:
                 )
 
 
-def _groups(value: tuple[str, ...], field: str) -> None:
+def _check_groups(value: tuple[str, ...], field: str) -> None:
     limit = BY_NAME["placement"].maximum
     if len(value) > limit:
         raise invalid(field, f"too many groups ({len(value)}): at most {limit}")
@@ -358,9 +358,9 @@ def seconds(value: float, field: str, *, maximum: int) -> None:
         raise invalid(field, f"{value} is out of range: 0 to {maximum} seconds")
 
 
-def _written(check: Callable[[Any, str], object], pattern: str, *, but: str = "") -> Rule:
+def _string_rule(check: Callable[[Any, str], object], pattern: str, *, exclusion: str = "") -> Rule:
     """Return the rule for a required string. `pattern` must mean the same in ECMA 262."""
-    return Rule(check, {"pattern": f"^{but}(?:{pattern})$"}, required=True)
+    return Rule(check, {"pattern": f"^{exclusion}(?:{pattern})$"}, required=True)
 
 
 def line(bytes_max: int) -> Rule:
@@ -389,28 +389,28 @@ def string_maps(entries: int) -> Rule:
     )
 
 
-VM_NAME = _written(vm_name, _DNS_LABEL.pattern)
-IMAGE_NAME = _written(image_name, _IMAGE_NAME.pattern, but="(?!sha256$)")
-IMAGE_VERSION = _written(image_version, _IMAGE_VERSION.pattern)
-IMAGE_REFERENCE = _written(
+VM_NAME = _string_rule(vm_name, _DNS_LABEL.pattern)
+IMAGE_NAME = _string_rule(image_name, _IMAGE_NAME.pattern, exclusion="(?!sha256$)")
+IMAGE_VERSION = _string_rule(image_version, _IMAGE_VERSION.pattern)
+IMAGE_REFERENCE = _string_rule(
     image_reference,
     f"sha256:{_SHA256.pattern}"
     f"|(?!sha256(?::|$))(?:{_IMAGE_NAME.pattern})(?::(?:{_IMAGE_VERSION.pattern}))?",
 )
-SHA256 = _written(sha256, _SHA256.pattern)
-TOKEN_ID = _written(token_id, _TOKEN_ID.pattern)
+SHA256 = _string_rule(sha256, _SHA256.pattern)
+TOKEN_ID = _string_rule(token_id, _TOKEN_ID.pattern)
 VOLUME_SIZE = Rule(volume_size, {"minimum": 1, "maximum": SIZE_MIB_MAX}, required=True)
 NIC: Mapping[str, Rule] = {
-    "network": _written(network_name, NETWORK_NAME.pattern)._replace(required=False),
-    "mac": optional(_written(mac, MAC_PATTERN)),
-    "address": optional(_written(nat_address, _IPV4.pattern)),
+    "network": _string_rule(network_name, NETWORK_NAME.pattern)._replace(required=False),
+    "mac": optional(_string_rule(mac, MAC_PATTERN)),
+    "address": optional(_string_rule(nat_address, _IPV4.pattern)),
     "forwards": FORWARDS,
 }
-NETWORKS = Rule(_networks, {"maxItems": BY_NAME["nics"].maximum, "items": NIC["network"].keywords})
+NETWORKS = Rule(_check_networks, {"maxItems": BY_NAME["nics"].maximum, "items": NIC["network"].keywords})
 DISK: Mapping[str, Rule] = {"volume": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0)}
 
 _GROUPS = Rule(
-    _groups,
+    _check_groups,
     {"maxItems": BY_NAME["placement"].maximum, "uniqueItems": True, "items": VM_NAME.keywords},
 )
 PLACEMENT: Mapping[str, Rule] = {
@@ -422,21 +422,21 @@ PLACEMENT: Mapping[str, Rule] = {
 }
 
 
-def _at_most(most: int, unit: str) -> Rule:
+def _range_rule(maximum: int, unit: str) -> Rule:
     def check(value: int, field: str) -> None:
-        if not 0 <= value <= most:
-            raise invalid(field, f"{value} is out of range: 0 to {most} {unit}")
+        if not 0 <= value <= maximum:
+            raise invalid(field, f"{value} is out of range: 0 to {maximum} {unit}")
 
-    return Rule(check, {"minimum": 0, "maximum": most})
+    return Rule(check, {"minimum": 0, "maximum": maximum})
 
 
 PROTECT: Mapping[str, Rule] = {
-    "copies": _at_most(COPIES_MAX, "copies"),
-    "every_seconds": _at_most(EVERY_SECONDS_MAX, "seconds"),
+    "copies": _range_rule(COPIES_MAX, "copies"),
+    "every_seconds": _range_rule(EVERY_SECONDS_MAX, "seconds"),
 }
 
 
-def _of_spec(row: Field) -> Rule:
+def _field_rule(row: Field) -> Rule:
     """Return the rule for a row of the field table."""
     if row.name == "name":
         return VM_NAME
@@ -445,7 +445,7 @@ def _of_spec(row: Field) -> Rule:
     if row.name in {"cdrom", "drivers"}:
         return optional(IMAGE_REFERENCE)
     if row.name == "hostname":
-        return optional(_written(hostname, _DNS_NAME.pattern))
+        return optional(_string_rule(hostname, _DNS_NAME.pattern))
     if row.type is FieldType.STRING_MAP:
         return string_maps(row.maximum)
     if row.type is FieldType.NIC_LIST:
@@ -458,16 +458,16 @@ def _of_spec(row: Field) -> Rule:
         return Rule(lambda value, field: check_fields(value, PROTECT, f"{field}."), {})
     if row.type is FieldType.INTEGER:
         limits = {"minimum": row.minimum, "maximum": row.maximum}
-        return Rule(partial(_integer, row), or_empty(limits, 0) if row.minimum else limits)
+        return Rule(partial(_check_integer, row), or_empty(limits, 0) if row.minimum else limits)
     if row.type in {FieldType.CHOICE, FieldType.BOOLEAN}:
         return NO_RULE  # JSON and protobuf decoding already reject other values
     if row.name in {"user_data", "network_config"}:
         return Rule(
-            lambda value, field: _text(field, value, row.maximum, multiline=True),
+            lambda value, field: _check_text(field, value, row.maximum, multiline=True),
             {"maxLength": row.maximum, "pattern": r"^[^\u0000]*$"},
         )
     return line(row.maximum)
 
 
-SPEC: Mapping[str, Rule] = {row.name: _of_spec(row) for row in FIELDS}
+SPEC: Mapping[str, Rule] = {row.name: _field_rule(row) for row in FIELDS}
 """The rules for the fields of VmSpec. Only fields that are given are checked."""

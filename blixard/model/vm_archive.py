@@ -40,7 +40,7 @@ END = bytes(2 * BLOCK_BYTES)
 SUMS_MAX = 4096
 MANIFEST_MAX = 4 << 20
 
-_LINE = re.compile(r"([0-9a-f]{64}) [ *]([A-Za-z0-9.]{1,32})")
+_SUMS_LINE = re.compile(r"([0-9a-f]{64}) [ *]([A-Za-z0-9.]{1,32})")
 
 
 class Manifest(Value, frozen=True):
@@ -77,7 +77,7 @@ def read_header(block: bytes) -> tuple[str, int]:
     name = shown(member.name.encode("utf-8", "replace").decode())
     if not member.isreg() or member.issparse() or member.linkname:
         raise refused(
-            f"contains {name}, which is not a regular file: only {_members()} are allowed"
+            f"contains {name}, which is not a regular file: only {_member_names()} are allowed"
         )
     if member.size < 0:
         raise refused(f"contains {name} with a negative size")
@@ -93,7 +93,7 @@ def read_sums(data: bytes) -> dict[str, str]:
     """Parse ``SHA256SUMS`` into a map from name to checksum, or raise INVALID_ARGUMENT."""
     found: dict[str, str] = {}
     for line in data.decode("ascii", "replace").splitlines():
-        match = _LINE.fullmatch(line)
+        match = _SUMS_LINE.fullmatch(line)
         if match is None or match[2] in found:
             raise refused(f"has a {SUMS} that is not in the format of sha256sum: {shown(line)}")
         found[match[2]] = match[1]
@@ -124,5 +124,5 @@ def refused(problem: str) -> BlixardError:
     return invalid("", f"the VM archive {problem}")
 
 
-def _members() -> str:
+def _member_names() -> str:
     return ", ".join((SUMS, MANIFEST, " or ".join(DISKS)))

@@ -90,7 +90,7 @@ def relabelled(
     return {**kept, **new}
 
 
-def _check_dropped(keys: tuple[str, ...], field: str) -> None:
+def _check_dropped_labels(keys: tuple[str, ...], field: str) -> None:
     SPEC["labels"].check({key: "" for key in keys if key != ALL_LABELS}, field)
 
 
@@ -111,4 +111,4 @@ BACKUP_ID = Rule(_check_id, {"pattern": f"^{ID_PATTERN}$"})
 BACKUP_IDS = Rule(
     _check_ids, {"maxItems": IDS_MAX, "items": {"type": "string", **BACKUP_ID.keywords}}
 )
-DROPPED_LABELS = Rule(_check_dropped, {"items": {"type": "string", "minLength": 1}})
+DROPPED_LABELS = Rule(_check_dropped_labels, {"items": {"type": "string", "minLength": 1}})

@@ -492,7 +492,7 @@ def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
         return Change.LIVE
     if field.name == "memory_mib" and new.memory_mib <= old.max_memory_mib and new.max_memory_mib:
         return Change.LIVE
-    if field.name == "disks" and _access_changes(old, new):
+    if field.name == "disks" and _has_read_only_change(old, new):
         return Change.REBOOT
     if field.name == "drivers" and not old.drivers:
         return Change.REBOOT  # the guest has no second drive yet
@@ -510,7 +510,7 @@ def _defined_disks(spec: VmSpec) -> list[tuple[str, bool]]:
     return [(disk.volume, disk.read_only) for disk in spec.disks]
 
 
-def _access_changes(old: VmSpec, new: VmSpec) -> bool:
+def _has_read_only_change(old: VmSpec, new: VmSpec) -> bool:
     """Return whether an attached disk's read-only flag changes, which needs a restart."""
     before = {disk.volume: disk.read_only for disk in old.disks}
     return any(before.get(disk.volume, disk.read_only) != disk.read_only for disk in new.disks)

@@ -27,9 +27,9 @@ Level = Literal["debug", "info", "warning", "error"]
 
 # These loggers write a line per request or frame, which is only useful for debugging. hpack is left
 # out because it logs tokens at debug level; the HTTP/2 session silences it.
-_CHATTY = ("aiohttp.access", "asyncio", "grpc")
+_NOISY_LOGGERS = ("aiohttp.access", "asyncio", "grpc")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
-_RESERVED = ("_record", "_from_structlog")
+_RESERVED_KEYS = ("_record", "_from_structlog")
 # The lowest level of each syslog priority, highest first: sd-daemon(3).
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
 _DEBUG_PRIORITY = 7
@@ -57,11 +57,11 @@ def _is_journal(stream: TextIO) -> bool:
     return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 
 
-def configure(level: Level, form: Literal["text", "json"], stream: TextIO | None = None) -> None:
+def configure(level: Level, log_format: Literal["text", "json"], stream: TextIO | None = None) -> None:
     """Send all logging of this process to a stream. May be called again to reconfigure.
 
     :param stream: the destination, or None for standard error.
-    :param form: ``text`` writes one line per event, with colours on a terminal. ``json`` writes one
+    :param log_format: ``text`` writes one line per event, with colours on a terminal. ``json`` writes one
         object per line with ``timestamp`` (ISO 8601, UTC), ``level``, ``logger`` and ``event``.
     """
     stream = stream or sys.stderr
@@ -91,7 +91,7 @@ def configure(level: Level, form: Literal["text", "json"], stream: TextIO | None
                 structlog.stdlib.ProcessorFormatter.remove_processors_meta,
                 structlog.processors.format_exc_info,
                 redact_event,
-                *_renderers(form, colors=form == "text" and stream.isatty()),
+                *_renderers(log_format, colors=log_format == "text" and stream.isatty()),
             ],
         )
     )
@@ -100,13 +100,13 @@ def configure(level: Level, form: Literal["text", "json"], stream: TextIO | None
         root.removeHandler(old)
     root.addHandler(handler)
     root.setLevel(level.upper())
-    for name in _CHATTY:
+    for name in _NOISY_LOGGERS:
         logging.getLogger(name).setLevel(logging.DEBUG if level == "debug" else logging.WARNING)
     logging.captureWarnings(True)
 
 
-def _renderers(form: str, *, colors: bool) -> list[Processor]:
-    if form == "json":
+def _renderers(log_format: str, *, colors: bool) -> list[Processor]:
+    if log_format == "json":
         return [structlog.processors.JSONRenderer(ensure_ascii=False)]
     console = structlog.dev.ConsoleRenderer(
         colors=colors, exception_formatter=structlog.dev.plain_traceback
@@ -117,7 +117,7 @@ def _renderers(form: str, *, colors: bool) -> list[Processor]:
 def redact_event(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
     """Hide secrets in every value of an event (a structlog processor)."""
     return {
-        key: value if key in _RESERVED else redact_item(key, value) for key, value in event.items()
+        key: value if key in _RESERVED_KEYS else redact_item(key, value) for key, value in event.items()
     }
 
 
@@ -127,12 +127,12 @@ def escape_controls(logger: WrappedLogger, method: str, event: EventDict) -> Eve
     A structlog processor. Tracebacks and stacks keep their line breaks.
     """
     return {
-        key: _CONTROL.sub(_escaped, value)
+        key: _CONTROL.sub(_escape_match, value)
         if isinstance(value, str) and key not in ("exception", "stack")
         else value
         for key, value in event.items()
     }
 
 
-def _escaped(match: re.Match[str]) -> str:
+def _escape_match(match: re.Match[str]) -> str:
     return match[0].encode("unicode_escape").decode()

@@ -21,10 +21,10 @@ from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
-from blixard.observability.standby_metrics import StandbyMetrics
+from blixard.observability.standby_metrics import ReplicationMetrics
 
 _REQUEST_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
-_MOVE_SECONDS = (1, 2.5, 5, 10, 20, 40, 60, 120, 300, 600, 1800, 3600, 7200)
+_MIGRATION_SECONDS = (1, 2.5, 5, 10, 20, 40, 60, 120, 300, 600, 1800, 3600, 7200)
 _DOWNTIME_SECONDS = (0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1, 2, 3, 5, 10, 30)
 _COMMIT_SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5)
 
@@ -99,7 +99,7 @@ class Metrics:
         )
         self.image_transfers = ImageTransferMetrics(self.registry)
         self.migrations = MigrationMetrics(self.registry)
-        self.standbys = StandbyMetrics(self.registry)
+        self.replication = ReplicationMetrics(self.registry)
         self.transports = TransportMetrics(self.registry)
         self._vm_states: set[str] = set()
         # Looking up a series by its labels costs more than updating it. Caching is safe because
@@ -109,14 +109,14 @@ class Metrics:
         self._proposals = cache(self.proposals.labels)
 
     def observe_request(
-        self, *, wire: str, service: str, method: str, code: str, seconds: float
+        self, *, transport: str, service: str, method: str, code: str, seconds: float
     ) -> None:
         """Count one answered request.
 
         :param code: ``ok`` or an error code's value.
         """
-        self._requests(wire, service, method, code).inc()
-        self._request_seconds(wire, service, method).observe(seconds)
+        self._requests(transport, service, method, code).inc()
+        self._request_seconds(transport, service, method).observe(seconds)
 
     def count_proposal(self, code: str) -> None:
         """Count one proposal.
@@ -127,7 +127,7 @@ class Metrics:
 
     def set_vms(self, by_state: Mapping[str, int]) -> None:
         """Set the number of VMs in each state. A state that is no longer listed is set to 0."""
-        _by_vm_state(self.cluster.vms, by_state)
+        _set_by_vm_state(self.cluster.vms, by_state)
         self._vm_states |= by_state.keys()
         for state in self._vm_states:
             self.vms.labels(state).set(by_state.get(state, 0))
@@ -137,7 +137,7 @@ class Metrics:
         return generate_latest(self.registry)
 
 
-def _by_vm_state(gauge: Gauge, by_state: Mapping[str, int]) -> None:
+def _set_by_vm_state(gauge: Gauge, by_state: Mapping[str, int]) -> None:
     """Set a series for every VM state, so that alert rules need not handle missing series."""
     for state in VmState:
         gauge.labels(state.value).set(by_state.get(state.value, 0))
@@ -216,13 +216,13 @@ class NodeMetrics:
             "Bytes available for more images on this node, limited by the disk and by "
             "p2p.max_cache_size_gb.",
         )
-        self.leads = gauge(
+        self.is_leader = gauge(
             "blixard_consensus_is_leader", "1 if this node is the leader, otherwise 0."
         )
         self.has_leader = gauge(
             "blixard_consensus_has_leader", "1 if this node knows the current leader, otherwise 0."
         )
-        self.certificate_end = gauge(
+        self.certificate_expiry = gauge(
             "blixard_certificate_end_timestamp_seconds",
             "Unix time at which this node's certificate or the CA certificate expires.",
             ("certificate",),
@@ -236,13 +236,13 @@ class NodeMetrics:
 
     def set_vms(self, by_state: Mapping[str, int]) -> None:
         """Set the number of this node's VMs in each state."""
-        _by_vm_state(self._vms, by_state)
+        _set_by_vm_state(self._vms, by_state)
 
 
-_ENDED = (TransferPhase.DONE, TransferPhase.FAILED, TransferPhase.CANCELLED)
+_FINAL_PHASES = (TransferPhase.DONE, TransferPhase.FAILED, TransferPhase.CANCELLED)
 
 
-def _bytes_over(carrier: Carrier, transfer: Transfer) -> int:
+def _bytes_by_carrier(carrier: Carrier, transfer: Transfer) -> int:
     return sum(source.bytes for source in transfer.sources if source.carrier is carrier)
 
 
@@ -256,7 +256,7 @@ class ImageTransferMetrics:
             ("carrier",),
             registry=registry,
         )
-        self.ended = Counter(
+        self.finished = Counter(
             "blixard_image_transfers_total",
             "Finished image transfers to this node, by final phase.",
             ("phase",),
@@ -269,18 +269,18 @@ class ImageTransferMetrics:
             registry=registry,
         )
 
-    def moved(self, before: Transfer, after: Transfer) -> None:
+    def on_progress(self, before: Transfer, after: Transfer) -> None:
         """Record the progress of an incoming transfer between two of its states."""
         for carrier in Carrier:
-            received = _bytes_over(carrier, after) - _bytes_over(carrier, before)
+            received = _bytes_by_carrier(carrier, after) - _bytes_by_carrier(carrier, before)
             if received > 0:
                 self.bytes.labels(carrier.value).inc(received)
-        if after.phase in _ENDED and before.phase not in _ENDED:
-            self.ended.labels(after.phase.value).inc()
+        if after.phase in _FINAL_PHASES and before.phase not in _FINAL_PHASES:
+            self.finished.labels(after.phase.value).inc()
 
-    def lane_refused(self, why: str) -> None:
+    def on_channel_refused(self, reason: str) -> None:
         """Count a refused data channel connection."""
-        self.refused.labels(why).inc()
+        self.refused.labels(reason).inc()
 
 
 class MigrationMetrics:
@@ -290,8 +290,8 @@ class MigrationMetrics:
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        self._known: frozenset[str] | None = None
-        self.ended = Counter(
+        self._counted_ids: frozenset[str] | None = None
+        self.finished = Counter(
             "blixard_migrations_total",
             "Finished VM migrations by result, each counted on the node that has the VM "
             "afterwards.",
@@ -306,7 +306,7 @@ class MigrationMetrics:
         self.seconds = Histogram(
             "blixard_migration_seconds",
             "Time from the request for a migration to its completion.",
-            buckets=_MOVE_SECONDS,
+            buckets=_MIGRATION_SECONDS,
             registry=registry,
         )
         self.downtime_seconds = Histogram(
@@ -329,32 +329,32 @@ class MigrationMetrics:
             registry=registry,
         )
 
-    def over(self, operations: Iterable[OperationRecord]) -> None:
+    def count_finished(self, operations: Iterable[OperationRecord]) -> None:
         """Count the newly finished operations, given all operations that finished on this node.
 
         The first call counts nothing: an earlier process counted those operations, or they finished
         before this node joined.
         """
         found = {operation.id: operation for operation in operations}
-        for key in found.keys() - (found.keys() if self._known is None else self._known):
+        for key in found.keys() - (found.keys() if self._counted_ids is None else self._counted_ids):
             self._count(found[key])
-        self._known = frozenset(found)
+        self._counted_ids = frozenset(found)
 
     def _count(self, operation: OperationRecord) -> None:
-        self.ended.labels(operation.state.value).inc()
+        self.finished.labels(operation.state.value).inc()
         if operation.state is OperationState.COMPLETED:
             self.seconds.observe((operation.since_ms - operation.created_at_ms) / 1000)
             if operation.way is MigrationWay.LIVE:
                 self.downtime_seconds.observe(operation.progress.downtime_ms / 1000)
 
-    def carried(self, sent: int, received: int) -> None:
+    def on_bytes_forwarded(self, sent: int, received: int) -> None:
         """Count bytes sent to and received from other nodes."""
         self.bytes.labels("sent").inc(sent)
         self.bytes.labels("received").inc(received)
 
-    def lane_refused(self, why: str) -> None:
+    def on_channel_refused(self, reason: str) -> None:
         """Count a refused migration connection."""
-        self.refused.labels(why).inc()
+        self.refused.labels(reason).inc()
 
 
 class TransportMetrics:
@@ -394,12 +394,12 @@ class TransportMetrics:
             registry=registry,
         )
 
-    def connected(self, transport: str) -> Callable[[bool], None]:
+    def connection_callback(self, transport: str) -> Callable[[bool], None]:
         """Return a callback for when a node becomes reachable (True) or unreachable (False)."""
         gauge = self.connections.labels(transport)
         return lambda begins: gauge.inc(1 if begins else -1)
 
-    def figures(self) -> Mapping[tuple[str, str], Mapping[str, float]]:
+    def samples(self) -> Mapping[tuple[str, str], Mapping[str, float]]:
         """Return the sample values by (transport, group), keyed by sample name without prefix."""
         found: dict[tuple[str, str], dict[str, float]] = {}
         for metric in (self.calls, self.fallbacks, self.errors, self.seconds):

@@ -5,17 +5,17 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-HIDDEN = "[redacted]"
+REDACTED = "[redacted]"
 # A token's ID is not secret and is kept because it identifies the token.
 _TOKEN = re.compile(r"(blxe?_[0-9a-f]{12}_|blxt_)[A-Za-z0-9_-]+")
 _BEARER = re.compile(r"(?i)\b(bearer|basic)(\s+)[A-Za-z0-9._~+/=-]{8,}")
 _PRIVATE_KEY = re.compile(
     r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", re.DOTALL
 )
-_SECRET_WORDS = ("token", "secret", "password", "passwd", "passphrase", "user_data", "userdata")
-_SECRET_WORDS_WHOLE = ("authorization", "cookie", "set_cookie", "private_key", "key_pem")
+_SECRET_KEY_PARTS = ("token", "secret", "password", "passwd", "passphrase", "user_data", "userdata")
+_SECRET_KEYS = ("authorization", "cookie", "set_cookie", "private_key", "key_pem")
 # Keys that contain one of the words above but hold no secret.
-_HARMLESS = ("token_id", "token_name", "tokens_total")
+_NON_SECRET_KEYS = ("token_id", "token_name", "tokens_total")
 
 
 def redact(value: object) -> object:
@@ -34,19 +34,19 @@ def redact(value: object) -> object:
 
 def redact_item(key: str, value: object) -> object:
     """Return the value to log under a key, hiding it entirely if the key denotes a secret."""
-    return HIDDEN if is_secret_key(key) and value not in (None, "") else redact(value)
+    return REDACTED if is_secret_key(key) and value not in (None, "") else redact(value)
 
 
 def redact_text(text: str) -> str:
     """Return the text with tokens, HTTP credentials and private keys hidden."""
-    text = _TOKEN.sub(rf"\1{HIDDEN}", text)
-    text = _BEARER.sub(rf"\1\2{HIDDEN}", text)
-    return _PRIVATE_KEY.sub(HIDDEN, text)
+    text = _TOKEN.sub(rf"\1{REDACTED}", text)
+    text = _BEARER.sub(rf"\1\2{REDACTED}", text)
+    return _PRIVATE_KEY.sub(REDACTED, text)
 
 
 def is_secret_key(key: str) -> bool:
     """Return whether the key's name indicates a secret value."""
     plain = key.lower().replace("-", "_")
-    if plain in _HARMLESS:
+    if plain in _NON_SECRET_KEYS:
         return False
-    return plain in _SECRET_WORDS_WHOLE or any(word in plain for word in _SECRET_WORDS)
+    return plain in _SECRET_KEYS or any(word in plain for word in _SECRET_KEY_PARTS)

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 
-class StandbyMetrics:
+class ReplicationMetrics:
     """The replication metrics within `Metrics`."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
@@ -20,12 +20,12 @@ class StandbyMetrics:
             ("copies",),
             registry=registry,
         )
-        self._age = Gauge(
+        self._lag = Gauge(
             "blixard_cluster_standby_age_seconds",
             "Largest replication lag of any VM: the age of its newest complete replica.",
             registry=registry,
         )
-        self.held_bytes = Gauge(
+        self.stored_bytes = Gauge(
             "blixard_standby_held_bytes",
             "Disk space on this node used by complete replicas of other nodes' VMs, in bytes.",
             registry=registry,
@@ -36,7 +36,7 @@ class StandbyMetrics:
             "blixard_migration_bytes_total.",
             registry=registry,
         )
-        self._renewals = Counter(
+        self._attempts = Counter(
             "blixard_standby_renewals_total",
             "Attempts to update a replica of one of this node's VMs, by result: whole or "
             "unfinished.",
@@ -64,9 +64,9 @@ class StandbyMetrics:
         """Set the gauges from each replicated VM's late flag and replication lag in seconds."""
         self._vms.labels("late").set(sum(late))
         self._vms.labels("in_time").set(len(late) - sum(late))
-        self._age.set(max(ages, default=0))
+        self._lag.set(max(ages, default=0))
 
-    def sent(self, count: int, whole: bool) -> None:
+    def count_attempt(self, sent_bytes: int, completed: bool) -> None:
         """Count a replication attempt, the bytes it sent and whether it completed."""
-        self._sent_bytes.inc(count)
-        self._renewals.labels("whole" if whole else "unfinished").inc()
+        self._sent_bytes.inc(sent_bytes)
+        self._attempts.labels("whole" if completed else "unfinished").inc()

@@ -12,7 +12,7 @@ from blixard.model.record import VmRecord
 from blixard.state.cluster import ClusterState
 
 
-class Change(NamedTuple):
+class VmChange(NamedTuple):
     """A change to one VM. `old` is None if the VM was added, and `new` is None if it was
     removed.
     """
@@ -22,29 +22,29 @@ class Change(NamedTuple):
     new: VmRecord | None
 
 
-class Residents:
+class LocalVms:
     """Holds, in `vms` by UUID, the node's VMs for which `chosen` returns True."""
 
-    def __init__(self, node: str, chosen: Callable[[VmRecord], bool] = lambda vm: True) -> None:
+    def __init__(self, node: str, predicate: Callable[[VmRecord], bool] = lambda vm: True) -> None:
         self.vms: dict[str, VmRecord] = {}
         self._node = node
-        self._chosen = chosen
+        self._predicate = predicate
         self._table: object = None
 
-    def catch_up(self, state: ClusterState) -> list[Change]:
+    def refresh(self, state: ClusterState) -> list[VmChange]:
         """Update `vms` from `state` and return the changes."""
-        written = state.vm_writes.between(self._table, state.vms)
+        written = state.vm_writes.changed_between(self._table, state.vms)
         if written is None:
-            written = (*self.vms, *state.residents.get(self._node, ()))
+            written = (*self.vms, *state.vms_by_node.get(self._node, ()))
         self._table = state.vms
         changes = []
         for uuid in written:
             old, new = self.vms.get(uuid), state.vms.get(uuid)
-            if new is not None and new.node == self._node and self._chosen(new):
+            if new is not None and new.node == self._node and self._predicate(new):
                 self.vms[uuid] = new
             else:
                 new = None
                 self.vms.pop(uuid, None)
             if new is not old:
-                changes.append(Change(uuid, old, new))
+                changes.append(VmChange(uuid, old, new))
         return changes

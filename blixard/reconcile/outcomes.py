@@ -6,7 +6,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.record import Outcome
 
 
-def accepted(outcome: Outcome) -> Outcome:
+def raise_if_refused(outcome: Outcome) -> Outcome:
     """Return the outcome of a successful command. :raises BlixardError: if it was rejected."""
     if outcome.code is not None:
         raise BlixardError(

@@ -12,13 +12,13 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model.command import Body
 from blixard.model.record import Outcome, VmRecord
-from blixard.reconcile.images.replicas import ImageCopies
-from blixard.reconcile.vm_locks import Hands
+from blixard.reconcile.images.replicas import ImageReplicas
+from blixard.reconcile.vm_locks import VmLocks
 from blixard.reconcile.volume_files import VolumeFiles
-from blixard.replication.store import StandbyStore
+from blixard.replication.store import ReplicaStore
 from blixard.state.cluster import ClusterState
 
-PLACES = 8
+WORKER_CONCURRENCY = 8
 """The maximum number of VMs and volumes that are worked on concurrently.
 
 Work in progress runs to completion when the daemon stops, and holds file descriptors and processes
@@ -27,15 +27,15 @@ until then. libvirt does not serve more calls at once anyway.
 
 
 @dataclass(frozen=True, kw_only=True)
-class Ports:
+class ReconcilePorts:
     """Access to the replicated state, the hypervisor and this node's files.
 
     `read_index` returns once the local state includes everything committed before the call.
     `user_data(record)` decrypts a VM's sealed user-data, or raises FAILED_PRECONDITION.
 
-    A task that creates, starts or removes something acquires `places`, and must not wait for other
-    tasks while it holds that semaphore. `held` contains the VMs that wait for their place in the
-    autostart order. `remarks` holds other loops' status messages by VM UUID. The `before_off` hooks
+    A task that creates, starts or removes something acquires `slots`, and must not wait for other
+    tasks while it holds that semaphore. `held_back` contains the VMs that wait for their place in the
+    autostart order. `status_notes` holds other loops' status messages by VM UUID. The `before_stop_hooks` hooks
     are awaited with the UUID of a guest that has shut down, before the stop is reported.
     """
 
@@ -45,14 +45,14 @@ class Ports:
     read_index: Callable[[], Awaitable[int]]
     propose: Callable[[Body], Awaitable[Outcome]]
     files: Callable[[str], VmFiles]
-    images: ImageCopies
+    images: ImageReplicas
     user_data: Callable[[VmRecord], str]
     backend: Backend
     volumes: VolumeFiles
     permits: PermitFiles
-    standbys: StandbyStore
-    places: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(PLACES))
-    held: set[str] = field(default_factory=set)
-    remarks: dict[str, str] = field(default_factory=dict)
-    before_off: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)
-    hands: Hands = field(default_factory=Hands)
+    replicas: ReplicaStore
+    slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(WORKER_CONCURRENCY))
+    held_back: set[str] = field(default_factory=set)
+    status_notes: dict[str, str] = field(default_factory=dict)
+    before_stop_hooks: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)
+    vm_locks: VmLocks = field(default_factory=VmLocks)

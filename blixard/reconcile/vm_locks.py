@@ -6,7 +6,7 @@ import asyncio
 from weakref import WeakValueDictionary
 
 
-class Hands:
+class VmLocks:
     """A lock for each VM, which exists only while it is in use.
 
     A worker holds the lock for each round, and an operation for each step. Both read the newest
@@ -16,7 +16,7 @@ class Hands:
     def __init__(self) -> None:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    def on(self, uuid: str) -> asyncio.Lock:
+    def lock(self, uuid: str) -> asyncio.Lock:
         """Return the lock of a VM."""
         lock = self._locks.get(uuid)
         if lock is None:

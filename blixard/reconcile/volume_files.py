@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Backend, Disk
-from blixard.hypervisor.host.keyed_queue import SerialWork
+from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import MIB, VolumeRecord
 
@@ -23,7 +23,7 @@ class VolumeFiles:
     def __init__(self, backend: Backend, path: Callable[[str], Path]) -> None:
         self._backend = backend
         self._path = path
-        self._serial = SerialWork()
+        self._serial = KeyedQueue()
 
     def path(self, uuid: str) -> Path:
         """Return the path of the volume with this UUID."""
@@ -33,21 +33,21 @@ class VolumeFiles:
         """Return the volume as a disk of a domain."""
         return Disk(name=volume.name, path=str(self._path(volume.uuid)), read_only=read_only)
 
-    async def make(self, volume: VolumeRecord) -> int:
+    async def ensure_exists(self, volume: VolumeRecord) -> int:
         """Create the volume's file if the volume is new, and return its actual size in MiB.
 
         :raises BlixardError: FAILED_PRECONDITION if a previously created file is missing or
             damaged. An empty replacement would be mistaken for the data.
         """
-        return await self._serial.run(volume.uuid, self._make(volume))
+        return await self._serial.run(volume.uuid, self._ensure_exists(volume))
 
-    async def grow(self, volume: VolumeRecord, holder: Callable[[], str]) -> None:
+    async def grow(self, volume: VolumeRecord, attached_vm: Callable[[], str]) -> None:
         """Grow the file to the recorded size.
 
-        :param holder: called when the operation starts. Returns the UUID of the VM that has the
+        :param attached_vm: called when the operation starts. Returns the UUID of the VM that has the
             volume, or ''.
         """
-        await self._serial.run(volume.uuid, self._grow(volume, holder))
+        await self._serial.run(volume.uuid, self._grow(volume, attached_vm))
 
     async def remove(self, volume: VolumeRecord) -> None:
         """Remove the file."""
@@ -58,7 +58,7 @@ class VolumeFiles:
         """Remove the file of a volume that belongs to another node or no longer exists."""
         await self._serial.run(uuid, self._backend.remove_volume(str(self._path(uuid))))
 
-    async def _make(self, volume: VolumeRecord) -> int:
+    async def _ensure_exists(self, volume: VolumeRecord) -> int:
         path = str(self._path(volume.uuid))
         try:
             size = await self._backend.volume_bytes(path)
@@ -68,17 +68,17 @@ class VolumeFiles:
                 size = volume.size_mib * MIB
                 await self._backend.create_volume(path, size)
         except BlixardError as error:
-            raise _of(volume, error) from error
+            raise _volume_error(volume, error) from error
         return size // MIB
 
-    async def _grow(self, volume: VolumeRecord, holder: Callable[[], str]) -> None:
+    async def _grow(self, volume: VolumeRecord, attached_vm: Callable[[], str]) -> None:
         path = str(self._path(volume.uuid))
         try:
-            await self._backend.grow_volume(path, volume.size_mib * MIB, holder())
+            await self._backend.grow_volume(path, volume.size_mib * MIB, attached_vm())
         except BlixardError as error:
-            raise _of(volume, error) from error
+            raise _volume_error(volume, error) from error
 
 
-def _of(volume: VolumeRecord, error: BlixardError) -> BlixardError:
+def _volume_error(volume: VolumeRecord, error: BlixardError) -> BlixardError:
     message = f"volume {volume.name}: {error.message}"
     return BlixardError(error.code, message, retry_after=error.retry_after)

@@ -12,6 +12,6 @@ Replicating one checkpoint proceeds as follows:
    interrupted transfer leaves the previous complete replica intact (`blixard.replication.copy`).
 4. When all pieces are durable, the index is replaced atomically. Deltas are merged later.
 
-In a failover, `blixard.replication.store.StandbyStore.hand_over` makes a replica the VM's own
+In a failover, `blixard.replication.store.ReplicaStore.promote` makes a replica the VM's own
 disks.
 """

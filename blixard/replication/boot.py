@@ -9,10 +9,10 @@ import msgspec
 from blake3 import blake3
 
 from blixard.model.boot_state import BootState
-from blixard.replication.index import Damaged, Point
+from blixard.replication.index import ReplicaDamagedError, ReplicaCheckpoint
 
 
-def packed(state: BootState) -> bytes:
+def encode_boot_state(state: BootState) -> bytes:
     """Serialize and compress a boot state; firmware variables are mostly empty space."""
     return zlib.compress(msgspec.msgpack.encode(state), 1)
 
@@ -22,10 +22,10 @@ def digest(data: bytes) -> str:
     return blake3(data).hexdigest()
 
 
-def read(directory: Path, point: Point) -> BootState:
+def read(directory: Path, point: ReplicaCheckpoint) -> BootState:
     """Read a checkpoint's boot state. :raises Damaged: if it does not match its digest."""
     path = directory / point.boot_file
     data = path.read_bytes()
     if digest(data) != point.boot:
-        raise Damaged(path, "does not match its checksum")
+        raise ReplicaDamagedError(path, "does not match its checksum")
     return msgspec.msgpack.decode(zlib.decompress(data), type=BootState)

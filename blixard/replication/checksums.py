@@ -28,10 +28,10 @@ def checksum(block: bytes | memoryview) -> bytes:
     return blake3(block).update(bytes(BLOCK_BYTES - len(block))).digest(ENTRY_BYTES)
 
 
-ZERO_BLOCK = checksum(b"")
+ZERO_BLOCK_CHECKSUM = checksum(b"")
 
 
-class Checksums:
+class ChecksumFile:
     """The open checksum file of one disk; it is created if it is missing.
 
     :param image_bytes: the virtual size of the image under the disk; 0 for a volume. Only within
@@ -44,20 +44,20 @@ class Checksums:
 
     def record(self, extent: Extent, data: bytes | memoryview) -> None:
         """Record the checksums of a block-aligned write. `data` is empty for a zero extent."""
-        first, end = _blocks(extent.offset, extent.length)
+        first, end = _block_range(extent.offset, extent.length)
         if not extent.zero:
             starts = range(0, len(data), BLOCK_BYTES)
             self._write(first, b"".join(checksum(data[at : at + BLOCK_BYTES]) for at in starts))
             return
-        image_end = max(first, min(end, _blocks(0, self.image_bytes)[1]))
-        self._fill(first, image_end, ZERO_BLOCK)
-        for start, stop in self._allocated(image_end, end):
+        image_end = max(first, min(end, _block_range(0, self.image_bytes)[1]))
+        self._fill(first, image_end, ZERO_BLOCK_CHECKSUM)
+        for start, stop in self._allocated_ranges(image_end, end):
             self._fill(start, stop, _NO_ENTRY)
 
     def read(self, offset: int, length: int) -> dict[int, bytes]:
         """Return the checksums in this range of the disk, by block offset."""
         found = {}
-        for start, stop in self._allocated(*_blocks(offset, length)):
+        for start, stop in self._allocated_ranges(*_block_range(offset, length)):
             entries = os.pread(self._fd, (stop - start) * ENTRY_BYTES, start * ENTRY_BYTES)
             for number, at in enumerate(range(0, len(entries), ENTRY_BYTES), start):
                 if (entry := entries[at : at + ENTRY_BYTES]) != _NO_ENTRY:
@@ -72,7 +72,7 @@ class Checksums:
         """Close the file."""
         os.close(self._fd)
 
-    def _allocated(self, first: int, end: int) -> Iterator[tuple[int, int]]:
+    def _allocated_ranges(self, first: int, end: int) -> Iterator[tuple[int, int]]:
         """Yield the ranges of block numbers whose entries are not in a hole of the file."""
         for start, stop in data_extents(self._fd, end * ENTRY_BYTES, first * ENTRY_BYTES):
             yield start // ENTRY_BYTES, -(-stop // ENTRY_BYTES)
@@ -85,5 +85,5 @@ class Checksums:
         write_all(self._fd, entries, first * ENTRY_BYTES)
 
 
-def _blocks(offset: int, length: int) -> tuple[int, int]:
+def _block_range(offset: int, length: int) -> tuple[int, int]:
     return offset // BLOCK_BYTES, -(-(offset + length) // BLOCK_BYTES)

@@ -21,16 +21,16 @@ from blixard.model.sizes import format_bytes
 from blixard.replication import boot as boot_file
 from blixard.replication import health as health_file
 from blixard.replication import index as index_file
-from blixard.replication.disks import Disks, OpenDisks
-from blixard.replication.health import Health, Stamp, stamp
+from blixard.replication.disks import ReplicaDisks, OpenDisks
+from blixard.replication.health import ReplicaHealth, FileStamp, file_stamp
 from blixard.replication.index import (
-    ROOT,
-    Arriving,
-    Damaged,
+    ROOT_DISK_KEY,
+    PartialCheckpoint,
+    ReplicaDamagedError,
     Delta,
-    Index,
-    Kept,
-    Point,
+    ReplicaIndex,
+    DiskFile,
+    ReplicaCheckpoint,
     checksum_file,
 )
 from blixard.replication.pieces import DeltaWriter, Piece, read_piece
@@ -40,21 +40,21 @@ DELTAS_MAX = 8
 MERGE_DELTAS = 4
 MERGE_BYTES = 256 << 20
 """Deltas are merged at this count or total size, which bounds the work of a failover."""
-SPARE_BYTES = 256 << 20
+RESERVE_BYTES = 256 << 20
 """Disk space reserved for the replica node's own guests; at most 2% of the file system."""
 
 
-class Arrival:
-    """Receives the pieces of one checkpoint; created by `Copy.arrival`."""
+class CheckpointWriter:
+    """Receives the pieces of one checkpoint; created by `Replica.receive_checkpoint`."""
 
     def __init__(
-        self, point: Point, waiting: set[str], disks: OpenDisks, delta: DeltaWriter
+        self, point: ReplicaCheckpoint, delta_disks: set[str], disks: OpenDisks, delta: DeltaWriter
     ) -> None:
         self._point = point
-        self._waiting = waiting
+        self._delta_disks = delta_disks
         self._disks = disks
         self._delta = delta
-        self.done: dict[str, list[Extent]] = {key: [] for key in point.disks}
+        self.written_extents: dict[str, list[Extent]] = {key: [] for key in point.disks}
 
     async def put(self, piece: Piece, data: bytes | memoryview) -> None:
         """Write a verified piece to the delta or directly to a new disk."""
@@ -68,22 +68,22 @@ class Arrival:
             raise BlixardError(
                 Code.INVALID_ARGUMENT, "a received piece is not aligned to block boundaries"
             )
-        if piece.disk in self._waiting:
+        if piece.disk in self._delta_disks:
             await in_thread(partial(self._delta.add, kept.file, piece, data))
         else:
             await self._disks.write(piece, data)
-        self.done[piece.disk] += piece.extents
+        self.written_extents[piece.disk] += piece.extents
 
 
-class Copy:
-    """An open replica, for one user at a time (`StandbyStore.opened`). Methods may raise
+class Replica:
+    """An open replica, for one user at a time (`ReplicaStore.open_replica`). Methods may raise
     OSError."""
 
-    def __init__(self, disks: Disks) -> None:
+    def __init__(self, disks: ReplicaDisks) -> None:
         self.disks = disks
         self.directory = disks.directory
-        self.index = Index()
-        self.health = Health()
+        self.index = ReplicaIndex()
+        self.health = ReplicaHealth()
 
     def load(self) -> None:
         """Read the index, run the cheap checks, and remove crash leftovers. Blocking.
@@ -101,16 +101,16 @@ class Copy:
         for name in sorted(index.files) if index.newest is not None else ():
             path = self.directory / name
             if not path.exists():
-                raise Damaged(path, "is missing")
+                raise ReplicaDamagedError(path, "is missing")
             if (size := path.stat().st_size) < least.get(name, 0):
-                raise Damaged(path, f"is truncated: it has {size} of {least[name]} bytes")
+                raise ReplicaDamagedError(path, f"is truncated: it has {size} of {least[name]} bytes")
         for point in filter(None, (index.whole, index.newest)):
             boot_file.read(self.directory, point)
         # Only after the checks: a damaged index of version 0.10.0 could name the wrong files.
-        index_file.tidy(self.directory, index)
+        index_file.remove_unreferenced(self.directory, index)
         covered = {n for n in self.health.covered if (self.directory / checksum_file(n)).exists()}
         if lost := (self.health.covered - covered) & index.disk_files:
-            self._write_health(replace(_suspect(self.health), covered=self.health.covered - lost))
+            self._write_health(replace(_with_scrub_requested(self.health), covered=self.health.covered - lost))
 
     async def check_structure(self, up_to_bytes: float = 0) -> None:
         """Check the disk files up to `up_to_bytes` long, and any file that changed unexpectedly.
@@ -126,23 +126,23 @@ class Copy:
         for key, disk in point.disks.items():
             if disk.file in changed or stamps[disk.file].size <= up_to_bytes:
                 path = self.directory / disk.file
-                base = str(self.disks.image_path(point.image)) if key == ROOT else ""
+                base = str(self.disks.image_path(point.image)) if key == ROOT_DISK_KEY else ""
                 if problem := await self.disks.backend.check_disk(str(path), base_path=base):
-                    raise Damaged(path, problem)
+                    raise ReplicaDamagedError(path, problem)
         if changed:
-            health = _suspect(self.health)
+            health = _with_scrub_requested(self.health)
             await self.save_health(replace(health, stamps=health.stamps | stamps))
 
-    async def save_health(self, health: Health) -> None:
+    async def save_health(self, health: ReplicaHealth) -> None:
         """Replace what is known about the replica's integrity."""
         await in_thread(partial(self._write_health, health))
 
     async def discard(self) -> None:
         """Remove all data, so that the next checkpoint arrives in full."""
-        await self.save(Index())
-        await self.save_health(Health())
+        await self.save(ReplicaIndex())
+        await self.save_health(ReplicaHealth())
 
-    async def save(self, index: Index) -> None:
+    async def save(self, index: ReplicaIndex) -> None:
         """Replace the index. This is the single commit point for changes to the replica."""
 
         def write() -> None:
@@ -156,16 +156,16 @@ class Copy:
         """Return the disk space that the replica's files use. Blocking."""
         return sum(path.stat().st_blocks * 512 for path in self.directory.iterdir())
 
-    def point_for(self, told: Point, new: set[str]) -> Point:
-        """Return the sender's checkpoint with a file for each disk; disks in `new` get new files.
+    def assign_files(self, offered: ReplicaCheckpoint, new_disks: set[str]) -> ReplicaCheckpoint:
+        """Return the sender's checkpoint with a file for each disk; disks in `new_disks` get new files.
 
         :raises BlixardError: CONFLICT if an incremental disk has no base here.
         """
         before = self.index.newest
         disks = {}
-        for key, disk in told.disks.items():
+        for key, disk in offered.disks.items():
             old = None if before is None else before.disks.get(key)
-            if key in new:
+            if key in new_disks:
                 file = f"disk-{secrets.token_hex(8)}.qcow2"
             elif old is None or old.size_bytes > disk.size_bytes:
                 raise BlixardError(
@@ -174,19 +174,19 @@ class Copy:
                 )
             else:
                 file = old.file
-            disks[key] = Kept(file=file, size_bytes=disk.size_bytes)
-        return replace(told, disks=disks)
+            disks[key] = DiskFile(file=file, size_bytes=disk.size_bytes)
+        return replace(offered, disks=disks)
 
     @asynccontextmanager
-    async def arrival(
-        self, point: Point, plan: Mapping[str, list[Extent]], boot: bytes
-    ) -> AsyncIterator[Arrival]:
+    async def receive_checkpoint(
+        self, point: ReplicaCheckpoint, plan: Mapping[str, list[Extent]], boot: bytes
+    ) -> AsyncIterator[CheckpointWriter]:
         """Receive a checkpoint, and commit the received data if the block exits without an error.
 
         If all of `plan` arrived, the checkpoint becomes the complete replica. Otherwise the missing
         extents are recorded for the next transfer.
 
-        :param point: the result of `point_for`.
+        :param point: the result of `assign_files`.
         :param boot: the checkpoint's boot state; ignored if the replica already has the same.
         """
         if len(self.index.deltas) >= DELTAS_MAX:
@@ -200,24 +200,24 @@ class Copy:
         writer = DeltaWriter(self.directory, delta)
         try:
             await in_thread(partial(self._prepare, point, plan, waiting, boot))
-            async with self.disks.opened(point) as disks:
+            async with self.disks.open_disks(point) as disks:
                 for key in point.disks.keys() - waiting:
                     await disks.writer(key)  # create the file even for an empty disk
-                arrival = Arrival(point, waiting, disks, writer)
+                arrival = CheckpointWriter(point, waiting, disks, writer)
                 yield arrival
             delta = await in_thread(writer.sync)
-            owed = await in_thread(partial(_owed, plan, arrival.done))
+            owed = await in_thread(partial(_pending_extents, plan, arrival.written_extents))
             if written := {point.disks[key].file for key in point.disks.keys() - waiting}:
-                await in_thread(partial(self._note_written, written))
-            await self.save(_after(index, Arriving(point=point, delta=delta, owed=owed)))
+                await in_thread(partial(self._record_stamps, written))
+            await self.save(_index_after(index, PartialCheckpoint(point=point, delta=delta, owed=owed)))
         except BaseException:
-            await in_thread(self._tidy)
+            await in_thread(self._clean_up)
             raise
         finally:
             writer.close()
 
     @property
-    def merge_is_due(self) -> bool:
+    def is_merge_due(self) -> bool:
         """Whether the deltas have reached the count or size at which they are merged."""
         deltas = self.index.deltas
         return len(deltas) >= MERGE_DELTAS or sum(delta.length for delta in deltas) >= MERGE_BYTES
@@ -234,7 +234,7 @@ class Copy:
             return
         await self.check_structure(check_up_to_bytes)
         files = index.whole.files
-        async with self.disks.opened(index.whole) as disks:
+        async with self.disks.open_disks(index.whole) as disks:
             for key in index.whole.disks:
                 await disks.writer(key)
             for delta in index.deltas:
@@ -244,14 +244,14 @@ class Copy:
                     file, piece, data, offset = await in_thread(read)
                     if file in files:  # otherwise the disk has since been replaced or removed
                         await disks.write(piece, data)
-        await in_thread(partial(self._note_written, files))
+        await in_thread(partial(self._record_stamps, files))
         if index.deltas:
             await self.save(replace(index, deltas=()))
 
-    def _stamps(self, files: set[str]) -> dict[str, Stamp]:
-        return {name: stamp(self.directory / name) for name in files}
+    def _stamps(self, files: set[str]) -> dict[str, FileStamp]:
+        return {name: file_stamp(self.directory / name) for name in files}
 
-    def _note_written(self, files: set[str]) -> None:
+    def _record_stamps(self, files: set[str]) -> None:
         """Record the stamps of disk files that were just written and closed."""
         health, kept = self.health, self.index.disk_files
         stamps = {name: left for name, left in health.stamps.items() if name in kept}
@@ -264,7 +264,7 @@ class Copy:
             )
         )
 
-    def _write_health(self, health: Health) -> None:
+    def _write_health(self, health: ReplicaHealth) -> None:
         if health != self.health:
             health_file.write(self.directory, health)
             self.health = health
@@ -275,23 +275,23 @@ class Copy:
             make_directory(self.directory)
 
     def _prepare(
-        self, point: Point, plan: Mapping[str, list[Extent]], waiting: set[str], boot: bytes
+        self, point: ReplicaCheckpoint, plan: Mapping[str, list[Extent]], delta_disks: set[str], boot: bytes
     ) -> None:
         self._make_directory()
-        self._check_room(plan, waiting)
+        self._check_free_space(plan, delta_disks)
         if point.boot_file not in self.index.files:
             write_private(self.directory / point.boot_file, boot)
 
-    def _check_room(self, plan: Mapping[str, list[Extent]], waiting: set[str]) -> None:
+    def _check_free_space(self, plan: Mapping[str, list[Extent]], delta_disks: set[str]) -> None:
         """Check free space. Data that goes to a delta counts twice, because merging copies it."""
         needed = sum(
-            extent.length * (2 if key in waiting else 1)
+            extent.length * (2 if key in delta_disks else 1)
             for key, parts in plan.items()
             for extent in parts
             if not extent.zero
         )
         facts = os.statvfs(self.directory)
-        spare = min(SPARE_BYTES, facts.f_blocks * facts.f_frsize // 50)
+        spare = min(RESERVE_BYTES, facts.f_blocks * facts.f_frsize // 50)
         spare += sum(delta.length for delta in self.index.deltas)
         free = max(facts.f_bavail * facts.f_frsize - spare, 0)
         if needed > free:
@@ -301,29 +301,29 @@ class Copy:
                 f"in {self.directory.parent}",
             )
 
-    def _tidy(self) -> None:
+    def _clean_up(self) -> None:
         """Clean up using the index on disk, which may have been replaced before the failure."""
         if self.directory.exists():
             self.index = index_file.read(self.directory)
-            index_file.tidy(self.directory, self.index)
+            index_file.remove_unreferenced(self.directory, self.index)
 
 
-def _suspect(health: Health) -> Health:
+def _with_scrub_requested(health: ReplicaHealth) -> ReplicaHealth:
     """Return the health record changed to request a scrub from the beginning."""
     return replace(health, verified_at=0.0, position=None)
 
 
-def _owed(
+def _pending_extents(
     plan: Mapping[str, list[Extent]], done: Mapping[str, list[Extent]]
 ) -> dict[str, list[Extent]]:
-    left = {key: extents.without(parts, done[key]) for key, parts in plan.items()}
+    left = {key: extents.subtract(parts, done[key]) for key, parts in plan.items()}
     return {key: parts for key, parts in left.items() if parts}
 
 
-def _after(index: Index, arriving: Arriving) -> Index:
+def _index_after(index: ReplicaIndex, partial_checkpoint: PartialCheckpoint) -> ReplicaIndex:
     """Return the index after a checkpoint has arrived completely or in part."""
-    if arriving.owed:
-        return replace(index, arriving=arriving)
-    builds_on = index.whole is not None and index.whole.files & arriving.point.files
-    deltas = (*index.deltas, arriving.delta) if builds_on else ()
-    return Index(whole=arriving.point, deltas=tuple(delta for delta in deltas if delta.length))
+    if partial_checkpoint.owed:
+        return replace(index, arriving=partial_checkpoint)
+    builds_on = index.whole is not None and index.whole.files & partial_checkpoint.point.files
+    deltas = (*index.deltas, partial_checkpoint.delta) if builds_on else ()
+    return ReplicaIndex(whole=partial_checkpoint.point, deltas=tuple(delta for delta in deltas if delta.length))

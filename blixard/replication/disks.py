@@ -10,22 +10,22 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.contract.checkpoints import Checkpoints, DiskWriter
+from blixard.hypervisor.contract.checkpoints import CheckpointBackend, DiskWriter
 from blixard.hypervisor.disks.overlay import read_header
-from blixard.replication.checksums import Checksums
-from blixard.replication.index import ROOT, Point, checksum_file
+from blixard.replication.checksums import ChecksumFile
+from blixard.replication.index import ROOT_DISK_KEY, ReplicaCheckpoint, checksum_file
 from blixard.replication.pieces import Piece
 
 
 class OpenDisks:
     """The disks of one checkpoint, each opened on first use."""
 
-    def __init__(self, disks: Disks, point: Point, stack: AsyncExitStack) -> None:
+    def __init__(self, disks: ReplicaDisks, point: ReplicaCheckpoint, stack: AsyncExitStack) -> None:
         self._disks = disks
         self._point = point
         self._stack = stack
         self._writers: dict[str, DiskWriter] = {}
-        self._checksums: dict[str, Checksums] = {}
+        self._checksums: dict[str, ChecksumFile] = {}
 
     async def writer(self, key: str) -> DiskWriter:
         """Return the writer of a disk, creating or growing its file if necessary."""
@@ -33,7 +33,7 @@ class OpenDisks:
             point, disks = self._point, self._disks
             kept = point.disks[key]
             path, base = str(disks.directory / kept.file), None
-            if key == ROOT:
+            if key == ROOT_DISK_KEY:
                 base = Overlay(
                     path=path,
                     base_path=str(disks.image_path(point.image)),
@@ -42,7 +42,7 @@ class OpenDisks:
                 )
             opened = disks.backend.write_disk(path, kept.size_bytes, base=base)
             self._writers[key] = await self._stack.enter_async_context(opened)
-            checksums = disks.checksums(point, key)
+            checksums = disks.open_checksums(point, key)
             self._checksums[key] = await self._stack.enter_async_context(checksums)
         return self._writers[key]
 
@@ -53,50 +53,50 @@ class OpenDisks:
             writer.zero(at.offset, at.length) if at.zero else writer.write(at.offset, part)
             for at, part in piece.parts(data)
         )
-        recording = in_thread(partial(_record, self._checksums[piece.disk], piece, data))
+        recording = in_thread(partial(_record_checksums, self._checksums[piece.disk], piece, data))
         # Wait for all writes before the file is closed, even if one fails.
         for result in await asyncio.gather(*writes, recording, return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
 
 
-class Disks:
+class ReplicaDisks:
     """The disks in one replica directory. `image_path` maps an image's SHA-256 to its file."""
 
     def __init__(
-        self, directory: Path, backend: Checkpoints, image_path: Callable[[str], Path]
+        self, directory: Path, backend: CheckpointBackend, image_path: Callable[[str], Path]
     ) -> None:
         self.directory = directory
         self.backend = backend
         self.image_path = image_path
 
     @asynccontextmanager
-    async def opened(self, point: Point) -> AsyncIterator[OpenDisks]:
+    async def open_disks(self, point: ReplicaCheckpoint) -> AsyncIterator[OpenDisks]:
         """Open the disks. Writes are durable when the block exits without an error."""
         async with AsyncExitStack() as stack:
             yield OpenDisks(self, point, stack)
 
     @asynccontextmanager
-    async def checksums(self, point: Point, key: str) -> AsyncIterator[Checksums]:
+    async def open_checksums(self, point: ReplicaCheckpoint, key: str) -> AsyncIterator[ChecksumFile]:
         """Open a disk's checksums. They are durable when the block exits without an error."""
 
-        def open_file() -> Checksums:
+        def open_file() -> ChecksumFile:
             path = self.directory / checksum_file(point.disks[key].file)
-            return Checksums(path, self._image_bytes(point) if key == ROOT else 0)
+            return ChecksumFile(path, self._image_bytes(point) if key == ROOT_DISK_KEY else 0)
 
-        checksums = await in_thread(open_file, undo=Checksums.close)
+        checksums = await in_thread(open_file, undo=ChecksumFile.close)
         try:
             yield checksums
             await in_thread(checksums.sync)
         finally:
             checksums.close()
 
-    def _image_bytes(self, point: Point) -> int:
+    def _image_bytes(self, point: ReplicaCheckpoint) -> int:
         path = self.image_path(point.image)
         header = read_header(path) if point.image_format == "qcow2" else None
         return path.stat().st_size if header is None else header.size_bytes
 
 
-def _record(checksums: Checksums, piece: Piece, data: bytes | memoryview) -> None:
+def _record_checksums(checksums: ChecksumFile, piece: Piece, data: bytes | memoryview) -> None:
     for extent, part in piece.parts(data):
         checksums.record(extent, part)

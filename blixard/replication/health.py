@@ -16,14 +16,14 @@ from blixard.model.base import Value
 from blixard.replication.index import HEALTH_FILE
 
 
-class Stamp(NamedTuple):
+class FileStamp(NamedTuple):
     """The length and modification time of a file."""
 
     size: int
     mtime_ns: int
 
 
-class Health(Value, frozen=True):
+class ReplicaHealth(Value, frozen=True):
     """The default value describes a replica that was never verified.
 
     :param stamps: each disk file as Blixard last left it, by file name.
@@ -33,27 +33,27 @@ class Health(Value, frozen=True):
     :param damage: the name of a damaged file and what is wrong with it.
     """
 
-    stamps: dict[str, Stamp] = {}
+    stamps: dict[str, FileStamp] = {}
     covered: frozenset[str] = frozenset()
     verified_at: float = 0.0
     position: tuple[str, int] | None = None
     damage: tuple[str, str] | None = None
 
 
-def stamp(path: Path) -> Stamp:
+def file_stamp(path: Path) -> FileStamp:
     """Return the current stamp of a file."""
     found = path.stat()
-    return Stamp(found.st_size, found.st_mtime_ns)
+    return FileStamp(found.st_size, found.st_mtime_ns)
 
 
-def read(directory: Path) -> Health:
+def read(directory: Path) -> ReplicaHealth:
     """Read the record. Losing it only causes a new scrub, because it holds no guest data."""
     try:
-        return msgspec.msgpack.decode((directory / HEALTH_FILE).read_bytes(), type=Health)
+        return msgspec.msgpack.decode((directory / HEALTH_FILE).read_bytes(), type=ReplicaHealth)
     except (FileNotFoundError, msgspec.DecodeError, UnicodeError):
-        return Health()
+        return ReplicaHealth()
 
 
-def write(directory: Path, health: Health) -> None:
+def write(directory: Path, health: ReplicaHealth) -> None:
     """Replace the record durably."""
     write_private(directory / HEALTH_FILE, msgspec.msgpack.encode(health))

@@ -29,19 +29,19 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import DAMAGED
 
-ROOT = "root"
+ROOT_DISK_KEY = "root"
 """The key of the root disk. The key of a volume is its UUID."""
 HEALTH_FILE = "health"
-_NAME = "index"
+_INDEX_FILE = "index"
 
 
-class Damaged(BlixardError):
+class ReplicaDamagedError(BlixardError):
     """A file of a replica is missing or corrupt."""
 
-    def __init__(self, path: Path, why: str) -> None:
-        super().__init__(Code.FAILED_PRECONDITION, f"{DAMAGED}: {path} {why}")
+    def __init__(self, path: Path, reason: str) -> None:
+        super().__init__(Code.FAILED_PRECONDITION, f"{DAMAGED}: {path} {reason}")
         self.path = path
-        self.why = why
+        self.cause = reason
 
 
 def checksum_file(disk_file: str) -> str:
@@ -49,7 +49,7 @@ def checksum_file(disk_file: str) -> str:
     return f"sums-{disk_file.removeprefix('disk-').removesuffix('.qcow2')}"
 
 
-class Kept(Value, frozen=True):
+class DiskFile(Value, frozen=True):
     """A stored disk: its file name and virtual size."""
 
     file: str
@@ -63,7 +63,7 @@ class Delta(Value, frozen=True):
     length: int = 0
 
 
-class Point(Value, frozen=True):
+class ReplicaCheckpoint(Value, frozen=True):
     """A VM at one checkpoint, which was taken under the run permit of `epoch`.
 
     :param image: the SHA-256 of the root disk's base image.
@@ -77,12 +77,12 @@ class Point(Value, frozen=True):
     image: str
     image_format: str
     boot: str
-    disks: dict[str, Kept]
+    disks: dict[str, DiskFile]
 
     @property
     def volumes(self) -> tuple[str, ...]:
         """The UUIDs of its volumes, sorted."""
-        return tuple(sorted(self.disks.keys() - {ROOT}))
+        return tuple(sorted(self.disks.keys() - {ROOT_DISK_KEY}))
 
     @property
     def boot_file(self) -> str:
@@ -95,32 +95,32 @@ class Point(Value, frozen=True):
         return {disk.file for disk in self.disks.values()}
 
 
-class Arriving(Value, frozen=True):
+class PartialCheckpoint(Value, frozen=True):
     """A partly received checkpoint. `owed` has the missing extents, by disk key.
 
     Data for a disk of the complete replica is in `delta`. Data for new disks is in their files.
     """
 
-    point: Point
+    point: ReplicaCheckpoint
     delta: Delta
     owed: dict[str, list[Extent]]
 
 
-class Index(Value, frozen=True):
+class ReplicaIndex(Value, frozen=True):
     """The contents of a replica: the complete checkpoint, its deltas, and any partial checkpoint.
 
     `sealed` is set when a failover claims the replica: senders with that epoch or an older one may
     no longer write. `handed` means that all files have become the VM's own.
     """
 
-    whole: Point | None = None
+    whole: ReplicaCheckpoint | None = None
     deltas: tuple[Delta, ...] = ()
-    arriving: Arriving | None = None
+    arriving: PartialCheckpoint | None = None
     sealed: int | None = None
     handed: bool = False
 
     @property
-    def newest(self) -> Point | None:
+    def newest(self) -> ReplicaCheckpoint | None:
         """The checkpoint from which a sender continues."""
         return self.whole if self.arriving is None else self.arriving.point
 
@@ -132,7 +132,7 @@ class Index(Value, frozen=True):
     @property
     def files(self) -> set[str]:
         """The names of all files that the replica requires."""
-        names = {_NAME, *(delta.file for delta in self.deltas)}
+        names = {_INDEX_FILE, *(delta.file for delta in self.deltas)}
         if self.arriving is not None and self.arriving.delta.length:
             names.add(self.arriving.delta.file)
         for point in (self.whole, self.newest):
@@ -141,53 +141,53 @@ class Index(Value, frozen=True):
         return names
 
 
-def read(directory: Path) -> Index:
+def read(directory: Path) -> ReplicaIndex:
     """Read the index; a missing index is empty. :raises Damaged: if it cannot be decoded."""
     try:
-        return msgspec.msgpack.decode((directory / _NAME).read_bytes(), type=Index)
+        return msgspec.msgpack.decode((directory / _INDEX_FILE).read_bytes(), type=ReplicaIndex)
     except FileNotFoundError:
-        return Index()
+        return ReplicaIndex()
     except (msgspec.DecodeError, UnicodeError) as error:
-        raise Damaged(directory / _NAME, f"cannot be read: {error}") from error
+        raise ReplicaDamagedError(directory / _INDEX_FILE, f"cannot be read: {error}") from error
 
 
 def verify(directory: Path) -> None:
     """Compare the index with its checksum; version 0.10.0 wrote none. :raises Damaged:"""
-    path, markers = directory / _NAME, _markers(directory)
-    if markers and path.exists() and _marker(path.read_bytes()) not in markers:
-        raise Damaged(path, "does not match its checksum")
+    path, markers = directory / _INDEX_FILE, _checksum_markers(directory)
+    if markers and path.exists() and _checksum_marker(path.read_bytes()) not in markers:
+        raise ReplicaDamagedError(path, "does not match its checksum")
 
 
-def write(directory: Path, index: Index) -> None:
+def write(directory: Path, index: ReplicaIndex) -> None:
     """Replace the index durably, then remove the files that it does not refer to."""
-    path, content = directory / _NAME, msgspec.msgpack.encode(index)
+    path, content = directory / _INDEX_FILE, msgspec.msgpack.encode(index)
     # Both versions have a checksum before the rename, so that a crash leaves a valid pair.
-    if not _markers(directory) and path.exists():
-        (directory / _marker(path.read_bytes())).touch(PRIVATE_MODE)
-    (directory / _marker(content)).touch(PRIVATE_MODE)
+    if not _checksum_markers(directory) and path.exists():
+        (directory / _checksum_marker(path.read_bytes())).touch(PRIVATE_MODE)
+    (directory / _checksum_marker(content)).touch(PRIVATE_MODE)
     sync_directory(directory)
     write_private(path, content)
-    tidy(directory, index)
+    remove_unreferenced(directory, index)
 
 
-def tidy(directory: Path, index: Index) -> None:
+def remove_unreferenced(directory: Path, index: ReplicaIndex) -> None:
     """Remove the files that the index does not refer to, except checksums and health data."""
     used = index.files | {HEALTH_FILE, *map(checksum_file, index.disk_files)}
-    used.add(_marker(msgspec.msgpack.encode(index)))
+    used.add(_checksum_marker(msgspec.msgpack.encode(index)))
     for path in directory.iterdir():
         if path.name not in used:
             path.unlink()
 
 
-def forget(directory: Path) -> None:
+def remove_index(directory: Path) -> None:
     """Remove the index durably, so that a partly deleted replica cannot appear complete."""
-    (directory / _NAME).unlink(missing_ok=True)
+    (directory / _INDEX_FILE).unlink(missing_ok=True)
     sync_directory(directory)
 
 
-def _marker(content: bytes) -> str:
-    return f"{_NAME}-{blake3(content).hexdigest(16)}"
+def _checksum_marker(content: bytes) -> str:
+    return f"{_INDEX_FILE}-{blake3(content).hexdigest(16)}"
 
 
-def _markers(directory: Path) -> set[str]:
-    return {path.name for path in directory.glob(f"{_NAME}-*")}
+def _checksum_markers(directory: Path) -> set[str]:
+    return {path.name for path in directory.glob(f"{_INDEX_FILE}-*")}

@@ -18,7 +18,7 @@ from blixard.dataplane.channel.ports import MAX_BODY_BYTES
 from blixard.fileio.sparse import write_all
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.host.files import PRIVATE_MODE
-from blixard.replication.index import Damaged, Delta
+from blixard.replication.index import ReplicaDamagedError, Delta
 
 PIECE_BYTES = MAX_BODY_BYTES
 """Maximum data length of a piece."""
@@ -47,26 +47,26 @@ class Piece(msgspec.Struct, frozen=True, array_like=True, tag=True):
         return expected == len(data) and _digest(self.disk, self.extents, data) == self.digest
 
 
-def made_of(disk: str, read: Iterable[tuple[Extent, bytes]]) -> tuple[Piece, bytes]:
+def build_piece(disk: str, read_blocks: Iterable[tuple[Extent, bytes]]) -> tuple[Piece, bytes]:
     """Build a piece and its data from extents that were read. Zero blocks carry no data."""
     extents: list[Extent] = []
     blocks: list[memoryview] = []
-    for extent, content in read:
+    for extent, content in read_blocks:
         if extent.zero:
-            _add(extents, extent)
+            _append_extent(extents, extent)
             continue
         view = memoryview(content)
         for start in range(0, len(content), BLOCK_BYTES):
             block = view[start : start + BLOCK_BYTES]
             zero = content.startswith(_ZEROS[: len(block)], start)
-            _add(extents, Extent(extent.offset + start, len(block), zero))
+            _append_extent(extents, Extent(extent.offset + start, len(block), zero))
             if not zero:
                 blocks.append(block)
     data = b"".join(blocks)
     return Piece(disk, extents, _digest(disk, extents, data)), data
 
 
-def _add(extents: list[Extent], new: Extent) -> None:
+def _append_extent(extents: list[Extent], new: Extent) -> None:
     last = extents[-1] if extents else None
     if last is not None and last.zero == new.zero and last.offset + last.length == new.offset:
         extents[-1] = last._replace(length=last.length + new.length)
@@ -119,14 +119,14 @@ def read_piece(directory: Path, delta: Delta, offset: int) -> tuple[str, Piece, 
             source.seek(offset)
             head_bytes, data_bytes = _LENGTHS.unpack(source.read(_LENGTHS.size))
             if max(head_bytes, data_bytes) > PIECE_BYTES:
-                raise Damaged(path, f"has no valid piece at byte {offset}")
+                raise ReplicaDamagedError(path, f"has no valid piece at byte {offset}")
             file, piece = msgspec.msgpack.decode(source.read(head_bytes), type=tuple[str, Piece])
             data = source.read(data_bytes)
             end = source.tell()
     except FileNotFoundError as error:
-        raise Damaged(path, "is missing") from error
+        raise ReplicaDamagedError(path, "is missing") from error
     except (struct.error, msgspec.DecodeError, UnicodeError) as error:
-        raise Damaged(path, f"has no valid piece at byte {offset}") from error
+        raise ReplicaDamagedError(path, f"has no valid piece at byte {offset}") from error
     if not piece.matches(data):
-        raise Damaged(path, f"does not match its checksum at byte {offset}")
+        raise ReplicaDamagedError(path, f"does not match its checksum at byte {offset}")
     return file, piece, data, end

@@ -14,22 +14,22 @@ from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import FULL
 from blixard.replication import boot
-from blixard.replication.copy import Arrival, Copy
-from blixard.replication.index import ROOT, Damaged, Index
+from blixard.replication.copy import CheckpointWriter, Replica
+from blixard.replication.index import ROOT_DISK_KEY, ReplicaDamagedError, ReplicaIndex
 from blixard.replication.pieces import Piece
-from blixard.replication.store import StandbyStore
-from blixard.replication.wire import Broken, End, Failed, Has, Plan, Stored, Wire
+from blixard.replication.store import ReplicaStore
+from blixard.replication.wire import ConnectionLostError, End, Failed, Has, Plan, Stored, ReplicationConnection
 
-PLAN_SECONDS = 600.0
+PLAN_TIMEOUT_SECONDS = 600.0
 """Timeout for the plan: the sender may have to wait for access to the VM's disks."""
-SILENT_SECONDS = 120.0
-_FAREWELL_SECONDS = 10.0
+RECEIVE_TIMEOUT_SECONDS = 120.0
+_DRAIN_SECONDS = 10.0
 _log = structlog.get_logger(__name__)
 
 
 async def receive(
-    wire: Wire,
-    store: StandbyStore,
+    connection: ReplicationConnection,
+    store: ReplicaStore,
     uuid: str,
     epoch: int,
     *,
@@ -40,103 +40,103 @@ async def receive(
     :param check_permit: raises if that permit is no longer current.
     """
     try:
-        async with store.opened(uuid, interrupt=wire.cut) as copy:
+        async with store.open_replica(uuid, interrupt=connection.shut_down) as copy:
             await check_permit()  # waiting for the lock may have taken long
-            usable = await _load(store, copy, epoch)
-            plan, state = await _ask_for_plan(wire, copy, usable, epoch)
+            usable = await _load_index(store, copy, epoch)
+            plan, state = await _request_plan(connection, copy, usable, epoch)
             if usable is not copy.index:
                 # Discard only now: a sender that has sent a plan has intact disks to send.
                 await store.discard(copy)
-            async with store.marking_damage(copy):
-                await _take(wire, copy, plan, state, check_permit)
-            await _merge(store, copy)
-    except Broken as error:
+            async with store.mark_if_damaged(copy):
+                await _receive_checkpoint(connection, copy, plan, state, check_permit)
+            await _merge_if_due(store, copy)
+    except ConnectionLostError as error:
         _log.info("received an incomplete checkpoint", uuid=uuid, why=error.message)
     except BlixardError as error:
         _log.warning("failed to store a checkpoint", uuid=uuid, error=error.message)
-        await _refuse(wire, error)
+        await _send_error(connection, error)
 
 
-async def _load(store: StandbyStore, copy: Copy, epoch: int) -> Index:
+async def _load_index(store: ReplicaStore, replica: Replica, epoch: int) -> ReplicaIndex:
     """Return the replica's index if a sender can build on it, or else an empty index."""
     try:
-        await store.load(copy)
-        if copy.index.sealed is None:
-            async with store.marking_damage(copy):
-                await copy.check_structure()
-            return copy.index
-    except Damaged:
-        return Index()
-    if epoch <= copy.index.sealed:
+        await store.load(replica)
+        if replica.index.sealed is None:
+            async with store.mark_if_damaged(replica):
+                await replica.check_structure()
+            return replica.index
+    except ReplicaDamagedError:
+        return ReplicaIndex()
+    if epoch <= replica.index.sealed:
         raise BlixardError(Code.PERMISSION_DENIED, "a newer run permit has been issued for the VM")
-    return Index()
+    return ReplicaIndex()
 
 
-async def _ask_for_plan(wire: Wire, copy: Copy, index: Index, epoch: int) -> tuple[Plan, bytes]:
+async def _request_plan(connection: ReplicationConnection, replica: Replica, index: ReplicaIndex, epoch: int) -> tuple[Plan, bytes]:
     """Tell the sender what it can build on; return its plan and the boot state that follows."""
-    size = 0 if index.whole is None else await in_thread(copy.size_bytes)
+    size = 0 if index.whole is None else await in_thread(replica.size_bytes)
     owed = {} if index.arriving is None else index.arriving.owed
-    await wire.send(Has(index.whole, size, index.newest, owed), patience=SILENT_SECONDS)
-    plan, state = await wire.expect(Plan, patience=PLAN_SECONDS)
+    await connection.send(Has(index.whole, size, index.newest, owed), timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
+    plan, state = await connection.expect(Plan, timeout_seconds=PLAN_TIMEOUT_SECONDS)
     point = plan.point
     has_state = index.newest is not None and index.newest.boot == point.boot
-    if point.epoch != epoch or ROOT not in point.disks or point.disks.keys() != plan.extents.keys():
-        raise wire.nonsense()
+    if point.epoch != epoch or ROOT_DISK_KEY not in point.disks or point.disks.keys() != plan.extents.keys():
+        raise connection.protocol_error()
     if not has_state and await in_thread(partial(boot.digest, bytes(state))) != point.boot:
-        raise _changed(wire)
+        raise _corrupt_data_error(connection)
     return plan, bytes(state)
 
 
-async def _take(
-    wire: Wire, copy: Copy, plan: Plan, state: bytes, check_permit: Callable[[], Awaitable[None]]
+async def _receive_checkpoint(
+    connection: ReplicationConnection, replica: Replica, plan: Plan, boot_state: bytes, check_permit: Callable[[], Awaitable[None]]
 ) -> None:
     broken = None
-    async with copy.arrival(copy.point_for(plan.point, plan.new), plan.extents, state) as arrival:
+    async with replica.receive_checkpoint(replica.assign_files(plan.point, plan.new), plan.extents, boot_state) as arrival:
         try:
-            await _pieces(wire, arrival)
-        except Broken as error:
+            await _receive_pieces(connection, arrival)
+        except ConnectionLostError as error:
             broken = error  # keep the pieces received so far
         await check_permit()
     if broken is not None:
         raise broken
-    if copy.index.arriving is not None:
-        raise wire.nonsense()
-    await wire.send(Stored(await in_thread(copy.size_bytes)), patience=SILENT_SECONDS)
+    if replica.index.arriving is not None:
+        raise connection.protocol_error()
+    await connection.send(Stored(await in_thread(replica.size_bytes)), timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
 
 
-async def _pieces(wire: Wire, arrival: Arrival) -> None:
+async def _receive_pieces(connection: ReplicationConnection, writer: CheckpointWriter) -> None:
     while True:
-        message, data = await wire.receive(patience=SILENT_SECONDS)
+        message, data = await connection.receive(timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
         if isinstance(message, End):
             return
         if not isinstance(message, Piece):
-            raise wire.nonsense()
+            raise connection.protocol_error()
         if not await in_thread(partial(message.matches, data)):
-            raise _changed(wire)
-        await arrival.put(message, data)
+            raise _corrupt_data_error(connection)
+        await writer.put(message, data)
 
 
-async def _merge(store: StandbyStore, copy: Copy) -> None:
+async def _merge_if_due(store: ReplicaStore, replica: Replica) -> None:
     """Merge deltas if due, after the sender is done. A failure is retried at the next
     checkpoint."""
     try:
         with file_errors("merging the replica"):
-            if copy.merge_is_due:
-                async with store.marking_damage(copy):
-                    await copy.merge()
+            if replica.is_merge_due:
+                async with store.mark_if_damaged(replica):
+                    await replica.merge()
     except BlixardError as error:
-        _log.error("failed to merge a replica", uuid=copy.directory.name, error=error.message)
+        _log.error("failed to merge a replica", uuid=replica.directory.name, error=error.message)
 
 
-async def _refuse(wire: Wire, error: BlixardError) -> None:
+async def _send_error(connection: ReplicationConnection, error: BlixardError) -> None:
     """Send the error and drain the connection, because closing early could lose the message."""
     why = f"{FULL}: {error.message}" if error.code is Code.RESOURCE_EXHAUSTED else error.message
     with suppress(BlixardError, TimeoutError):
-        async with asyncio.timeout(_FAREWELL_SECONDS):
-            await wire.send(Failed(error.code, why), patience=_FAREWELL_SECONDS)
+        async with asyncio.timeout(_DRAIN_SECONDS):
+            await connection.send(Failed(error.code, why), timeout_seconds=_DRAIN_SECONDS)
             while True:
-                await wire.receive(patience=None)
+                await connection.receive(timeout_seconds=None)
 
 
-def _changed(wire: Wire) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"data from {wire.peer} was corrupted in transit")
+def _corrupt_data_error(connection: ReplicationConnection) -> BlixardError:
+    return BlixardError(Code.UNAVAILABLE, f"data from {connection.peer} was corrupted in transit")

@@ -11,22 +11,22 @@ from typing import Any, TypeVar
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.contract.checkpoints import Checkpoints, DiskReader, Extent, Reading, Signal
+from blixard.hypervisor.contract.checkpoints import CheckpointBackend, DiskReader, Extent, CheckpointExport, Signal
 from blixard.hypervisor.disks import extents
 from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
 from blixard.model.record import VmRecord
 from blixard.replication import boot, pieces
-from blixard.replication.index import ROOT, Kept, Point
+from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
 from blixard.replication.pieces import PIECE_BYTES, Piece
-from blixard.replication.wire import End, Has, Plan, Stored, Wire
+from blixard.replication.wire import End, Has, Plan, Stored, ReplicationConnection
 
 T = TypeVar("T")
 
 CHAIN_PREFIX = "standby-"
 STALL_SECONDS = 10.0
 """Timeout for a replica node that accepts no data. Meanwhile no other job can read the disks."""
-ANSWER_SECONDS = 60.0
+FIRST_MESSAGE_SECONDS = 60.0
 """Timeout for the replica node's first message; the node may still be merging."""
 SYNC_SECONDS = 600.0
 """Timeout for the replica node to make the data durable. This wait blocks no other job."""
@@ -34,33 +34,33 @@ _EXTENTS_MAX = 256
 """Maximum extents per piece. Zero extents carry no data, so the size limit does not bound them."""
 
 
-def chain_for(holder: str) -> str:
+def chain_for(replica_node: str) -> str:
     """Return a replica node's checkpoint chain. Each has its own, so none delays another."""
-    return CHAIN_PREFIX + hashlib.sha256(holder.encode()).hexdigest()[:16]
+    return CHAIN_PREFIX + hashlib.sha256(replica_node.encode()).hexdigest()[:16]
 
 
 async def send(
-    wire: Wire,
-    backend: Checkpoints,
+    connection: ReplicationConnection,
+    backend: CheckpointBackend,
     vm: VmRecord,
     *,
     now_ms: Callable[[], int],
-    heard: Callable[[Point | None, int], None],
+    on_replica_state: Callable[[ReplicaCheckpoint | None, int], None],
 ) -> str:
     """Take a checkpoint and bring the replica up to date with it.
 
     Returns the problem with freezing the guest's file systems, or '' if there was none.
 
-    :param heard: called with the node's complete checkpoint and size, before and after sending.
+    :param on_replica_state: called with the node's complete checkpoint and size, before and after sending.
     :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
         received and reports the missing extents next time.
     """
-    has, _ = await wire.expect(Has, patience=ANSWER_SECONDS)
+    has, _ = await connection.expect(Has, timeout_seconds=FIRST_MESSAGE_SECONDS)
     of_use = has.whole is not None and has.whole.image == vm.image_sha256
-    heard(has.whole if of_use else None, has.size_bytes)
+    on_replica_state(has.whole if of_use else None, has.size_bytes)
     since = "" if has.newest is None else has.newest.checkpoint
-    chain, quiesce = chain_for(wire.peer), vm.spec.quiesce_replicas is Quiesce.AUTO
-    answer = _beside(wire.expect(Stored, patience=None))
+    chain, quiesce = chain_for(connection.peer), vm.spec.quiesce_replicas is Quiesce.AUTO
+    answer = _start_task(connection.expect(Stored, timeout_seconds=None))
     try:
         while True:
             began_ms = now_ms()  # the checkpoint has every write acknowledged by now
@@ -68,32 +68,32 @@ async def send(
                 vm.uuid, chain=chain, since=since, quiesce=quiesce
             ) as read:
                 disks = {
-                    ROOT: read.root,
+                    ROOT_DISK_KEY: read.root,
                     **{Path(path).stem: reader for path, reader in read.volumes.items()},
                 }
-                if since and not _builds_on(has.newest, vm, disks):
+                if since and not _has_base(has.newest, vm, disks):
                     since = ""
                     continue
-                plan, state = await in_thread(partial(_planned, has, vm, read, disks, began_ms))
-                await _unless_ended(_send_all(wire, plan, state, disks), answer, read.wanted)
+                plan, state = await in_thread(partial(_make_plan, has, vm, read, disks, began_ms))
+                await _run_until_interrupted(_send_all(connection, plan, state, disks), answer, read.stop_requested)
             break
         done, _ = await asyncio.wait([answer], timeout=SYNC_SECONDS)
         if not done:
             raise BlixardError(
-                Code.UNAVAILABLE, f"{wire.peer} did not confirm that it stored the replica"
+                Code.UNAVAILABLE, f"{connection.peer} did not confirm that it stored the replica"
             )
-        heard(plan.point, answer.result()[0].size_bytes)
+        on_replica_state(plan.point, answer.result()[0].size_bytes)
     finally:
-        await _end(answer)
+        await _cancel_all(answer)
     if quiesce and not read.quiesced:
         return f"not quiesced: {read.freeze_problem or 'the guest agent is not responding'}"
     return read.freeze_problem
 
 
-def _builds_on(before: Point | None, vm: VmRecord, disks: Mapping[str, DiskReader]) -> bool:
+def _has_base(base: ReplicaCheckpoint | None, vm: VmRecord, disks: Mapping[str, DiskReader]) -> bool:
     """Return whether the replica has a base for every disk that is read incrementally."""
-    had = {} if before is None else before.disks
-    if disks[ROOT].incremental and before is not None and before.image != vm.image_sha256:
+    had = {} if base is None else base.disks
+    if disks[ROOT_DISK_KEY].incremental and base is not None and base.image != vm.image_sha256:
         return False
     return all(
         key in had and had[key].size_bytes <= disk.size_bytes
@@ -102,38 +102,38 @@ def _builds_on(before: Point | None, vm: VmRecord, disks: Mapping[str, DiskReade
     )
 
 
-def _planned(
-    has: Has, vm: VmRecord, reading: Reading, disks: Mapping[str, DiskReader], now_ms: int
+def _make_plan(
+    replica_state: Has, vm: VmRecord, export: CheckpointExport, disks: Mapping[str, DiskReader], now_ms: int
 ) -> tuple[Plan, bytes]:
     """Return the plan, and the boot state if the replica node lacks it."""
-    state = boot.packed(reading.boot_state)
-    point = Point(
-        checkpoint=reading.checkpoint,
+    state = boot.encode_boot_state(export.boot_state)
+    point = ReplicaCheckpoint(
+        checkpoint=export.checkpoint,
         taken_at_ms=now_ms,
         epoch=vm.permit_epoch,
-        quiesced=reading.quiesced,
+        quiesced=export.quiesced,
         image=vm.image_sha256,
         image_format=vm.image_format.value,
         boot=boot.digest(state),
-        disks={key: Kept(file="", size_bytes=disk.size_bytes) for key, disk in disks.items()},
+        disks={key: DiskFile(file="", size_bytes=disk.size_bytes) for key, disk in disks.items()},
     )
     plan = Plan(
         point=point,
         new={key for key, disk in disks.items() if not disk.incremental},
-        extents={key: extents.to_read(has.owed.get(key, ()), disk) for key, disk in disks.items()},
+        extents={key: extents.extents_to_read(replica_state.owed.get(key, ()), disk) for key, disk in disks.items()},
     )
-    return plan, b"" if has.newest is not None and has.newest.boot == point.boot else state
+    return plan, b"" if replica_state.newest is not None and replica_state.newest.boot == point.boot else state
 
 
-async def _unless_ended(
-    work: Coroutine[Any, Any, None], answer: asyncio.Future[Any], wanted: Signal
+async def _run_until_interrupted(
+    work: Coroutine[Any, Any, None], reply: asyncio.Future[Any], stop_requested: Signal
 ) -> None:
     """Run `work` until it ends, the replica node fails, or another job needs the disks."""
-    sending, asked = _beside(work), _beside(wanted.wait())
+    sending, asked = _start_task(work), _start_task(stop_requested.wait())
     try:
-        await asyncio.wait([sending, answer, asked], return_when=asyncio.FIRST_COMPLETED)
-        if answer.done():
-            answer.result()
+        await asyncio.wait([sending, reply, asked], return_when=asyncio.FIRST_COMPLETED)
+        if reply.done():
+            reply.result()
         elif sending.done():
             sending.result()
         else:
@@ -142,32 +142,32 @@ async def _unless_ended(
                 "replication was interrupted because another job needed the VM's disks",
             )
     finally:
-        await _end(sending, asked)
+        await _cancel_all(sending, asked)
 
 
-async def _send_all(wire: Wire, plan: Plan, state: bytes, disks: Mapping[str, DiskReader]) -> None:
+async def _send_all(connection: ReplicationConnection, plan: Plan, boot_state: bytes, disks: Mapping[str, DiskReader]) -> None:
     """Send the plan and all pieces, reading each piece while the previous piece is sent."""
-    await wire.send(plan, state, patience=STALL_SECONDS)
+    await connection.send(plan, boot_state, timeout_seconds=STALL_SECONDS)
     ready: tuple[Piece, bytes] | None = None
     for key, parts in plan.extents.items():
         for batch in _batches(parts):
-            following = _beside(_piece(key, disks[key], batch))
+            following = _start_task(_read_piece(key, disks[key], batch))
             try:
                 if ready is not None:
-                    await wire.send(*ready, patience=STALL_SECONDS)
+                    await connection.send(*ready, timeout_seconds=STALL_SECONDS)
                 ready = await following
             finally:
-                await _end(following)
+                await _cancel_all(following)
     if ready is not None:
-        await wire.send(*ready, patience=STALL_SECONDS)
-    await wire.send(End(), patience=STALL_SECONDS)
+        await connection.send(*ready, timeout_seconds=STALL_SECONDS)
+    await connection.send(End(), timeout_seconds=STALL_SECONDS)
 
 
 def _batches(parts: Iterable[Extent]) -> Iterator[list[Extent]]:
     """Group extents into batches that each fit into a piece."""
     batch: list[Extent] = []
     room = PIECE_BYTES
-    for extent in extents.reads(parts, PIECE_BYTES):
+    for extent in extents.split_for_reading(parts, PIECE_BYTES):
         needs = 0 if extent.zero else extent.length
         if needs > room or len(batch) == _EXTENTS_MAX:
             yield batch
@@ -178,19 +178,19 @@ def _batches(parts: Iterable[Extent]) -> Iterator[list[Extent]]:
         yield batch
 
 
-async def _piece(key: str, disk: DiskReader, batch: list[Extent]) -> tuple[Piece, bytes]:
+async def _read_piece(key: str, disk: DiskReader, batch: list[Extent]) -> tuple[Piece, bytes]:
     async def read(extent: Extent) -> tuple[Extent, bytes]:
         return extent, b"" if extent.zero else await disk.read(extent.offset, extent.length)
 
-    return await in_thread(partial(pieces.made_of, key, await asyncio.gather(*map(read, batch))))
+    return await in_thread(partial(pieces.build_piece, key, await asyncio.gather(*map(read, batch))))
 
 
-def _beside(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def _start_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Start a task. The caller must retrieve its result or cancel it."""
     return spawn(work, name="replication transfer", on_failure=lambda error: None)
 
 
-async def _end(*tasks: asyncio.Future[Any]) -> None:
+async def _cancel_all(*tasks: asyncio.Future[Any]) -> None:
     """Cancel the tasks and wait for them, ignoring their results."""
     for task in tasks:
         task.cancel()

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.sync import sync_directory
-from blixard.hypervisor.contract.checkpoints import Checkpoints
+from blixard.hypervisor.contract.checkpoints import CheckpointBackend
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import (
     MEDIA_ERRORS,
@@ -33,24 +33,24 @@ from blixard.model.record import VmRecord
 from blixard.replication import boot
 from blixard.replication import health as health_file
 from blixard.replication import index as index_file
-from blixard.replication.copy import Copy
-from blixard.replication.disks import Disks
-from blixard.replication.health import Health
-from blixard.replication.index import ROOT, Damaged, Point
+from blixard.replication.copy import Replica
+from blixard.replication.disks import ReplicaDisks
+from blixard.replication.health import ReplicaHealth
+from blixard.replication.index import ROOT_DISK_KEY, ReplicaDamagedError, ReplicaCheckpoint
 from blixard.replication.verifying import scrub_step, verify_all
 
 _COPY_BYTES = 1 << 20
-_UUID = "-".join("?" * count for count in (8, 4, 4, 4, 12))
+_UUID_GLOB = "-".join("?" * count for count in (8, 4, 4, 4, 12))
 """Glob for replica directories. Other entries, such as lost+found, are ignored."""
 
 _log = structlog.get_logger(__name__)
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     pass
 
 
-class StandbyStore:
+class ReplicaStore:
     """The replicas on this node. All methods raise only BlixardError.
 
     A replica that fails verification is marked as damaged, and `on_damage` is called. Its files
@@ -60,7 +60,7 @@ class StandbyStore:
     """
 
     def __init__(
-        self, layout: Layout, backend: Checkpoints, image_path: Callable[[str], Path]
+        self, layout: Layout, backend: CheckpointBackend, image_path: Callable[[str], Path]
     ) -> None:
         self._layout = layout
         self._backend = backend
@@ -69,27 +69,27 @@ class StandbyStore:
         self._interrupts: dict[str, Callable[[], None]] = {}
         # Also kept in memory, since a failing disk may not take the mark.
         self._damage: dict[str, tuple[str, str]] = {}
-        self.on_damage: Callable[[], None] = _nothing
+        self.on_damage: Callable[[], None] = _do_nothing
 
     @asynccontextmanager
-    async def opened(
-        self, uuid: str, *, interrupt: Callable[[], None] = _nothing
-    ) -> AsyncIterator[Copy]:
+    async def open_replica(
+        self, uuid: str, *, interrupt: Callable[[], None] = _do_nothing
+    ) -> AsyncIterator[Replica]:
         """Lock a VM's replica for the duration of the block. The replica is not loaded yet.
 
         :param interrupt: called when another user wants the replica.
         """
-        self._interrupts.get(uuid, _nothing)()
+        self._interrupts.get(uuid, _do_nothing)()
         async with self._locks.setdefault(uuid, asyncio.Lock()):
             self._interrupts[uuid] = interrupt
             try:
                 with file_errors("storing the replica"):
-                    yield Copy(Disks(self._layout.standby / uuid, self._backend, self._image_path))
+                    yield Replica(ReplicaDisks(self._layout.replicas / uuid, self._backend, self._image_path))
             finally:
                 del self._interrupts[uuid]
 
     def is_busy(self, uuid: str) -> bool:
-        """Return whether the replica is open, in which case `opened` would interrupt its user."""
+        """Return whether the replica is open, in which case `open_replica` would interrupt its user."""
         lock = self._locks.get(uuid)
         return lock is not None and lock.locked()
 
@@ -99,7 +99,7 @@ class StandbyStore:
         return self._damage.keys()
 
     @asynccontextmanager
-    async def marking_damage(self, copy: Copy) -> AsyncIterator[None]:
+    async def mark_if_damaged(self, replica: Replica) -> AsyncIterator[None]:
         """Mark the open replica if the block finds it damaged. The error is raised again."""
         try:
             try:
@@ -107,48 +107,48 @@ class StandbyStore:
             except OSError as error:
                 if error.errno not in MEDIA_ERRORS:
                     raise
-                path = Path(error.filename or copy.directory)
-                raise Damaged(path, f"cannot be read: {error.strerror}") from error
-        except Damaged as error:
-            uuid, damage = copy.directory.name, (error.path.name, error.why)
-            is_new = uuid not in self._damage and copy.health.damage is None
+                path = Path(error.filename or replica.directory)
+                raise ReplicaDamagedError(path, f"cannot be read: {error.strerror}") from error
+        except ReplicaDamagedError as error:
+            uuid, damage = replica.directory.name, (error.path.name, error.cause)
+            is_new = uuid not in self._damage and replica.health.damage is None
             self._damage[uuid] = damage
             with suppress(OSError):
-                await copy.save_health(replace(copy.health, damage=damage))
+                await replica.save_health(replace(replica.health, damage=damage))
             if is_new:
                 _log.error("replica is damaged", uuid=uuid, error=error.message)
                 self.on_damage()
             raise
 
-    async def load(self, copy: Copy) -> None:
+    async def load(self, replica: Replica) -> None:
         """Load an open replica. :raises Damaged: also if it was marked earlier."""
-        async with self.marking_damage(copy):
-            await in_thread(copy.load)
-            if copy.index.sealed is None:
-                self._refuse_marked(copy.directory, copy.health)
+        async with self.mark_if_damaged(replica):
+            await in_thread(replica.load)
+            if replica.index.sealed is None:
+                self._raise_if_marked(replica.directory, replica.health)
 
-    async def discard(self, copy: Copy) -> None:
+    async def discard(self, replica: Replica) -> None:
         """Empty an open replica, which also removes its mark."""
-        await copy.discard()
-        self._damage.pop(copy.directory.name, None)
+        await replica.discard()
+        self._damage.pop(replica.directory.name, None)
 
-    async def health(self, uuid: str) -> Health | None:
+    async def health(self, uuid: str) -> ReplicaHealth | None:
         """Return the health of a replica that can be scrubbed; None if incomplete or damaged."""
-        directory = self._layout.standby / uuid
+        directory = self._layout.replicas / uuid
 
-        def read() -> Health | None:
+        def read() -> ReplicaHealth | None:
             index, health = index_file.read(directory), health_file.read(directory)
             usable = index.whole is not None and index.sealed is None and health.damage is None
             return health if usable else None
 
-        with suppress(Damaged), file_errors("reading the replica"):
+        with suppress(ReplicaDamagedError), file_errors("reading the replica"):
             return None if uuid in self._damage else await in_thread(read)
         return None
 
     async def check(self, uuid: str, *, request_scrub: bool) -> None:
         """Check the files and the structure of a replica, but not the data in its disks."""
-        with suppress(Damaged):
-            async with self.opened(uuid) as copy, self.marking_damage(copy):
+        with suppress(ReplicaDamagedError):
+            async with self.open_replica(uuid) as copy, self.mark_if_damaged(copy):
                 await self.load(copy)
                 if copy.index.whole is not None and copy.index.sealed is None:
                     await copy.check_structure(math.inf)
@@ -157,42 +157,42 @@ class StandbyStore:
 
     async def scrub(self, uuid: str, budget_bytes: int) -> int:
         """Verify about `budget_bytes` more of a replica, and return the number of bytes read."""
-        with suppress(Damaged):
-            async with self.opened(uuid) as copy, self.marking_damage(copy):
+        with suppress(ReplicaDamagedError):
+            async with self.open_replica(uuid) as copy, self.mark_if_damaged(copy):
                 await self.load(copy)
                 if copy.index.whole is not None and copy.index.sealed is None:
                     return await scrub_step(copy, copy.index.whole, budget_bytes)
         return 0
 
-    def _refuse_marked(self, directory: Path, health: Health) -> None:
+    def _raise_if_marked(self, directory: Path, health: ReplicaHealth) -> None:
         if (damage := self._damage.get(directory.name, health.damage)) is not None:
-            raise Damaged(directory / damage[0], damage[1])
+            raise ReplicaDamagedError(directory / damage[0], damage[1])
 
     async def uuids(self) -> set[str]:
         """Return the UUIDs of the VMs that have a replica directory here."""
         with file_errors("listing the replicas"):
-            return await in_thread(lambda: {path.name for path in self._layout.standby.glob(_UUID)})
+            return await in_thread(lambda: {path.name for path in self._layout.replicas.glob(_UUID_GLOB)})
 
-    async def whole(self, uuid: str) -> Point | None:
-        """Return the checkpoint that `hand_over` would promote or has promoted, or None.
+    async def complete_checkpoint(self, uuid: str) -> ReplicaCheckpoint | None:
+        """Return the checkpoint that `promote` would promote or has promoted, or None.
 
         :raises Damaged: if the replica is marked as damaged, or its index is corrupt.
         """
-        directory = self._layout.standby / uuid
+        directory = self._layout.replicas / uuid
         with file_errors("reading the replica"):
-            self._refuse_marked(directory, await in_thread(partial(health_file.read, directory)))
+            self._raise_if_marked(directory, await in_thread(partial(health_file.read, directory)))
             return (await in_thread(partial(index_file.read, directory))).whole
 
     async def remove(self, uuid: str, *, unless: Callable[[], bool] = bool) -> None:
         """Remove a VM's replica, unless `unless()`, which is called under the lock, is true."""
-        async with self.opened(uuid) as copy:
+        async with self.open_replica(uuid) as copy:
             if not unless():
                 if await in_thread(copy.directory.exists):
-                    await in_thread(partial(index_file.forget, copy.directory))
+                    await in_thread(partial(index_file.remove_index, copy.directory))
                 await in_thread(partial(remove_directory, copy.directory))
                 self._damage.pop(uuid, None)
 
-    async def hand_over(self, vm: VmRecord, volumes: Collection[str]) -> Point:
+    async def promote(self, vm: VmRecord, volumes: Collection[str]) -> ReplicaCheckpoint:
         """Promote the complete replica to the VM's own root disk, volumes and boot state.
 
         The replica is verified first, even if it is marked: a read error may have been transient.
@@ -205,63 +205,63 @@ class StandbyStore:
         :raises BlixardError: FAILED_PRECONDITION if there is no complete replica, it is damaged, or
             a file exists at a disk's destination; RESOURCE_EXHAUSTED for a full disk.
         """
-        async with self.opened(vm.uuid) as copy:
-            async with self.marking_damage(copy):
+        async with self.open_replica(vm.uuid) as copy:
+            async with self.mark_if_damaged(copy):
                 await in_thread(copy.load)
             if (point := copy.index.whole) is None:
                 why = f"this node has no complete replica of VM {vm.name}"
                 raise BlixardError(Code.FAILED_PRECONDITION, why)
             if copy.index.handed:
                 return point
-            places = {ROOT: self._layout.vm(vm.uuid).disk}
+            places = {ROOT_DISK_KEY: self._layout.vm(vm.uuid).disk}
             places |= {
                 volume: self._layout.volume(volume) for volume in point.volumes if volume in volumes
             }
             if copy.index.sealed is None:
-                await in_thread(partial(_check_free, places.values()))
-                async with self.marking_damage(copy):
+                await in_thread(partial(_check_destinations_free, places.values()))
+                async with self.mark_if_damaged(copy):
                     await verify_all(copy, point)
                 await copy.save(replace(copy.index, arriving=None, sealed=vm.permit_epoch))
-            await in_thread(partial(self._place, vm, copy.directory, point, places))
+            await in_thread(partial(self._install_files, vm, copy.directory, point, places))
             await copy.save(replace(copy.index, handed=True))
             return point
 
-    def _place(self, vm: VmRecord, directory: Path, point: Point, places: dict[str, Path]) -> None:
-        for key, place in places.items():
+    def _install_files(self, vm: VmRecord, directory: Path, point: ReplicaCheckpoint, destinations: dict[str, Path]) -> None:
+        for key, place in destinations.items():
             source = directory / point.disks[key].file
             if source.exists():
                 make_directory(place.parent)
-                _move(source, place)
+                _move_file(source, place)
             elif not place.exists():
-                raise Damaged(source, "is missing")
+                raise ReplicaDamagedError(source, "is missing")
             sync_directory(place.parent)
         state, files = boot.read(directory, point), self._layout.vm(vm.uuid)
         nvram_tpm.write(files, state, secure_boot=vm.spec.secure_boot)
 
 
-def _check_free(places: Collection[Path]) -> None:
-    for place in places:
+def _check_destinations_free(destinations: Collection[Path]) -> None:
+    for place in destinations:
         if place.exists():
             why = f"cannot promote the replica: {place} already exists and will not be overwritten"
             raise BlixardError(Code.FAILED_PRECONDITION, why)
 
 
-def _move(source: Path, place: Path) -> None:
+def _move_file(source: Path, destination: Path) -> None:
     """Move a file. Across file systems it is copied, and zeros become holes."""
     try:
-        source.rename(place)
+        source.rename(destination)
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
     else:
         return
-    partial_path(place).touch(PRIVATE_MODE)
-    with source.open("rb") as old, partial_path(place).open("wb") as new:
+    partial_path(destination).touch(PRIVATE_MODE)
+    with source.open("rb") as old, partial_path(destination).open("wb") as new:
         while data := old.read(_COPY_BYTES):
             if data.count(0) == len(data):
                 new.seek(len(data), 1)
             else:
                 new.write(data)
         new.truncate()
-    commit_partial(place)
+    commit_partial(destination)
     source.unlink()

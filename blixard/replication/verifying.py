@@ -16,42 +16,42 @@ from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent, StoredDisk
 from blixard.hypervisor.disks import extents
 from blixard.model.errors import BlixardError, Code
-from blixard.replication.checksums import ZERO_BLOCK, Checksums, checksum
-from blixard.replication.copy import Copy
-from blixard.replication.index import Damaged, Point
+from blixard.replication.checksums import ZERO_BLOCK_CHECKSUM, ChecksumFile, checksum
+from blixard.replication.copy import Replica
+from blixard.replication.index import ReplicaDamagedError, ReplicaCheckpoint
 
 _WINDOW_BYTES = 1 << 30
 """The blocks of this much of a disk are listed at a time, which bounds the memory needed."""
-_READS_AT_ONCE = 4
+_CONCURRENT_READS = 4
 
 
-async def verify_all(copy: Copy, point: Point) -> None:
+async def verify_all(replica: Replica, point: ReplicaCheckpoint) -> None:
     """Merge a loaded replica that is complete at `point`, and verify it all. :raises Damaged:"""
-    await copy.merge(math.inf)
+    await replica.merge(math.inf)
     for key in point.disks:
-        await _verify_disk(copy, point, key, 0, math.inf)
+        await _verify_disk(replica, point, key, 0, math.inf)
 
 
-async def scrub_step(copy: Copy, point: Point, budget_bytes: int) -> int:
+async def scrub_step(replica: Replica, point: ReplicaCheckpoint, budget_bytes: int) -> int:
     """Continue or begin the scrub of a loaded replica, and return the number of bytes read.
 
     :param point: the checkpoint at which the replica is complete.
     :raises Damaged:
     """
     # The checksums describe the disk files, so the deltas are verified and merged first.
-    if copy.health.position is None:
-        await copy.merge(math.inf)
-    elif copy.index.deltas:
-        await copy.merge(0)
+    if replica.health.position is None:
+        await replica.merge(math.inf)
+    elif replica.index.deltas:
+        await replica.merge(0)
     else:
-        await copy.check_structure()
-    at_file, at_offset = copy.health.position or ("", 0)
-    health, read_bytes = copy.health, 0
+        await replica.check_structure()
+    at_file, at_offset = replica.health.position or ("", 0)
+    health, read_bytes = replica.health, 0
     for key, disk in sorted(point.disks.items(), key=lambda item: item[1].file):
         if disk.file < at_file:
             continue
         start = at_offset if disk.file == at_file else 0
-        reached, count = await _verify_disk(copy, point, key, start, budget_bytes - read_bytes)
+        reached, count = await _verify_disk(replica, point, key, start, budget_bytes - read_bytes)
         read_bytes += count
         if reached < disk.size_bytes:
             health = replace(health, position=(disk.file, reached))
@@ -59,53 +59,53 @@ async def scrub_step(copy: Copy, point: Point, budget_bytes: int) -> int:
         health = replace(health, covered=health.covered | {disk.file})
     else:
         health = replace(health, position=None, verified_at=time.time())
-    await copy.save_health(health)
+    await replica.save_health(health)
     return read_bytes
 
 
 async def _verify_disk(
-    copy: Copy, point: Point, key: str, start: int, budget_bytes: float
+    replica: Replica, point: ReplicaCheckpoint, key: str, start: int, budget_bytes: float
 ) -> tuple[int, int]:
     """Verify from `start` until the budget is spent; return the offset reached and bytes read."""
     kept = point.disks[key]
-    path = copy.directory / kept.file
+    path = replica.directory / kept.file
     async with (
-        copy.disks.checksums(point, key) as checksums,
-        copy.disks.backend.read_disk(str(path)) as disk,
+        replica.disks.open_checksums(point, key) as checksums,
+        replica.disks.backend.read_disk(str(path)) as disk,
     ):
         if disk.size_bytes > kept.size_bytes:  # a shorter disk grows at the next merge
-            raise Damaged(
+            raise ReplicaDamagedError(
                 path, f"contains a disk of {disk.size_bytes} bytes instead of {kept.size_bytes}"
             )
-        comparison = _Comparison(path, disk, checksums, covered=kept.file in copy.health.covered)
+        comparison = _DiskVerifier(path, disk, checksums, has_checksums=kept.file in replica.health.covered)
         try:
             while start < disk.size_bytes and comparison.read_bytes < budget_bytes:
-                start = await comparison.window(start, budget_bytes)
+                start = await comparison.verify_window(start, budget_bytes)
         except BlixardError as error:
-            if isinstance(error, Damaged) or error.code is not Code.FAILED_PRECONDITION:
+            if isinstance(error, ReplicaDamagedError) or error.code is not Code.FAILED_PRECONDITION:
                 raise
-            raise Damaged(path, f"cannot be read ({error.message})") from error
+            raise ReplicaDamagedError(path, f"cannot be read ({error.message})") from error
     return start if start < disk.size_bytes else kept.size_bytes, comparison.read_bytes
 
 
-class _Comparison:
+class _DiskVerifier:
     """Compares one disk. If it is not `covered`, missing checksums are recorded instead."""
 
     def __init__(
-        self, path: Path, disk: StoredDisk, checksums: Checksums, *, covered: bool
+        self, path: Path, disk: StoredDisk, checksums: ChecksumFile, *, has_checksums: bool
     ) -> None:
         self._path = path
         self._disk = disk
         self._checksums = checksums
-        self._covered = covered
+        self._has_checksums = has_checksums
         self.read_bytes = 0
 
-    async def window(self, start: int, budget_bytes: float) -> int:
+    async def verify_window(self, start: int, budget_bytes: float) -> int:
         """Compare the window that begins at `start`, and return the offset reached."""
         length = min(_WINDOW_BYTES, self._disk.size_bytes - start)
-        own = await self._disk.own_extents(start, length)
-        recorded, parts = await in_thread(partial(self._to_read, start, length, own))
-        while batch := list(islice(parts, _READS_AT_ONCE)):
+        own = await self._disk.allocated_extents(start, length)
+        recorded, parts = await in_thread(partial(self._blocks_to_read, start, length, own))
+        while batch := list(islice(parts, _CONCURRENT_READS)):
             if self.read_bytes >= budget_bytes:
                 return batch[0].offset
             data = await asyncio.gather(*(self._disk.read(at, count) for at, count, _ in batch))
@@ -113,19 +113,19 @@ class _Comparison:
             self.read_bytes += extents.total_bytes(batch)
         return start + length
 
-    def _to_read(
-        self, start: int, length: int, own: Sequence[Extent]
+    def _blocks_to_read(
+        self, start: int, length: int, allocated: Sequence[Extent]
     ) -> tuple[dict[int, bytes], Iterator[Extent]]:
         """Return the checksums and the blocks that are allocated or recorded; either may
         be wrong."""
         recorded = self._checksums.read(start, length)
-        over_image = extents.within(own, [Extent(0, self._checksums.image_bytes)])
+        over_image = extents.intersect(allocated, [Extent(0, self._checksums.image_bytes)])
         parts = [
             *(Extent(offset, BLOCK_BYTES) for offset in recorded),
-            *(extent for extent in own if not extent.zero),
+            *(extent for extent in allocated if not extent.zero),
             *(Extent(extent.offset, extent.length) for extent in over_image),
         ]
-        return recorded, extents.reads(extents.in_blocks(parts, self._disk.size_bytes))
+        return recorded, extents.split_for_reading(extents.align_to_blocks(parts, self._disk.size_bytes))
 
     def _compare(
         self, batch: Sequence[Extent], data: Sequence[bytes], recorded: Mapping[int, bytes]
@@ -134,10 +134,10 @@ class _Comparison:
             for at in range(0, extent.length, BLOCK_BYTES):
                 offset, block = extent.offset + at, memoryview(content)[at : at + BLOCK_BYTES]
                 expected = recorded.get(offset)
-                if expected is None and not self._covered:
+                if expected is None and not self._has_checksums:
                     self._checksums.record(Extent(offset, len(block)), block)
                     continue
                 if expected is None and offset >= self._checksums.image_bytes:
-                    expected = ZERO_BLOCK
+                    expected = ZERO_BLOCK_CHECKSUM
                 if checksum(block) != expected:
-                    raise Damaged(self._path, f"has corrupt data at byte {offset} of the disk")
+                    raise ReplicaDamagedError(self._path, f"has corrupt data at byte {offset} of the disk")

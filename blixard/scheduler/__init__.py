@@ -5,10 +5,10 @@ dry run make the same decision. Start with `blixard.scheduler.plan`.
 
 Creating a VM proceeds as follows:
 
-1. `blixard.scheduler.plan.plan` receives the state and a `Wish`, the VM's desired state.
-2. `blixard.scheduler.vm.create.outlined` fills in defaults and runs the node-independent checks.
-3. `blixard.scheduler.placement.filters.choose` tries nodes in the order of
-`blixard.scheduler.placement.scores`. 4. `blixard.scheduler.vm.create.create` checks one node and
+1. `blixard.scheduler.plan.plan_vm` receives the state and a `Wish`, the VM's desired state.
+2. `blixard.scheduler.vm.create.draft_record` fills in defaults and runs the node-independent checks.
+3. `blixard.scheduler.placement.filters.choose_node` tries nodes in the order of
+`blixard.scheduler.placement.scores`. 4. `blixard.scheduler.vm.create.plan_create` checks one node and
 resolves volumes and addresses on it. 5. The first node that passes yields a `Plan` with a
 `CreateVm` command.
 

@@ -11,65 +11,65 @@ from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.placement import ANY_NODE, NodeVerdict, Verdict
 from blixard.model.vm import DesiredState
-from blixard.scheduler.placement.filters import choose, nowhere, verdicts
+from blixard.scheduler.placement.filters import choose_node, no_node_error, node_verdicts
 from blixard.scheduler.vm import clones
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import update as vms
-from blixard.scheduler.vm.update import Plan, Wish
+from blixard.scheduler.vm.update import VmPlan, DesiredVm
 from blixard.state.cluster import ClusterState
-from blixard.state.images.sources import holders_of
-from blixard.state.placement.cordons import why_refused
-from blixard.state.vm.clones import why_left_alone, why_unchanged
+from blixard.state.images.sources import replica_nodes_of
+from blixard.state.placement.cordons import cordon_blocker
+from blixard.state.vm.clones import pending_clone_blocker, change_blocker
 
 
-def plan(state: ClusterState, wish: Wish) -> Plan:
+def plan_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
     """Return the plan that brings the VM to its desired state.
 
     :raises BlixardError: if that is impossible; the error names the field.
     """
-    _check_node(state, wish)
-    absent = wish.state is DesiredState.ABSENT
-    if not absent and wish.new_name not in {"", wish.spec.name}:
-        return _renamed(state, wish)
-    record = state.vm(wish.spec.name)
+    _check_node(state, desired)
+    absent = desired.state is DesiredState.ABSENT
+    if not absent and desired.new_name not in {"", desired.spec.name}:
+        return _plan_rename(state, desired)
+    record = state.vm(desired.spec.name)
     if absent:
-        planned = vms.delete(record, wish)
+        planned = vms.plan_delete(record, desired)
     elif record is None:
-        return _created(state, wish)
+        return _plan_new_vm(state, desired)
     else:
-        planned = vms.change(state, record, wish)
+        planned = vms.plan_update(state, record, desired)
     if planned.body is None:
         return planned
-    _let_copies_finish(state, planned.body)
-    if reason := why_refused(state, planned.body):
+    _check_no_disk_copy(state, planned.body)
+    if reason := cordon_blocker(state, planned.body):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
     return planned
 
 
-def name_now(state: ClusterState, wish: Wish) -> str:
+def current_name(state: ClusterState, desired: DesiredVm) -> str:
     """Return the current name of the requested VM, which may already have been renamed."""
-    renamed = wish.new_name and state.vm(wish.spec.name) is None
-    return wish.new_name if renamed else wish.spec.name
+    renamed = desired.new_name and state.vm(desired.spec.name) is None
+    return desired.new_name if renamed else desired.spec.name
 
 
-def _check_node(state: ClusterState, wish: Wish) -> None:
+def _check_node(state: ClusterState, desired: DesiredVm) -> None:
     """Check that the requested node exists. :raises BlixardError: if the node is unusable.
 
     Before PLACEMENT_LEVEL, a VM that is on a different node is refused. From that level on, the
     requested node becomes the VM's home, and the VM stays where it is until it is migrated.
     """
-    asked = wish.on_node or wish.home
-    if asked in {"", ANY_NODE} or wish.state is DesiredState.ABSENT:
+    asked = desired.on_node or desired.home
+    if asked in {"", ANY_NODE} or desired.state is DesiredState.ABSENT:
         return
     if asked not in state.nodes:
         known = ", ".join(sorted(state.nodes))
-        field = "on_node" if wish.on_node else "home"
+        field = "on_node" if desired.on_node else "home"
         raise BlixardError(
             Code.NOT_FOUND, f"there is no node {asked} (nodes: {known})", field=field
         )
-    existing = state.vm(wish.spec.name) or (state.vm(wish.clone_of) if wish.clone_of else None)
+    existing = state.vm(desired.spec.name) or (state.vm(desired.clone_of) if desired.clone_of else None)
     if state.level < c.PLACEMENT_LEVEL and existing is not None and existing.node != asked:
-        same = existing.name == wish.spec.name
+        same = existing.name == desired.spec.name
         which, do = ("is", ": migrate the VM first") if same else ("can only be cloned", "")
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -78,38 +78,38 @@ def _check_node(state: ClusterState, wish: Wish) -> None:
         )
 
 
-def _let_copies_finish(state: ClusterState, body: c.Body | None) -> None:
+def _check_no_disk_copy(state: ClusterState, body: c.Body | None) -> None:
     """Raise BlixardError (FAILED_PRECONDITION) if `body` would disturb a running disk copy."""
     if not isinstance(body, c.ChangeVm | c.DeleteVm):
         return
     vm = state.vms[body.uuid]
     reason = (
-        why_unchanged(state, vm, body)
+        change_blocker(state, vm, body)
         if isinstance(body, c.ChangeVm)
-        else why_left_alone(state, vm)
+        else pending_clone_blocker(state, vm)
     )
     if reason:
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name", retry_after=1.0)
 
 
-def _renamed(state: ClusterState, wish: Wish) -> Plan:
+def _plan_rename(state: ClusterState, desired: DesiredVm) -> VmPlan:
     """Plan the changes under the VM's old name, and add the rename."""
-    old, new = state.vm(wish.spec.name), state.vm(wish.new_name)
+    old, new = state.vm(desired.spec.name), state.vm(desired.new_name)
     if old is None:
         if new is None:
-            message = f"there is neither a VM {wish.spec.name} nor a VM {wish.new_name}"
+            message = f"there is neither a VM {desired.spec.name} nor a VM {desired.new_name}"
             raise BlixardError(Code.NOT_FOUND, message, field="spec.name")
-        done = replace(wish, spec=replace(wish.spec, name=wish.new_name), new_name="")
-        return plan(state, done)
+        done = replace(desired, spec=replace(desired.spec, name=desired.new_name), new_name="")
+        return plan_vm(state, done)
     if new is not None:
-        raise vms.taken(new, "new_name")
-    planned = plan(state, replace(wish, new_name=""))
+        raise vms.name_in_use_error(new, "new_name")
+    planned = plan_vm(state, replace(desired, new_name=""))
     body = planned.body or c.ChangeVm(uuid=old.uuid, expect_revision=old.revision, spec=old.spec)
     assert isinstance(body, c.ChangeVm)
     assert planned.after is not None
-    named = replace(planned.after.spec, name=wish.new_name)
-    return Plan(
-        body=replace(body, new_name=wish.new_name),
+    named = replace(planned.after.spec, name=desired.new_name)
+    return VmPlan(
+        body=replace(body, new_name=desired.new_name),
         before=planned.before,
         after=planned.after._replace(spec=named),
         actions=("rename", *planned.actions),
@@ -118,38 +118,38 @@ def _renamed(state: ClusterState, wish: Wish) -> Plan:
     )
 
 
-def _created(state: ClusterState, wish: Wish) -> Plan:
+def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
     """Plan a new VM on the best node that can take it. :raises BlixardError: if none can."""
-    if wish.give_to:
-        message = f"there is no VM {wish.spec.name} to transfer to tenant {wish.give_to}"
+    if desired.new_tenant:
+        message = f"there is no VM {desired.spec.name} to transfer to tenant {desired.new_tenant}"
         raise BlixardError(Code.NOT_FOUND, message, field="new_tenant")
-    if wish.clone_of:
-        return clones.create(state, wish)
-    if "image" not in wish.given:
+    if desired.clone_of:
+        return clones.plan_clone(state, desired)
+    if "image" not in desired.given:
         raise invalid(
-            "spec.image", f"missing: required because VM {wish.spec.name} does not exist yet"
+            "spec.image", f"missing: required because VM {desired.spec.name} does not exist yet"
         )
-    outline = new_vm.outlined(state, wish)
-    if wish.on_node:
-        planned = new_vm.create(state, wish, outline, wish.on_node)
-        chosen = NodeVerdict(node=wish.on_node, verdict=Verdict.CHOSEN, reason="requested by name")
+    outline = new_vm.draft_record(state, desired)
+    if desired.on_node:
+        planned = new_vm.plan_create(state, desired, outline, desired.on_node)
+        chosen = NodeVerdict(node=desired.on_node, verdict=Verdict.CHOSEN, reason="requested by name")
         return replace(planned, nodes=(chosen,))
-    if not holders_of(state, state.images[outline.image].sha256):
+    if not replica_nodes_of(state, state.images[outline.image].sha256):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"no node has a replica of image {outline.image}: import the same file again as "
             f"{outline.image}",
             field="spec.image",
         )
-    choice = choose(
+    choice = choose_node(
         state,
         outline,
-        lambda node: new_vm.create(state, wish, outline, node),
-        asked=wish.asked,
-        barred=wish.barred,
-        every=wish.explain,
+        lambda node: new_vm.plan_create(state, desired, outline, node),
+        preferred_node=desired.preferred_node,
+        excluded_nodes=desired.excluded_nodes,
+        explain=desired.explain,
     )
-    if choice.found is None:
-        raise nowhere(state, outline, choice.refusals, field="spec")
-    nodes = verdicts(state, outline, choice) if wish.explain else ()
-    return replace(choice.found, nodes=nodes)
+    if choice.result is None:
+        raise no_node_error(state, outline, choice.refusals, field="spec")
+    nodes = node_verdicts(state, outline, choice) if desired.explain else ()
+    return replace(choice.result, nodes=nodes)

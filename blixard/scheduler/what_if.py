@@ -24,55 +24,55 @@ from blixard.model.record import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 from blixard.state.tables import vms as vm_table
 
-PLAN = "planned"
+PLANNED_OPERATION_ID = "planned"
 """Placeholder ID of the operation being planned. No real operation has this ID."""
 
-_AT_REST: Mapping[Power, VmState] = {
+_SETTLED_STATES: Mapping[Power, VmState] = {
     Power.RUNNING: VmState.RUNNING,
     Power.PAUSED: VmState.PAUSED,
     Power.STOPPED: VmState.STOPPED,
 }
 
 
-def at_rest(vm: VmRecord) -> VmRecord:
+def as_settled(vm: VmRecord) -> VmRecord:
     """Return a VM as it will be once it has reached its desired state and no operation uses it."""
     report = vm.report
     if not vm.settled or report.state is VmState.CREATING:
-        state = _AT_REST[vm.power]
+        state = _SETTLED_STATES[vm.power]
         report = replace(report, state=state, power_generation=vm.power_generation)
     return replace(vm, report=report, moving=UNSET, clone_of=UNSET, cloning=UNSET, detaching=UNSET)
 
 
-def supposed(state: ClusterState, vms: Iterable[VmRecord], *, emptied: str = "") -> ClusterState:
-    """Return the state in which `vms` are about to migrate as the operation `PLAN`.
+def with_planned_migrations(state: ClusterState, vms: Iterable[VmRecord], *, drained_node: str = "") -> ClusterState:
+    """Return the state in which `vms` are about to migrate as the operation `PLANNED_OPERATION_ID`.
 
     In that state no clone is in progress, and reachable nodes have removed the leftovers of earlier
     migrations.
 
-    :param emptied: the node to treat as cordoned.
+    :param drained_node: the node to treat as cordoned.
     """
     operations, cordons = state.operations, state.cordons
     for operation in operations.values():
-        left = tuple(node for node in operation.leftovers if why_unknown(state, node))
+        left = tuple(node for node in operation.leftovers if unreachable_reason(state, node))
         if left != operation.leftovers:
             operations = operations.insert(operation.id, replace(operation, left_on=left or UNSET))
     steps = tuple(StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in vms)
     plan = OperationRecord(
-        id=PLAN,
+        id=PLANNED_OPERATION_ID,
         kind=OperationKind.DRAIN_NODE,
         vm="",
         name="",
-        source=emptied,
+        source=drained_node,
         target="",
         way=MigrationWay.LIVE,
         plan=PlanRecord(steps=steps),
     )
-    if emptied:
-        cordons = cordons.insert(emptied, CordonRecord(node=emptied))
-    operations = operations.insert(PLAN, plan)
+    if drained_node:
+        cordons = cordons.insert(drained_node, CordonRecord(node=drained_node))
+    operations = operations.insert(PLANNED_OPERATION_ID, plan)
     return replace(state, operations=operations, cordons=cordons, clones=HashTrieMap())
 
 

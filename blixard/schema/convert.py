@@ -31,7 +31,7 @@ from blixard.schema.descriptors import descriptor, message_class
 V = TypeVar("V", bound=Value)
 
 
-class _Field(NamedTuple):
+class _FieldConverter(NamedTuple):
     """The converter for one field. `put(message, value)` writes it and `get(message)` reads it.
 
     If `always` is true, an empty value is written too, because it differs from an absent value.
@@ -43,7 +43,7 @@ class _Field(NamedTuple):
     always: bool = False
 
 
-class _Reader(NamedTuple):
+class _DecodePlan(NamedTuple):
     """The decoding plan for a class. `absent` is the Struct decoded from an empty message.
 
     Decoding starts from `absent` because most fields of a typical message are not set.
@@ -51,7 +51,7 @@ class _Reader(NamedTuple):
 
     absent: Any
     mappings: tuple[str, ...]
-    by_number: dict[int, _Field]
+    by_number: dict[int, _FieldConverter]
 
 
 def to_message(value: Value) -> Message:
@@ -66,7 +66,7 @@ def from_message(cls: type[V], message: Message) -> V:
 
     :raises BlixardError: INVALID_ARGUMENT for an enum number that this version does not know.
     """
-    absent, mappings, by_number = _reader(cls)
+    absent, mappings, by_number = _decode_plan(cls)
     fields: dict[str, Any] = {}
     for name in mappings:  # each Struct needs its own dict
         fields[name] = {}
@@ -97,61 +97,61 @@ def decode(cls: type[V], data: bytes) -> V:
 
 
 def _fill(message: Message, value: Value) -> None:
-    for (_, put, _, always), item in zip(_plan(type(value)), astuple(value), strict=True):
+    for (_, put, _, always), item in zip(_field_converters(type(value)), astuple(value), strict=True):
         if item or always:
             put(message, item)
 
 
 @cache
-def _reader(cls: type[Value]) -> _Reader:
+def _decode_plan(cls: type[Value]) -> _DecodePlan:
     empty = message_class(cls.__name__)()
     proto_fields = descriptor(cls.__name__).fields_by_name
-    absent = {field.name: field.get(empty) for field in _plan(cls)}
+    absent = {field.name: field.get(empty) for field in _field_converters(cls)}
     mappings = tuple(name for name, value in absent.items() if isinstance(value, dict))
-    return _Reader(
-        cls(**absent), mappings, {proto_fields[field.name].number: field for field in _plan(cls)}
+    return _DecodePlan(
+        cls(**absent), mappings, {proto_fields[field.name].number: field for field in _field_converters(cls)}
     )
 
 
 @cache
-def _plan(cls: type[Value]) -> tuple[_Field, ...]:
+def _field_converters(cls: type[Value]) -> tuple[_FieldConverter, ...]:
     hints = typing.get_type_hints(cls)
     proto_fields = descriptor(cls.__name__).fields_by_name
     defaults = {field.name: field.default for field in msgspec.structs.fields(cls)}
     return tuple(
-        _field(proto_fields[name], hints[name], defaults[name])._replace(
+        _field_converter(proto_fields[name], hints[name], defaults[name])._replace(
             always=proto_fields[name].has_presence or proto_fields[name].enum_type is not None
         )
         for name in cls.__struct_fields__
     )
 
 
-def _field(proto_field: FieldDescriptor, hint: Any, default: Any) -> _Field:
+def _field_converter(proto_field: FieldDescriptor, hint: Any, default: Any) -> _FieldConverter:
     name = proto_field.name
     if hint == str | UnsetType:
-        return _Field(
+        return _FieldConverter(
             name, lambda m, v: setattr(m, name, v or ""), lambda m: getattr(m, name) or UNSET
         )
     if UnsetType in typing.get_args(hint):  # a tuple that is UNSET when empty
-        given = _field(proto_field, hint.__args__[0], ())
-        return _Field(name, lambda m, v: given.put(m, v or ()), lambda m: given.get(m) or UNSET)
+        given = _field_converter(proto_field, hint.__args__[0], ())
+        return _FieldConverter(name, lambda m, v: given.put(m, v or ()), lambda m: given.get(m) or UNSET)
     if isinstance(hint, types.UnionType):
         (hint,) = (arm for arm in hint.__args__ if arm is not types.NoneType)
     origin = typing.get_origin(hint)
     if origin is dict:
-        return _Field(
+        return _FieldConverter(
             name, lambda m, v: getattr(m, name).update(v), lambda m: dict(getattr(m, name))
         )
     if origin is tuple:
-        return _repeated(proto_field, hint.__args__[0])
+        return _repeated_converter(proto_field, hint.__args__[0])
     if issubclass(hint, Value):
-        return _nested(name, hint, default)
+        return _nested_converter(name, hint, default)
     if issubclass(hint, Enum):
-        return _enum(proto_field, hint, default)
-    return _Field(name, lambda m, v: setattr(m, name, v), lambda m: getattr(m, name))
+        return _enum_converter(proto_field, hint, default)
+    return _FieldConverter(name, lambda m, v: setattr(m, name, v), lambda m: getattr(m, name))
 
 
-def _nested(name: str, cls: type[Value], default: Any) -> _Field:
+def _nested_converter(name: str, cls: type[Value], default: Any) -> _FieldConverter:
     def put(message: Any, value: Value | None) -> None:
         if value is not None:
             nested = getattr(message, name)
@@ -163,10 +163,10 @@ def _nested(name: str, cls: type[Value], default: Any) -> _Field:
             return from_message(cls, getattr(message, name))
         return typing.cast("Value | None", default)
 
-    return _Field(name, put, get)
+    return _FieldConverter(name, put, get)
 
 
-def _enum(proto_field: FieldDescriptor, cls: type[Enum], default: Any) -> _Field:
+def _enum_converter(proto_field: FieldDescriptor, cls: type[Enum], default: Any) -> _FieldConverter:
     name, to_number, from_number = proto_field.name, *_enum_tables(proto_field, cls)
 
     def put(message: Any, value: Enum | None) -> None:
@@ -175,12 +175,12 @@ def _enum(proto_field: FieldDescriptor, cls: type[Enum], default: Any) -> _Field
 
     def get(message: Any) -> Any:
         number = getattr(message, name)
-        return _member(name, cls, from_number, number) if number else default
+        return _enum_member(name, cls, from_number, number) if number else default
 
-    return _Field(name, put, get)
+    return _FieldConverter(name, put, get)
 
 
-def _repeated(proto_field: FieldDescriptor, cls: type) -> _Field:
+def _repeated_converter(proto_field: FieldDescriptor, cls: type) -> _FieldConverter:
     name = proto_field.name
     if issubclass(cls, Value):
 
@@ -189,19 +189,19 @@ def _repeated(proto_field: FieldDescriptor, cls: type) -> _Field:
             for value in values:
                 _fill(target.add(), value)
 
-        return _Field(
+        return _FieldConverter(
             name,
             put_messages,
             lambda m: tuple(from_message(cls, item) for item in getattr(m, name)),
         )
     if issubclass(cls, Enum):
         to_number, from_number = _enum_tables(proto_field, cls)
-        return _Field(
+        return _FieldConverter(
             name,
             lambda m, v: getattr(m, name).extend([to_number[item] for item in v]),
-            lambda m: tuple(_member(name, cls, from_number, n) for n in getattr(m, name)),
+            lambda m: tuple(_enum_member(name, cls, from_number, n) for n in getattr(m, name)),
         )
-    return _Field(name, lambda m, v: getattr(m, name).extend(v), lambda m: tuple(getattr(m, name)))
+    return _FieldConverter(name, lambda m, v: getattr(m, name).extend(v), lambda m: tuple(getattr(m, name)))
 
 
 def _enum_tables(
@@ -214,7 +214,7 @@ def _enum_tables(
     return to_number, {number: member for member, number in to_number.items()}
 
 
-def _member(name: str, cls: type[Enum], table: dict[int, Enum], number: int) -> Enum:
+def _enum_member(name: str, cls: type[Enum], table: dict[int, Enum], number: int) -> Enum:
     try:
         return table[number]
     except KeyError:

@@ -56,18 +56,18 @@ def components(
     :param always: reply fields, keyed as in `Rules`, that are never None although their type allows
         None.
     """
-    request_types, reply_types = _reached(requests), _reached(replies)
+    request_types, reply_types = _reachable_types(requests), _reachable_types(replies)
     shared = frozenset(
         cls.__name__ for cls in request_types & reply_types if issubclass(cls, Value)
     )
     found: dict[str, Json] = {}
     for cls in reply_types:
-        found[cls.__name__] = _struct(cls, always) if issubclass(cls, Value) else _enum(cls)
+        found[cls.__name__] = _reply_schema(cls, always) if issubclass(cls, Value) else _enum_schema(cls)
     for cls in request_types:
         if issubclass(cls, Value):
-            found[input_name(cls, shared)] = _request(cls, shared, rules)
+            found[input_name(cls, shared)] = _request_schema(cls, shared, rules)
         else:
-            found[cls.__name__] = _enum(cls)
+            found[cls.__name__] = _enum_schema(cls)
     return dict(sorted(found.items()))
 
 
@@ -81,7 +81,7 @@ def reference(name: str) -> Json:
     return {"$ref": f"#/components/schemas/{name}"}
 
 
-def _reached(roots: Iterable[type[Value]]) -> set[type]:
+def _reachable_types(roots: Iterable[type[Value]]) -> set[type]:
     found: set[type] = set()
     waiting: list[Any] = list(roots)
     while waiting:
@@ -95,46 +95,46 @@ def _reached(roots: Iterable[type[Value]]) -> set[type]:
     return found
 
 
-def _enum(cls: type) -> Json:
+def _enum_schema(cls: type) -> Json:
     assert issubclass(cls, Enum)
-    return {**_described(cls), "type": "string", "enum": [member.value for member in cls]}
+    return {**_description(cls), "type": "string", "enum": [member.value for member in cls]}
 
 
-def _struct(cls: type[Value], always: Collection[tuple[str, str]]) -> Json:
+def _reply_schema(cls: type[Value], always: Collection[tuple[str, str]]) -> Json:
     hints = {
-        name: _not_none(hint) if (cls.__name__, name) in always else hint
+        name: _without_none(hint) if (cls.__name__, name) in always else hint
         for name, hint in typing.get_type_hints(cls).items()
     }
     proto_fields = descriptor(cls.__name__).fields_by_name
-    fields = {name: _field(hint, proto_fields[name], frozenset()) for name, hint in hints.items()}
+    fields = {name: _field_schema(hint, proto_fields[name], frozenset()) for name, hint in hints.items()}
     carried = [name for name, hint in hints.items() if UnsetType not in typing.get_args(hint)]
-    return {**_described(cls), "type": "object", "required": carried, "properties": fields}
+    return {**_description(cls), "type": "object", "required": carried, "properties": fields}
 
 
-def _request(cls: type[Value], shared: frozenset[str], rules: Rules) -> Json:
+def _request_schema(cls: type[Value], shared: frozenset[str], rules: Rules) -> Json:
     hints = typing.get_type_hints(cls)
     proto_fields = descriptor(cls.__name__).fields_by_name
     fields, required = {}, []
     for name, hint in hints.items():
         rule = rules.get((cls.__name__, name), NO_RULE)
-        given = _not_none(hint) if rule.required else hint
-        fields[name] = with_keywords(_field(given, proto_fields[name], shared), rule.keywords)
+        given = _without_none(hint) if rule.required else hint
+        fields[name] = with_keywords(_field_schema(given, proto_fields[name], shared), rule.keywords)
         if rule.required:
             required.append(name)
-    found = {**_described(cls), "type": "object", "properties": fields}
+    found = {**_description(cls), "type": "object", "properties": fields}
     if required:
         found["required"] = required
     return {**found, "additionalProperties": False}
 
 
-def _field(hint: Any, proto_field: FieldDescriptor, shared: frozenset[str]) -> Json:
+def _field_schema(hint: Any, proto_field: FieldDescriptor, shared: frozenset[str]) -> Json:
     if UnsetType in typing.get_args(hint):
-        return _field(hint.__args__[0], proto_field, shared)
+        return _field_schema(hint.__args__[0], proto_field, shared)
     if isinstance(hint, types.UnionType):
-        return {"anyOf": [_field(_not_none(hint), proto_field, shared), {"type": "null"}]}
+        return {"anyOf": [_field_schema(_without_none(hint), proto_field, shared), {"type": "null"}]}
     origin = typing.get_origin(hint)
     if origin is tuple:
-        return {"type": "array", "items": _field(hint.__args__[0], proto_field, shared)}
+        return {"type": "array", "items": _field_schema(hint.__args__[0], proto_field, shared)}
     if origin is dict:
         return {"type": "object", "additionalProperties": {"type": "string"}}
     if issubclass(hint, Value):
@@ -146,13 +146,13 @@ def _field(hint: Any, proto_field: FieldDescriptor, shared: frozenset[str]) -> J
     return dict(_SCALARS[hint])
 
 
-def _not_none(hint: Any) -> Any:
+def _without_none(hint: Any) -> Any:
     if types.NoneType not in typing.get_args(hint):
         return hint
     (arm,) = (arm for arm in hint.__args__ if arm is not types.NoneType)
     return arm
 
 
-def _described(cls: type) -> Json:
+def _description(cls: type) -> Json:
     description = inspect.cleandoc(cls.__dict__.get("__doc__") or "")
     return {"description": description} if description else {}

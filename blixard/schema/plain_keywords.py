@@ -24,54 +24,54 @@ def with_keywords(schema: Json, keywords: Mapping[str, Any]) -> Json:
         if inner in words:
             found[inner] = with_keywords(found[inner], words.pop(inner))
     if found.get("type") == "string":
-        words = _of_text(words)
+        words = _string_keywords(words)
     elif found.get("type") == "integer" and "anyOf" in words:
-        words = _of_number(words)
+        words = _number_keywords(words)
     elif "not" in words:  # excludes an enum value that is valid in other fields
-        words = _noted(words, f"Not `{words.pop('not')['const']}`.")
+        words = _with_note(words, f"Not `{words.pop('not')['const']}`.")
     return {**found, **words}
 
 
-def _of_text(words: Json) -> Json:
+def _string_keywords(keywords: Json) -> Json:
     # Generators turn each enum value into an identifier, so other strings need a pattern.
-    if "enum" in words and not all(map(_WORD.fullmatch, words["enum"])):
-        words["pattern"] = f"^(?:{'|'.join(map(_literal, words.pop('enum')))})$"
-    if "anyOf" in words or "not" in words:
-        words["pattern"] = _pattern(words)
-    return {name: value for name, value in words.items() if name not in {"anyOf", "not"}}
+    if "enum" in keywords and not all(map(_WORD.fullmatch, keywords["enum"])):
+        keywords["pattern"] = f"^(?:{'|'.join(map(_escape, keywords.pop('enum')))})$"
+    if "anyOf" in keywords or "not" in keywords:
+        keywords["pattern"] = _merged_pattern(keywords)
+    return {name: value for name, value in keywords.items() if name not in {"anyOf", "not"}}
 
 
-def _pattern(words: Mapping[str, Any]) -> str:
+def _merged_pattern(keywords: Mapping[str, Any]) -> str:
     """Return one pattern, starting with ``^``, for all string keywords except length limits."""
-    if "const" in words:
-        return f"^{_literal(words['const'])}$"
-    if "anyOf" in words:
-        return f"^(?:{'|'.join(_pattern(_of_text(dict(arm)))[1:] for arm in words['anyOf'])})"
-    if "enum" in words:
-        return f"^(?:{'|'.join(map(_literal, words['enum']))})$"
-    pattern: str = words.get("pattern", "^")
+    if "const" in keywords:
+        return f"^{_escape(keywords['const'])}$"
+    if "anyOf" in keywords:
+        return f"^(?:{'|'.join(_merged_pattern(_string_keywords(dict(arm)))[1:] for arm in keywords['anyOf'])})"
+    if "enum" in keywords:
+        return f"^(?:{'|'.join(map(_escape, keywords['enum']))})$"
+    pattern: str = keywords.get("pattern", "^")
     rest = pattern[1:] if pattern.startswith("^") else f".*(?:{pattern})"
-    return f"^(?!{_pattern(words['not'])[1:]}){rest}" if "not" in words else f"^{rest}"
+    return f"^(?!{_merged_pattern(keywords['not'])[1:]}){rest}" if "not" in keywords else f"^{rest}"
 
 
-def _literal(text: str) -> str:
+def _escape(text: str) -> str:
     """Escape text for a pattern. re.escape is unsuitable because JavaScript rejects ``\\-``."""
     return _SPECIAL.sub(r"\\\g<0>", text)
 
 
-def _of_number(words: Json) -> Json:
+def _number_keywords(keywords: Json) -> Json:
     ranges = [
         (arm.get("const", arm.get("minimum")), arm.get("const", arm.get("maximum")))
-        for arm in words.pop("anyOf")
+        for arm in keywords.pop("anyOf")
     ]
     if any(None in ends for ends in ranges):
-        return words
+        return keywords
     description = ", or ".join(
         str(low) if low == high else f"{low} to {high}" for low, high in ranges
     )
     limits = {"minimum": min(ranges)[0], "maximum": max(high for _, high in ranges)}
-    return _noted({**words, **limits}, f"{description}.")
+    return _with_note({**keywords, **limits}, f"{description}.")
 
 
-def _noted(words: Json, note: str) -> Json:
-    return {**words, "description": f"{words.get('description', '')} {note}".lstrip()}
+def _with_note(keywords: Json, note: str) -> Json:
+    return {**keywords, "description": f"{keywords.get('description', '')} {note}".lstrip()}

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from blixard.model.errors import BlixardError, Code
 from blixard.security import keyfiles
-from blixard.security.certificate_request import Requested
+from blixard.security.certificate_request import CertificateRequest
 from blixard.security.certificates import (
     PrivateKey,
     certificate_pem,
@@ -25,12 +25,12 @@ from blixard.security.certificates import (
     new_ca,
     new_key,
     new_node_certificate,
-    same_key,
+    matches_key,
 )
 from blixard.security.node_identity import NodeIdentity, cluster_uri, uris_of
 
-CERTIFICATE, KEY, KEY_ELSEWHERE = "ca.pem", "ca.key", "ca.key.with-voters"
-_ELSEWHERE = b"The key of this cluster's CA is with its voters, and this node was none.\n"
+CERTIFICATE, KEY, NO_KEY_MARKER = "ca.pem", "ca.key", "ca.key.with-voters"
+_NO_KEY_MARKER_TEXT = b"The key of this cluster's CA is with its voters, and this node was none.\n"
 
 
 class Authority(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,28 +48,28 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
         return self.certificate.fingerprint(hashes.SHA256()).hex()
 
     def certify(
-        self, requested: Requested, identity: NodeIdentity, *, now: datetime
+        self, request: CertificateRequest, identity: NodeIdentity, *, now: datetime
     ) -> x509.Certificate:
         """Issue the certificate that a node has requested.
 
         :raises BlixardError: PERMISSION_DENIED if the request is for another node's name;
             UNAVAILABLE if this node does not have the CA key.
         """
-        if requested.name != identity.name:
+        if request.name != identity.name:
             raise BlixardError(
                 Code.PERMISSION_DENIED,
-                f"the certificate request is for {requested.name!r}, but was sent by "
+                f"the certificate request is for {request.name!r}, but was sent by "
                 f"{identity.name}",
                 field="certificate_request",
             )
         return new_node_certificate(
-            requested.key,
+            request.key,
             self.certificate,
             self.signing_key,
             identity=identity,
-            names=requested.names,
+            names=request.names,
             now=now,
-            peer_id=requested.peer_id,
+            peer_id=request.peer_id,
         )
 
     @property
@@ -92,12 +92,12 @@ def create(directory: Path, *, cluster_id: str, now: datetime) -> None:
     """
     key = new_key()
     ca = new_ca(key, cluster_id=cluster_id, now=now)
-    keyfiles.create_directory(directory, files(certificate_pem(ca), key_pem(key)))
+    keyfiles.create_directory(directory, file_contents(certificate_pem(ca), key_pem(key)))
 
 
-def files(certificate: bytes, key: bytes | None) -> dict[str, bytes]:
+def file_contents(certificate: bytes, key: bytes | None) -> dict[str, bytes]:
     """Return the contents of a node's CA files by file name. `key` is None for a non-voter."""
-    return {CERTIFICATE: certificate} | ({KEY: key} if key else {KEY_ELSEWHERE: _ELSEWHERE})
+    return {CERTIFICATE: certificate} | ({KEY: key} if key else {NO_KEY_MARKER: _NO_KEY_MARKER_TEXT})
 
 
 def add_key(directory: Path, key: bytes, certificate: x509.Certificate) -> None:
@@ -107,10 +107,10 @@ def add_key(directory: Path, key: bytes, certificate: x509.Certificate) -> None:
     :raises OSError: if the key cannot be written.
     """
     loaded = load_pem_private_key(key, password=None)
-    if not isinstance(loaded, PrivateKey) or not same_key(certificate, loaded):
+    if not isinstance(loaded, PrivateKey) or not matches_key(certificate, loaded):
         raise BlixardError(Code.INTERNAL, "the received key does not belong to the cluster's CA")
     keyfiles.write(directory / KEY, key)
-    (directory / KEY_ELSEWHERE).unlink(missing_ok=True)
+    (directory / NO_KEY_MARKER).unlink(missing_ok=True)
 
 
 def load(directory: Path, *, cluster_id: str, now: datetime) -> Authority:
@@ -124,13 +124,13 @@ def load(directory: Path, *, cluster_id: str, now: datetime) -> Authority:
         ca = x509.load_pem_x509_certificate((directory / CERTIFICATE).read_bytes())
         key = _load_key(directory)
     except FileNotFoundError as error:
-        raise broken(directory, f"{error.filename} is missing") from error
+        raise damaged_ca_error(directory, f"{error.filename} is missing") from error
     except (ValueError, TypeError) as error:
-        raise broken(directory, "the CA cannot be parsed") from error
-    if key is not None and not same_key(ca, key):
-        raise broken(directory, f"{KEY} is not the key of {CERTIFICATE}")
+        raise damaged_ca_error(directory, "the CA cannot be parsed") from error
+    if key is not None and not matches_key(ca, key):
+        raise damaged_ca_error(directory, f"{KEY} is not the key of {CERTIFICATE}")
     if (uris := uris_of(ca)) != [cluster_uri(cluster_id)]:
-        raise broken(directory, f"the CA belongs to {', '.join(uris)}, not to cluster {cluster_id}")
+        raise damaged_ca_error(directory, f"the CA belongs to {', '.join(uris)}, not to cluster {cluster_id}")
     if not ca.not_valid_before_utc <= now < ca.not_valid_after_utc:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -140,17 +140,17 @@ def load(directory: Path, *, cluster_id: str, now: datetime) -> Authority:
     return Authority(certificate=ca, key=key)
 
 
-def broken(directory: Path, what: str) -> BlixardError:
+def damaged_ca_error(directory: Path, problem: str) -> BlixardError:
     """Return the error for a directory whose CA is incomplete or damaged."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{directory}: {what}; restore the directory from a backup, or move it away to create a "
+        f"{directory}: {problem}; restore the directory from a backup, or move it away to create a "
         "new CA, which must then be distributed to every client and node",
     )
 
 
 def _load_key(directory: Path) -> PrivateKey | None:
-    if not (directory / KEY).exists() and (directory / KEY_ELSEWHERE).exists():
+    if not (directory / KEY).exists() and (directory / NO_KEY_MARKER).exists():
         return None
     key = load_pem_private_key(keyfiles.read_private(directory / KEY), password=None)
     if not isinstance(key, PrivateKey):

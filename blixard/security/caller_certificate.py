@@ -19,7 +19,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.certificates import PublicKey
 from blixard.security.node_identity import cluster_uri, uris_of
 
-_NAMED = re.compile(r"blixard://[A-Za-z0-9-]{1,63}/caller/token/([0-9a-f]{12})")
+_TOKEN_URI = re.compile(r"blixard://[A-Za-z0-9-]{1,63}/caller/token/([0-9a-f]{12})")
 
 
 class PresentedCertificate(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,7 +56,7 @@ def read(der: bytes) -> PresentedCertificate:
         key = certificate.public_key()
     except ValueError:
         uris, key = [], None
-    named = _NAMED.fullmatch(uris[0]) if len(uris) == 1 else None
+    named = _TOKEN_URI.fullmatch(uris[0]) if len(uris) == 1 else None
     if named is None or not isinstance(key, PublicKey):
         raise BlixardError(
             Code.UNAUTHENTICATED,

@@ -26,22 +26,22 @@ from blixard.security.cedar_text import PolicyText
 from blixard.security.policy import (
     BY_ROLE,
     DELEGABLE,
-    WITHIN_TENANTS,
+    TENANT_PERMISSIONS,
     Permission,
     Resource,
-    allowed,
+    has_permission,
 )
 from blixard.security.principal import Principal
 
 DECISIONS_MAX = 8192
 """Size of the cache of authorization decisions."""
 
-_FAILED = re.compile(r"policy `own/([^/`]+)/")
+_FAILED_POLICY = re.compile(r"policy `own/([^/`]+)/")
 WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
-_TYPES = {"vm": "Vm", "image": "Image", "volume": "Volume", "cluster": "Cluster"}
+_ENTITY_TYPES = {"vm": "Vm", "image": "Image", "volume": "Volume", "cluster": "Cluster"}
 
 
-def _actions(permissions: Iterable[Permission]) -> str:
+def _format_actions(permissions: Iterable[Permission]) -> str:
     return ", ".join(f'Action::"{permission.value}"' for permission in sorted(permissions))
 
 
@@ -49,7 +49,7 @@ def _default_set() -> dict[str, str]:
     """Return the role and tenant rules of `blixard.security.policy` as Cedar policies."""
     texts = {}
     for role in Role:
-        actions = _actions(permission for permission in BY_ROLE if allowed(role, permission))
+        actions = _format_actions(permission for permission in BY_ROLE if has_permission(role, permission))
         texts[role.value] = (
             f"permit (principal, action in [{actions}], resource)\n"
             f'when {{ principal.role == "{role.value}" }};\n'
@@ -58,10 +58,10 @@ def _default_set() -> dict[str, str]:
         "forbid (principal, action, resource)\n"
         "unless {\n"
         "  principal.tenants.isEmpty() ||\n"
-        f"  (action in [{_actions(WITHIN_TENANTS)}] &&\n"
+        f"  (action in [{_format_actions(TENANT_PERMISSIONS)}] &&\n"
         '   (resource.tenant == "" || principal.tenants.contains(resource.tenant) ||\n'
         f'    (resource.tenant == "{SHARED}" && action in Action::"read"))) ||\n'
-        f"  (principal.delegated && action in [{_actions(DELEGABLE)}] &&\n"
+        f"  (principal.delegated && action in [{_format_actions(DELEGABLE)}] &&\n"
         '   (resource.tenant == "" || principal.tenants.contains(resource.tenant)))\n'
         "};\n"
     )
@@ -85,7 +85,7 @@ def schema(methods: Mapping[str, str], *, level: int = FEATURE_LEVEL) -> str:
     applies = f"appliesTo {{ principal: Caller, resource: [Vm, Image, Volume, Cluster]{context} }}"
     lines = [
         f"entity Caller = {{ {of_caller} }};",
-        *(f"entity {name} = {{ {of_thing} }};" for name in _TYPES.values()),
+        *(f"entity {name} = {{ {of_thing} }};" for name in _ENTITY_TYPES.values()),
         *(f'action "{permission.value}" {applies};' for permission in BY_ROLE),
     ]
     groups = {permission.value for permission in BY_ROLE}
@@ -106,15 +106,15 @@ def check(text: str, methods: Mapping[str, str], field: str = "text") -> int:
     import cedarpy  # noqa: PLC0415 - see the module
 
     try:
-        found = _parsed(text)
+        found = _parse(text)
     except ValueError as error:
-        problem = PolicyText(text).unreadable(str(error), _said_of)
+        problem = PolicyText(text).describe_syntax_error(str(error), _parse_error)
         raise invalid(field, f"invalid Cedar syntax: {problem}") from error
     if not found:
         raise invalid(field, "missing: at least one policy, as in forbid (...) when {...};")
     result = cedarpy.validate_policies(text, schema(methods))
     if not result.validation_passed:
-        found = PolicyText(text).senseless(
+        found = PolicyText(text).describe_validation_errors(
             (issue.policy_id, issue.error) for issue in result.errors
         )
         problems = "; ".join(found[:5])
@@ -122,7 +122,7 @@ def check(text: str, methods: Mapping[str, str], field: str = "text") -> int:
     return len(found)
 
 
-def level_of(text: str, methods: Mapping[str, str]) -> int:
+def required_level(text: str, methods: Mapping[str, str]) -> int:
     """Return the feature level that all nodes need for a valid policy text. Blocking.
 
     A node that does not know an attribute treats the policy as failed and denies every call.
@@ -140,18 +140,18 @@ def warnings(text: str, callers: Collection[str]) -> tuple[str, ...]:
 
     See `blixard.security.cedar_advice.warnings`.
     """
-    return cedar_advice.warnings(text, _parsed(text), callers)
+    return cedar_advice.warnings(text, _parse(text), callers)
 
 
-def _said_of(text: str) -> str:
+def _parse_error(text: str) -> str:
     try:
-        _parsed(text)
+        _parse(text)
     except ValueError as error:
         return str(error)
     return ""
 
 
-def _parsed(text: str) -> list[Any]:
+def _parse(text: str) -> list[Any]:
     """Parse a text into policies in Cedar's JSON form.
     :raises ValueError: if it is invalid.
     """
@@ -167,15 +167,15 @@ def _parsed(text: str) -> list[Any]:
 class PolicySet:
     """The default set and the operator's policies, compiled. The constructor blocks."""
 
-    def __init__(self, own: Iterable[PolicyRecord]) -> None:
+    def __init__(self, custom: Iterable[PolicyRecord]) -> None:
         import cedarpy  # noqa: PLC0415 - see the module
 
         policies: dict[str, Any] = {}
         texts = [("", name, text) for name, text in DEFAULT_SET.items()]
-        texts += [("own", record.name, record.text) for record in own]
+        texts += [("own", record.name, record.text) for record in custom]
         for kind, name, text in texts:
             try:
-                parsed = _parsed(text)
+                parsed = _parse(text)
             except ValueError as error:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
@@ -185,9 +185,9 @@ class PolicySet:
             policies |= {f"{kind}/{name}/{place}": policy for place, policy in enumerate(parsed)}
         document = {"staticPolicies": policies, "templates": {}, "templateLinks": []}
         self._set = cedarpy.PolicySet.from_json_str(json.dumps(document))
-        self._judge = cedarpy.is_authorized
+        self._is_authorized = cedarpy.is_authorized
         self.decide = lru_cache(maxsize=DECISIONS_MAX)(self._decide)
-        self._permitted = [
+        self._permit_scopes = [
             parsed["action"]
             for key, parsed in policies.items()
             if key.startswith("own/") and parsed["effect"] == "permit"
@@ -201,7 +201,7 @@ class PolicySet:
                 entity["id"] in {action, permission}
                 for entity in ([scope["entity"]] if "entity" in scope else scope["entities"])
             )
-            for scope in self._permitted
+            for scope in self._permit_scopes
         )
 
     def _decide(
@@ -221,7 +221,7 @@ class PolicySet:
         :param hours: the current time in full hours since 1970 (UTC).
         """
         caller = {"type": "Caller", "id": f"{principal.kind}:{principal.name}"}
-        thing = {"type": _TYPES[resource.kind], "id": resource.name}
+        thing = {"type": _ENTITY_TYPES[resource.kind], "id": resource.name}
         group = {"type": "Action", "id": permission}
         done = {"type": "Action", "id": action}
         attributes = {
@@ -246,9 +246,9 @@ class PolicySet:
             entities.append({"uid": done, "attrs": {}, "parents": [group]})
         now = {"hour": hours % 24, "weekday": WEEKDAYS[(hours // 24 + 3) % 7]}
         request = {"principal": caller, "action": done, "resource": thing, "context": now}
-        found = self._judge(request, self._set, entities)
+        found = self._is_authorized(request, self._set, entities)
         # Cedar ignores a policy that fails to evaluate, but that policy might forbid the call.
-        failed = _FAILED.findall(" ".join(found.diagnostics.errors))
+        failed = _FAILED_POLICY.findall(" ".join(found.diagnostics.errors))
         if found.allowed and not found.diagnostics.errors:
             return None
         if found.allowed:

@@ -20,13 +20,13 @@ from cryptography.x509.oid import AttributeOID, NameOID
 from blixard.model.errors import BlixardError, invalid
 from blixard.security.certificates import PrivateKey, PublicKey, alternative_names
 from blixard.security.node_identity import names_of
-from blixard.security.peer_id import PeerKey, prove, proved_id
+from blixard.security.peer_id import PeerKey, create_proof, verify_proof
 
 _FIELD = "certificate_request"
 NAMES_MAX = 100
 
 
-class Requested(msgspec.Struct, frozen=True, kw_only=True):
+class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
     """A parsed request for a certificate of `key` for the node `name`, valid for `names`.
 
     `peer_id` has been verified. It is empty if the sender has no peer ID.
@@ -50,13 +50,13 @@ def new_request(
         hosts = x509.SubjectAlternativeName(alternative_names(names))
         builder = builder.add_extension(hosts, critical=False)
     if peer_key is not None:
-        proof = prove(peer_key, key.public_key())
+        proof = create_proof(peer_key, key.public_key())
         builder = builder.add_attribute(AttributeOID.UNSTRUCTURED_NAME, proof)
     request = builder.sign(key, hashes.SHA256())
     return request.public_bytes(serialization.Encoding.PEM)
 
 
-def read_request(pem: bytes) -> Requested:
+def read_request(pem: bytes) -> CertificateRequest:
     """Parse and verify a request.
     :raises BlixardError: INVALID_ARGUMENT if it is invalid.
     """
@@ -80,7 +80,7 @@ def read_request(pem: bytes) -> Requested:
         alternative_names(names)
     except BlixardError as error:
         raise invalid(_FIELD, error.message) from error
-    return Requested(
+    return CertificateRequest(
         key=key, name=str(subject[0].value), names=names, peer_id=_peer_id(request, key)
     )
 
@@ -88,7 +88,7 @@ def read_request(pem: bytes) -> Requested:
 def _peer_id(request: x509.CertificateSigningRequest, key: PublicKey) -> str:
     try:
         proof = request.attributes.get_attribute_for_oid(AttributeOID.UNSTRUCTURED_NAME).value
-        return proved_id(proof, key)
+        return verify_proof(proof, key)
     except x509.AttributeNotFound:
         return ""
     except ValueError as error:

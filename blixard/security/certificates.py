@@ -17,11 +17,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from blixard.model.errors import invalid
-from blixard.security.node_identity import MEMBER_HOSTS, NodeIdentity, cluster_uri
+from blixard.security.node_identity import NODE_HOST_SUFFIX, NodeIdentity, cluster_uri
 from blixard.security.peer_id import host_of
 
-CA_LIFE = timedelta(days=3650)
-NODE_LIFE = timedelta(days=365)
+CA_LIFETIME = timedelta(days=3650)
+NODE_LIFETIME = timedelta(days=365)
 # Peers' clocks may be behind the one that issued the certificate.
 BACKDATE = timedelta(hours=1)
 # A voter issues its own certificate. Without this margin, a voter whose clock is ahead would lock
@@ -77,7 +77,7 @@ def alternative_names(names: Sequence[str]) -> list[x509.GeneralName]:
                 raise invalid(
                     "names", f"{name!r} is neither a DNS name nor an IP address"
                 ) from None
-            if host.endswith(MEMBER_HOSTS):
+            if host.endswith(NODE_HOST_SUFFIX):
                 raise invalid(
                     "names", f"{name!r} is reserved for the node names that the cluster assigns"
                 ) from None
@@ -94,9 +94,9 @@ def new_ca(key: PrivateKey, *, cluster_id: str, now: datetime) -> x509.Certifica
     )
     subject_key = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     return (
-        _builder(name, name, key.public_key(), now - BACKDATE, now + CA_LIFE)
+        _builder(name, name, key.public_key(), now - BACKDATE, now + CA_LIFETIME)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(_usage(key_cert_sign=True, crl_sign=True), critical=True)
+        .add_extension(_key_usage(key_cert_sign=True, crl_sign=True), critical=True)
         .add_extension(identity, critical=False)
         .add_extension(subject_key, critical=False)
         .add_extension(
@@ -121,15 +121,15 @@ def new_node_certificate(
 
     :param peer_id: the node's verified peer ID, or empty if the node did not send one.
     """
-    return _leaf(
+    return _new_leaf(
         key,
         ca,
         ca_key,
         subject=identity.name,
         names=node_names(identity, names, peer_id),
         uses=(ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),
-        starts=now - NODE_BACKDATE,
-        ends=now + NODE_LIFE,
+        not_before=now - NODE_BACKDATE,
+        not_after=now + NODE_LIFETIME,
     )
 
 
@@ -141,16 +141,16 @@ def new_caller_certificate(
     subject: str,
     uri: str,
     now: datetime,
-    ends: datetime,
+    not_after: datetime,
 ) -> x509.Certificate:
     """Create a certificate for TLS clients only, which expires no later than the CA."""
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
     uses = (ExtendedKeyUsageOID.CLIENT_AUTH,)
     starts = now - BACKDATE
-    return _leaf(key, ca, ca_key, subject=subject, names=names, uses=uses, starts=starts, ends=ends)
+    return _new_leaf(key, ca, ca_key, subject=subject, names=names, uses=uses, not_before=starts, not_after=not_after)
 
 
-def _leaf(
+def _new_leaf(
     key: PublicKey,
     ca: x509.Certificate,
     ca_key: PrivateKey,
@@ -158,17 +158,17 @@ def _leaf(
     subject: str,
     names: x509.SubjectAlternativeName,
     uses: Sequence[x509.ObjectIdentifier],
-    starts: datetime,
-    ends: datetime,
+    not_before: datetime,
+    not_after: datetime,
 ) -> x509.Certificate:
     ca_identifier = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
-    starts = max(starts, ca.not_valid_before_utc)
-    ends = min(ends, ca.not_valid_after_utc)
+    not_before = max(not_before, ca.not_valid_before_utc)
+    not_after = min(not_after, ca.not_valid_after_utc)
     called = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, subject)])
     return (
-        _builder(called, ca.subject, key, starts, ends)
+        _builder(called, ca.subject, key, not_before, not_after)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(_usage(digital_signature=True), critical=True)
+        .add_extension(_key_usage(digital_signature=True), critical=True)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
         .add_extension(names, critical=False)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
@@ -189,7 +189,7 @@ def node_names(
     return x509.SubjectAlternativeName([*alternative_names(names), *map(x509.DNSName, own), uri])
 
 
-def signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
+def is_signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
     """Return whether this CA issued and signed the certificate."""
     try:
         certificate.verify_directly_issued_by(ca)
@@ -198,13 +198,13 @@ def signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
     return True
 
 
-def same_key(certificate: x509.Certificate, key: PrivateKey) -> bool:
+def matches_key(certificate: x509.Certificate, key: PrivateKey) -> bool:
     """Return whether the certificate is for this key."""
     return certificate.public_key() == key.public_key()
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: PublicKey, starts: datetime, ends: datetime
+    subject: x509.Name, issuer: x509.Name, key: PublicKey, not_before: datetime, not_after: datetime
 ) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
@@ -212,12 +212,12 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(starts)
-        .not_valid_after(ends)
+        .not_valid_before(not_before)
+        .not_valid_after(not_after)
     )
 
 
-def _usage(
+def _key_usage(
     *, digital_signature: bool = False, key_cert_sign: bool = False, crl_sign: bool = False
 ) -> x509.KeyUsage:
     return x509.KeyUsage(

@@ -16,7 +16,7 @@ import msgspec
 from blixard.model.errors import BlixardError, Code
 
 PREFIX = "blxt_"
-SECONDS = 30
+LIFETIME_SECONDS = 30
 NONCE_BYTES = 12
 
 _SIGNATURE_BYTES = 32
@@ -40,45 +40,45 @@ class Tickets:
 
     def __init__(self, sign: Callable[[bytes], bytes]) -> None:
         self._sign = sign
-        self._taken: dict[bytes, int] = {}
+        self._redeemed: dict[bytes, int] = {}
 
-    def written(self, ticket: Ticket) -> str:
+    def encode(self, ticket: Ticket) -> str:
         """Sign a ticket and encode it in characters valid in a WebSocket subprotocol name."""
         data = msgspec.msgpack.encode(ticket)
         return PREFIX + base64.urlsafe_b64encode(self._sign(data) + data).decode().rstrip("=")
 
-    def take(self, text: str, method: str, name: str, *, now_ms: int) -> str:
+    def redeem(self, text: str, method: str, name: str, *, now_ms: int) -> str:
         """Redeem a ticket and return the ID of the token that it represents.
 
         :raises BlixardError: UNAUTHENTICATED if the ticket is forged, expired, already used, or for
             another call.
         """
-        ticket = self._read(text)
+        ticket = self._decode(text)
         if now_ms >= ticket.until_ms:
-            raise _refused(f"the console ticket has expired: tickets are valid for {SECONDS} s")
+            raise _ticket_error(f"the console ticket has expired: tickets are valid for {LIFETIME_SECONDS} s")
         if (ticket.method, ticket.name) != (method, name):
-            raise _refused(
+            raise _ticket_error(
                 f"the console ticket is valid only for {ticket.method} on VM {ticket.name}"
             )
-        if ticket.nonce in self._taken:
-            raise _refused(
+        if ticket.nonce in self._redeemed:
+            raise _ticket_error(
                 "the console ticket has already been used: each connection needs a new ticket"
             )
-        while self._taken and self._taken[oldest := next(iter(self._taken))] <= now_ms:
-            del self._taken[oldest]
-        self._taken[ticket.nonce] = ticket.until_ms
+        while self._redeemed and self._redeemed[oldest := next(iter(self._redeemed))] <= now_ms:
+            del self._redeemed[oldest]
+        self._redeemed[ticket.nonce] = ticket.until_ms
         return ticket.token
 
-    def _read(self, text: str) -> Ticket:
+    def _decode(self, text: str) -> Ticket:
         try:
             signed = base64.urlsafe_b64decode(text.removeprefix(PREFIX) + "==")
         except ValueError:
             signed = b""
         signature, data = signed[:_SIGNATURE_BYTES], signed[_SIGNATURE_BYTES:]
         if not hmac.compare_digest(signature, self._sign(data)):
-            raise _refused("the console ticket was not issued by this cluster")
+            raise _ticket_error("the console ticket was not issued by this cluster")
         return msgspec.msgpack.decode(data, type=Ticket)
 
 
-def _refused(why: str) -> BlixardError:
-    return BlixardError(Code.UNAUTHENTICATED, why)
+def _ticket_error(reason: str) -> BlixardError:
+    return BlixardError(Code.UNAUTHENTICATED, reason)

@@ -42,7 +42,7 @@ def from_token(presented: PresentedToken, record: TokenRecord | None, *, now_ms:
     """
     if record is None or not matches(record.secret_sha256, presented.secret):
         raise BlixardError(Code.UNAUTHENTICATED, "the token is unknown to this cluster")
-    return _of_record("token", record, now_ms)
+    return _from_record("token", record, now_ms)
 
 
 def from_certificate(
@@ -55,7 +55,7 @@ def from_certificate(
     """
     if record is None or not presented.matches(record.secret_sha256):
         raise BlixardError(Code.UNAUTHENTICATED, "the certificate is unknown to this cluster")
-    return _of_record("certificate", record, now_ms)
+    return _from_record("certificate", record, now_ms)
 
 
 def from_ticket(record: TokenRecord | None, *, now_ms: int) -> Principal:
@@ -64,13 +64,13 @@ def from_ticket(record: TokenRecord | None, *, now_ms: int) -> Principal:
         raise BlixardError(
             Code.UNAUTHENTICATED, "the console ticket's token is unknown to this cluster"
         )
-    return _of_record("token", record, now_ms)
+    return _from_record("token", record, now_ms)
 
 
-def _of_record(
+def _from_record(
     kind: Literal["token", "certificate"], record: TokenRecord, now_ms: int
 ) -> Principal:
-    check_good(kind, record, now_ms)
+    check_active(kind, record, now_ms)
     tenants = () if record.tenants is UNSET else record.tenants
     return Principal(
         kind=kind,
@@ -82,7 +82,7 @@ def _of_record(
     )
 
 
-def check_good(kind: str, record: TokenRecord, now_ms: int) -> None:
+def check_active(kind: str, record: TokenRecord, now_ms: int) -> None:
     """Raise UNAUTHENTICATED (a `BlixardError`) if the token is revoked or has expired."""
     if record.revoked:
         raise BlixardError(Code.UNAUTHENTICATED, f"{kind} {record.name} has been revoked")

@@ -17,7 +17,7 @@ from blixard.model.record import TokenRecord
 from blixard.security import authority, keyfiles
 from blixard.security.authority import Authority
 from blixard.security.caller_certificate import caller_uri
-from blixard.security.certificate_request import Requested
+from blixard.security.certificate_request import CertificateRequest
 from blixard.security.certificates import (
     PrivateKey,
     certificate_pem,
@@ -43,7 +43,7 @@ class Secrets(msgspec.Struct, frozen=True, kw_only=True):
         return f"Secrets({'voter' if self.ca_key else 'no voter'})"
 
 
-class Issued(msgspec.Struct, frozen=True, kw_only=True):
+class IssuedCredentials(msgspec.Struct, frozen=True, kw_only=True):
     """Certificates in PEM, and `secrets` encrypted to the key in the certificate request."""
 
     certificate: bytes
@@ -61,44 +61,44 @@ class Issuer:
         self._directory = directory
 
     def issue(
-        self, requested: Requested, identity: NodeIdentity, *, voter: bool, now: datetime
-    ) -> Issued:
+        self, request: CertificateRequest, identity: NodeIdentity, *, voter: bool, now: datetime
+    ) -> IssuedCredentials:
         """Issue a node's certificate and secrets. Blocking.
 
         :param voter: whether the node also receives the CA key.
         :raises BlixardError: as `Authority.certify`; FAILED_PRECONDITION if the files are damaged;
             UNAVAILABLE if they cannot be read.
         """
-        ca = self._load(identity.cluster_id, now)
-        certificate = ca.certify(requested, identity, now=now)
+        ca = self._load_authority(identity.cluster_id, now)
+        certificate = ca.certify(request, identity, now=now)
         secrets = Secrets(
-            state_key=self._state_key(), ca_key=key_pem(ca.signing_key) if voter else b""
+            state_key=self._read_state_key(), ca_key=key_pem(ca.signing_key) if voter else b""
         )
-        return Issued(
+        return IssuedCredentials(
             certificate=certificate_pem(certificate),
             ca_certificate=certificate_pem(ca.certificate),
-            secrets=wrap(msgspec.msgpack.encode(secrets), requested.key, identity.uri),
+            secrets=wrap(msgspec.msgpack.encode(secrets), request.key, identity.uri),
         )
 
     def issue_to_caller(
-        self, requested: Requested, token: TokenRecord, *, cluster_id: str, now: datetime
+        self, request: CertificateRequest, token: TokenRecord, *, cluster_id: str, now: datetime
     ) -> bytes:
         """Issue the client certificate (PEM) for a token bound to the requested key. Blocking.
 
         :raises BlixardError: as `issue`.
         """
-        ca = self._load(cluster_id, now)
+        ca = self._load_authority(cluster_id, now)
         ends = ca.certificate.not_valid_after_utc
         if token.expires_at_ms:
             ends = min(ends, datetime.fromtimestamp(token.expires_at_ms / 1000, UTC))
         certificate = new_caller_certificate(
-            requested.key,
+            request.key,
             ca.certificate,
             ca.signing_key,
             subject=token.name[:64],
             uri=caller_uri(cluster_id, token.id),
             now=now,
-            ends=ends,
+            not_after=ends,
         )
         return certificate_pem(certificate)
 
@@ -106,29 +106,29 @@ class Issuer:
         """Check that this node can issue certificates.
         :raises BlixardError: as `issue`.
         """
-        _ = self._load(cluster_id, now).signing_key
+        _ = self._load_authority(cluster_id, now).signing_key
 
-    def _load(self, cluster_id: str, now: datetime) -> Authority:
+    def _load_authority(self, cluster_id: str, now: datetime) -> Authority:
         try:
             return authority.load(self._directory, cluster_id=cluster_id, now=now)
         except OSError as error:
-            raise _unreadable(error) from error
+            raise _read_error(error) from error
 
-    def _state_key(self) -> bytes:
+    def _read_state_key(self) -> bytes:
         try:
             return keyfiles.read_private(self._directory / KEY_FILE)
         except OSError as error:
-            raise _unreadable(error) from error
+            raise _read_error(error) from error
 
 
-def open_secrets(box: bytes, key: PrivateKey, identity: NodeIdentity) -> Secrets:
+def decrypt_secrets(box: bytes, key: PrivateKey, identity: NodeIdentity) -> Secrets:
     """Decrypt the secrets from `Issuer.issue`.
     :raises BlixardError: as `unwrap`.
     """
     return msgspec.msgpack.decode(unwrap(box, key, identity.uri), type=Secrets)
 
 
-def _unreadable(error: OSError) -> BlixardError:
+def _read_error(error: OSError) -> BlixardError:
     return BlixardError(
         Code.UNAVAILABLE, f"this node cannot read its keys: {error.filename}: {error.strerror}"
     )

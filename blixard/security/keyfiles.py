@@ -1,7 +1,7 @@
 """Writes key files atomically and durably, and rejects key files that other users can read.
 
 A file or directory is created under a temporary name, synced and renamed. A process that is killed
-in between leaves only the temporary name, which ``sweep`` removes at the next start.
+in between leaves only the temporary name, which ``remove_temporary_files`` removes at the next start.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from pathlib import Path
 from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 
-_TEMPORARY = ".blixard-key-"
-_PRIVATE = 0o600
+_TEMPORARY_PREFIX = ".blixard-key-"
+_PRIVATE_MODE = 0o600
 
 
-def sweep(directory: Path) -> None:
+def remove_temporary_files(directory: Path) -> None:
     """Remove temporary files left by killed writers. The caller must be the only writer."""
     for entry in directory.iterdir():
-        if entry.name.startswith(_TEMPORARY):
+        if entry.name.startswith(_TEMPORARY_PREFIX):
             if entry.is_dir() and not entry.is_symlink():
                 shutil.rmtree(entry)
             else:
@@ -32,10 +32,10 @@ def sweep(directory: Path) -> None:
 
 def write(path: Path, data: bytes) -> None:
     """Write or replace a file of mode 0600, durable on return."""
-    descriptor, name = tempfile.mkstemp(prefix=_TEMPORARY, dir=path.parent)
+    descriptor, name = tempfile.mkstemp(prefix=_TEMPORARY_PREFIX, dir=path.parent)
     temporary = Path(name)
     try:
-        _fill(descriptor, data)
+        _write_and_sync(descriptor, data)
         temporary.replace(path)
     except BaseException:
         temporary.unlink(missing_ok=True)
@@ -50,11 +50,11 @@ def create_directory(path: Path, files: Mapping[str, bytes]) -> None:
 
     :raises OSError: among others when the directory exists and is not empty.
     """
-    temporary = Path(tempfile.mkdtemp(prefix=_TEMPORARY, dir=path.parent))
+    temporary = Path(tempfile.mkdtemp(prefix=_TEMPORARY_PREFIX, dir=path.parent))
     try:
         for name, data in files.items():
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-            _fill(os.open(temporary / name, flags, _PRIVATE), data)
+            _write_and_sync(os.open(temporary / name, flags, _PRIVATE_MODE), data)
         sync_directory(temporary)
         temporary.replace(path)
     except BaseException:
@@ -80,7 +80,7 @@ def read_private(path: Path) -> bytes:
         return file.read()
 
 
-def _fill(descriptor: int, data: bytes) -> None:
+def _write_and_sync(descriptor: int, data: bytes) -> None:
     with os.fdopen(descriptor, "wb") as file:
         file.write(data)
         file.flush()

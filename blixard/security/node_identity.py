@@ -18,7 +18,7 @@ _SCHEME = "blixard://"
 _ID = re.compile(r"[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?")
 _NUMBER = re.compile(r"[1-9][0-9]{0,15}")
 NUMBER_MAX = 2**53 - 1
-MEMBER_HOSTS = ".blixard.internal"
+NODE_HOST_SUFFIX = ".blixard.internal"
 """Suffix of the nodes' synthetic host names. Not in DNS (ICANN reserved ``internal``)."""
 
 
@@ -37,19 +37,19 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
         """
         if not 1 <= self.number <= NUMBER_MAX:
             raise invalid("number", f"{self.number} is out of range: 1 to {NUMBER_MAX}")
-        return f"{cluster_uri(self.cluster_id)}/{_checked('node_name', self.name)}/{self.number}"
+        return f"{cluster_uri(self.cluster_id)}/{_check_uri_part('node_name', self.name)}/{self.number}"
 
     @property
     def host(self) -> str:
         """The synthetic host name that is unique to this node."""
-        return f"{self.number}.{self.cluster_id.lower()}{MEMBER_HOSTS}"
+        return f"{self.number}.{self.cluster_id.lower()}{NODE_HOST_SUFFIX}"
 
 
 def cluster_uri(cluster_id: str) -> str:
     """Return the URI in the CA certificate.
     :raises BlixardError: as `NodeIdentity.uri`.
     """
-    return f"{_SCHEME}{_checked('cluster_id', cluster_id)}"
+    return f"{_SCHEME}{_check_uri_part('cluster_id', cluster_id)}"
 
 
 def identity_of(certificate: x509.Certificate) -> NodeIdentity:
@@ -72,7 +72,7 @@ def identity_of(certificate: x509.Certificate) -> NodeIdentity:
     )
 
 
-def identity_in(pem: bytes) -> NodeIdentity:
+def identity_from_pem(pem: bytes) -> NodeIdentity:
     """Return the identity in the first PEM certificate. Raises as `identity_of` does."""
     try:
         certificate = x509.load_pem_x509_certificate(pem)
@@ -102,7 +102,7 @@ def uris_of(certificate: x509.Certificate) -> list[str]:
     return [name.value for name in names if isinstance(name, x509.UniformResourceIdentifier)]
 
 
-def _checked(field: str, value: str) -> str:
+def _check_uri_part(field: str, value: str) -> str:
     if _ID.fullmatch(value) is None:
         raise invalid(
             field, f"{value!r} is not valid: 1 to 63 letters, digits and inner hyphens (ASCII)"

@@ -20,14 +20,14 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.security import keyfiles
-from blixard.security.node_identity import MEMBER_HOSTS, names_of
+from blixard.security.node_identity import NODE_HOST_SUFFIX, names_of
 
-FILE = "peer.key"
+KEY_FILE = "peer.key"
 PeerKey = Ed25519PrivateKey
 
 _ID = re.compile(r"[0-9a-f]{64}")
 # A node's own host name (`NodeIdentity.host`) has one more label and does not match.
-_HOST = re.compile(rf"([a-z2-7]{{52}}){re.escape(MEMBER_HOSTS)}")
+_HOST = re.compile(rf"([a-z2-7]{{52}}){re.escape(NODE_HOST_SUFFIX)}")
 _PROOF = re.compile(rb"blixard-peer:([0-9a-f]{64}):([0-9a-f]{128})")
 # Domain separation: the key signs other data too, which must not be usable as this proof.
 _CONTEXT = b"blixard: this peer id is for the node with the key\0"
@@ -63,7 +63,7 @@ def ensure_peer_key(directory: Path) -> PeerKey:
     :raises BlixardError: FAILED_PRECONDITION if the key is damaged or readable by other users;
         UNAVAILABLE if the key cannot be read or written.
     """
-    path = directory / FILE
+    path = directory / KEY_FILE
     try:
         if path.exists():
             return read_peer_key(keyfiles.read_private(path))
@@ -95,7 +95,7 @@ def host_of(peer_id: str) -> str:
     if _ID.fullmatch(peer_id) is None:
         raise invalid("peer_id", f"{peer_id!r} is not an Ed25519 public key in 64 hex digits")
     label = base64.b32encode(bytes.fromhex(peer_id)).decode().rstrip("=").lower()
-    return label + MEMBER_HOSTS
+    return label + NODE_HOST_SUFFIX
 
 
 def certified_id(certificate: x509.Certificate) -> str:
@@ -115,14 +115,14 @@ def certified_id(certificate: x509.Certificate) -> str:
     return ids[0] if len(ids) == 1 and host_of(ids[0]) in names else ""
 
 
-def prove(key: PeerKey, certified: ec.EllipticCurvePublicKey) -> bytes:
+def create_proof(key: PeerKey, certified: ec.EllipticCurvePublicKey) -> bytes:
     """Return the proof of possession of `key` for a certificate request for `certified`."""
-    signature = key.sign(_signed(certified))
+    signature = key.sign(_proof_payload(certified))
     return f"blixard-peer:{id_of(key)}:{signature.hex()}".encode()
 
 
-def proved_id(proof: bytes, certified: ec.EllipticCurvePublicKey) -> str:
-    """Verify a proof from `prove` and return the peer ID.
+def verify_proof(proof: bytes, certified: ec.EllipticCurvePublicKey) -> str:
+    """Verify a proof from `create_proof` and return the peer ID.
     :raises ValueError: if invalid.
     """
     found = _PROOF.fullmatch(proof)
@@ -131,7 +131,7 @@ def proved_id(proof: bytes, certified: ec.EllipticCurvePublicKey) -> str:
     public = bytes.fromhex(found[1].decode())
     try:
         key = Ed25519PublicKey.from_public_bytes(public)
-        key.verify(bytes.fromhex(found[2].decode()), _signed(certified))
+        key.verify(bytes.fromhex(found[2].decode()), _proof_payload(certified))
     except InvalidSignature as error:
         raise ValueError(
             "the proof of the peer ID is invalid: the peer key did not sign this request"
@@ -139,6 +139,6 @@ def proved_id(proof: bytes, certified: ec.EllipticCurvePublicKey) -> str:
     return public.hex()
 
 
-def _signed(certified: ec.EllipticCurvePublicKey) -> bytes:
+def _proof_payload(certified: ec.EllipticCurvePublicKey) -> bytes:
     form = serialization.PublicFormat.SubjectPublicKeyInfo
     return _CONTEXT + certified.public_bytes(serialization.Encoding.DER, form)

@@ -6,7 +6,7 @@ present the CA certificate too, because a joining host knows only its hash. Rene
 the peer key (see `blixard.security.peer_id`).
 
 A node that has the CA key renews its own certificate. Any other node requests a certificate from a
-node with the key, and stores the result with `take`.
+node with the key, and stores the result with `install_certificate`.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ from blixard.security.certificates import (
     new_key,
     new_node_certificate,
     node_names,
-    same_key,
-    signed_by,
+    matches_key,
+    is_signed_by,
 )
 from blixard.security.node_identity import NodeIdentity, names_of
 from blixard.security.peer_id import certified_id, ensure_peer_key, id_of
 
-NODE = "node.pem"
+NODE_FILE = "node.pem"
 
 
-class _Held(msgspec.Struct, frozen=True):
+class _NodeFile(msgspec.Struct, frozen=True):
     """The content of ``node.pem``. `others` are the certificates after the node's own."""
 
     certificate: x509.Certificate
@@ -55,9 +55,9 @@ class NodeCredentials(msgspec.Struct, frozen=True, kw_only=True):
     - ``ca_fingerprint``: SHA-256 (hex) of the CA's DER, for people to compare and clients to pin.
     - ``not_after``: expiry of the node certificate, in UTC.
     - ``node_file``: the PEM file with the node's key and certificates.
-    - ``issued``: why the certificate was just issued; empty if the existing one was kept.
-    - ``due``: why a new certificate must be requested from another node; otherwise empty.
-    - ``signs``: whether this node has the CA key.
+    - ``issue_reason``: why the certificate was just issued; empty if the existing one was kept.
+    - ``renewal_reason``: why a new certificate must be requested from another node; otherwise empty.
+    - ``has_ca_key``: whether this node has the CA key.
     """
 
     ca_cert_pem: bytes
@@ -66,9 +66,9 @@ class NodeCredentials(msgspec.Struct, frozen=True, kw_only=True):
     ca_fingerprint: str
     not_after: datetime
     node_file: Path
-    issued: str = ""
-    due: str = ""
-    signs: bool = True
+    issue_reason: str = ""
+    renewal_reason: str = ""
+    has_ca_key: bool = True
 
     def __repr__(self) -> str:
         return f"NodeCredentials(ca={self.ca_fingerprint}, not_after={self.not_after})"
@@ -85,7 +85,7 @@ def ensure(
     identity: NodeIdentity,
     names: Sequence[str],
     now: datetime,
-    anew: bool = False,
+    force_renewal: bool = False,
 ) -> NodeCredentials:
     """Load the credentials, creating or renewing them as needed. Blocking; one caller at a time.
 
@@ -95,7 +95,7 @@ def ensure(
     :param directory: created with mode 0700 if missing. Its parent must exist.
     :param names: DNS names and IP addresses at which clients reach this node.
     :param now: the current time, with a time zone.
-    :param anew: reissue the certificate even if it is valid.
+    :param force_renewal: reissue the certificate even if it is valid.
     :raises BlixardError: FAILED_PRECONDITION if the CA is incomplete, damaged, readable by other
         users, from another cluster or outside its validity period, or if a node without the CA key
         has no certificate that other nodes accept; INVALID_ARGUMENT for an invalid name;
@@ -103,20 +103,20 @@ def ensure(
     """
     node_names(identity, names, "")  # reject an invalid name before creating anything
     try:
-        keyfiles.sweep(directory.parent)
+        keyfiles.remove_temporary_files(directory.parent)
         if not directory.is_dir() or not any(directory.iterdir()):
             authority.create(directory, cluster_id=identity.cluster_id, now=now)
-        keyfiles.sweep(directory)
+        keyfiles.remove_temporary_files(directory)
         ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
-        held, peer_id = _load_node(directory / NODE), id_of(ensure_peer_key(directory))
+        held, peer_id = _load_node(directory / NODE_FILE), id_of(ensure_peer_key(directory))
         wanted = node_names(identity, names, peer_id)
-        reason = _why_issue(held, ca.certificate, wanted, now) or (
-            "renewal was requested" if anew else ""
+        reason = _renewal_reason(held, ca.certificate, wanted, now) or (
+            "renewal was requested" if force_renewal else ""
         )
         if ca.key is None:
-            if held is None or not _accepted(held.certificate, ca.certificate, now):
-                raise _stranded(directory, reason)
-            return _credentials(directory, ca, held.certificate, held.key, due=reason)
+            if held is None or not _is_valid(held.certificate, ca.certificate, now):
+                raise _cannot_renew_error(directory, reason)
+            return _credentials(directory, ca, held.certificate, held.key, renewal_reason=reason)
         if held is not None and not reason:
             return _credentials(directory, ca, held.certificate, held.key)
         key = new_key()
@@ -129,13 +129,13 @@ def ensure(
             now=now,
             peer_id=peer_id,
         )
-        keyfiles.write(directory / NODE, node_file(key, certificate, ca.certificate))
+        keyfiles.write(directory / NODE_FILE, node_file(key, certificate, ca.certificate))
     except OSError as error:
-        raise _unwritable(directory, error) from error
-    return _credentials(directory, ca, certificate, key, issued=reason)
+        raise _write_error(directory, error) from error
+    return _credentials(directory, ca, certificate, key, issue_reason=reason)
 
 
-def take(
+def install_certificate(
     directory: Path,
     key: PrivateKey,
     certificate: bytes,
@@ -155,16 +155,16 @@ def take(
         # A voter before 0.4.0 leaves the peer id out.
         peer_id_matches = certified_id(issued) in ("", id_of(ensure_peer_key(directory)))
         if not (
-            peer_id_matches and same_key(issued, key) and _accepted(issued, ca.certificate, now)
+            peer_id_matches and matches_key(issued, key) and _is_valid(issued, ca.certificate, now)
         ):
             raise BlixardError(Code.INTERNAL, "the received certificate does not match the request")
         if ca_key and ca.key is None:
             authority.add_key(directory, ca_key, ca.certificate)
             ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
-        keyfiles.write(directory / NODE, node_file(key, issued, ca.certificate))
+        keyfiles.write(directory / NODE_FILE, node_file(key, issued, ca.certificate))
     except OSError as error:
-        raise _unwritable(directory, error) from error
-    return _credentials(directory, ca, issued, key, issued="renewed by another node")
+        raise _write_error(directory, error) from error
+    return _credentials(directory, ca, issued, key, issue_reason="renewed by another node")
 
 
 def node_file(key: PrivateKey, certificate: x509.Certificate, ca: x509.Certificate) -> bytes:
@@ -194,8 +194,8 @@ def _credentials(
     certificate: x509.Certificate,
     key: PrivateKey,
     *,
-    issued: str = "",
-    due: str = "",
+    issue_reason: str = "",
+    renewal_reason: str = "",
 ) -> NodeCredentials:
     return NodeCredentials(
         ca_cert_pem=certificate_pem(ca.certificate),
@@ -203,14 +203,14 @@ def _credentials(
         key_pem=key_pem(key),
         ca_fingerprint=ca.sha256,
         not_after=certificate.not_valid_after_utc,
-        node_file=directory / NODE,
-        issued=issued,
-        due=due,
-        signs=ca.key is not None,
+        node_file=directory / NODE_FILE,
+        issue_reason=issue_reason,
+        renewal_reason=renewal_reason,
+        has_ca_key=ca.key is not None,
     )
 
 
-def _load_node(path: Path) -> _Held | None:
+def _load_node(path: Path) -> _NodeFile | None:
     """Load the node's certificate and key. Return None if missing, damaged or mismatched."""
     try:
         data = keyfiles.read_private(path)
@@ -218,26 +218,26 @@ def _load_node(path: Path) -> _Held | None:
         key = load_pem_private_key(data, password=None)
     except (FileNotFoundError, ValueError, TypeError):
         return None
-    if not isinstance(key, PrivateKey) or not same_key(certificate, key):
+    if not isinstance(key, PrivateKey) or not matches_key(certificate, key):
         return None
-    return _Held(certificate, key, others)
+    return _NodeFile(certificate, key, others)
 
 
-def _why_issue(
-    held: _Held | None,
+def _renewal_reason(
+    current: _NodeFile | None,
     ca: x509.Certificate,
-    wanted: x509.SubjectAlternativeName,
+    names: x509.SubjectAlternativeName,
     now: datetime,
 ) -> str:
     """Return why the node needs a new certificate, or '' if it does not."""
-    if held is None:
+    if current is None:
         return "there is no readable certificate"
-    certificate = held.certificate
-    if not signed_by(certificate, ca):
+    certificate = current.certificate
+    if not is_signed_by(certificate, ca):
         return "the current certificate was not issued by this CA"
-    if names_of(certificate) != tuple(wanted):
+    if names_of(certificate) != tuple(names):
         return "the host names or addresses changed"
-    if held.others != [ca]:
+    if current.others != [ca]:
         return "the CA certificate is missing from the certificate file"
     starts, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now < starts:
@@ -258,21 +258,21 @@ def renewal_time(certificate: x509.Certificate, ca: x509.Certificate) -> datetim
     return ends - (ends - starts) / 3 if ends < ca.not_valid_after_utc else None
 
 
-def _accepted(certificate: x509.Certificate, ca: x509.Certificate, now: datetime) -> bool:
+def _is_valid(certificate: x509.Certificate, ca: x509.Certificate, now: datetime) -> bool:
     """Return whether other nodes accept the certificate."""
     in_life = certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc
-    return in_life and signed_by(certificate, ca)
+    return in_life and is_signed_by(certificate, ca)
 
 
-def _stranded(directory: Path, why: str) -> BlixardError:
+def _cannot_renew_error(directory: Path, reason: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{directory}: other nodes do not accept this node's certificate ({why}), and only a "
+        f"{directory}: other nodes do not accept this node's certificate ({reason}), and only a "
         "voter can issue a new one: remove the node from the cluster and join it again",
     )
 
 
-def _unwritable(directory: Path, error: OSError) -> BlixardError:
+def _write_error(directory: Path, error: OSError) -> BlixardError:
     return BlixardError(
         Code.UNAVAILABLE, f"{directory}: cannot store certificates in this directory: {error}"
     )

@@ -59,7 +59,7 @@ class Resource(Value, frozen=True):
 CLUSTER = Resource(kind="cluster")
 
 _P = Permission
-_OF_KIND: Mapping[Permission, tuple[str, str]] = {
+_BY_CALLER_KIND: Mapping[Permission, tuple[str, str]] = {
     _P.CLUSTER_JOIN: ("enrolment", "an enrolment token"),
     _P.CLUSTER_RENEW: ("local", "the daemon of a cluster node"),
     _P.CLUSTER_MIGRATE: ("local", "the daemon of a cluster node"),
@@ -67,9 +67,9 @@ _OF_KIND: Mapping[Permission, tuple[str, str]] = {
     _P.VM_ALONE: ("unix", "a local caller on the host's Unix socket"),
 }
 """Permissions granted by authentication kind, regardless of role: (kind, description)."""
-BY_ROLE = tuple(permission for permission in Permission if permission not in _OF_KIND)
+BY_ROLE = tuple(permission for permission in Permission if permission not in _BY_CALLER_KIND)
 """Permissions that are granted by roles, tenants and policies."""
-_ALLOWED: Mapping[Role, frozenset[Permission]] = {
+_ROLE_PERMISSIONS: Mapping[Role, frozenset[Permission]] = {
     Role.ADMIN: frozenset(BY_ROLE),
     Role.OPERATOR: frozenset(
         {_P.READ, _P.CONSOLE_READ, _P.CONSOLE_WRITE, _P.VM_WRITE, _P.IMAGE_WRITE, _P.METRICS}
@@ -79,7 +79,7 @@ _ALLOWED: Mapping[Role, frozenset[Permission]] = {
     Role.AUDITOR: frozenset({_P.READ, _P.TOKEN_READ, _P.METRICS, _P.AUDIT_READ, _P.POLICY_READ}),
     Role.METRICS: frozenset({_P.METRICS}),
 }
-WITHIN_TENANTS = frozenset(
+TENANT_PERMISSIONS = frozenset(
     {_P.READ, _P.CONSOLE_READ, _P.CONSOLE_WRITE, _P.VM_WRITE, _P.VM_EXEC, _P.IMAGE_WRITE}
 )
 """Permissions that a tenant-scoped caller can hold. All others are cluster-wide."""
@@ -90,20 +90,20 @@ The services behind these permissions show and change only those tenants' object
 """
 
 
-def allowed(role: Role, permission: Permission) -> bool:
+def has_permission(role: Role, permission: Permission) -> bool:
     """Return whether the role holds the permission."""
-    return permission in _ALLOWED[role]
+    return permission in _ROLE_PERMISSIONS[role]
 
 
-def reaches(role: Role, other: Role) -> bool:
+def includes_role(role: Role, other: Role) -> bool:
     """Return whether `role` holds every permission of `other`."""
-    return _ALLOWED[other] <= _ALLOWED[role]
+    return _ROLE_PERMISSIONS[other] <= _ROLE_PERMISSIONS[role]
 
 
 def roles_with(permission: Permission) -> tuple[Role, ...]:
     """Return the roles that hold a permission, least privileged first."""
-    holders = [role for role in Role if allowed(role, permission)]
-    return tuple(sorted(holders, key=lambda role: len(_ALLOWED[role])))
+    holders = [role for role in Role if has_permission(role, permission)]
+    return tuple(sorted(holders, key=lambda role: len(_ROLE_PERMISSIONS[role])))
 
 
 def check(principal: Principal, permission: Permission, resource: Resource = CLUSTER) -> None:
@@ -112,12 +112,12 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
     :raises BlixardError: PERMISSION_DENIED, naming the principal, the permission and the roles that
         hold it.
     """
-    kind, takes = _OF_KIND.get(permission, ("", ""))
+    kind, takes = _BY_CALLER_KIND.get(permission, ("", ""))
     if kind:
         holds = principal.kind == kind
     else:
-        holds = principal.role is not None and allowed(principal.role, permission)
-    if principal.tenants and not kind and not _of_tenants(principal, permission):
+        holds = principal.role is not None and has_permission(principal.role, permission)
+    if principal.tenants and not kind and not _is_tenant_permission(principal, permission):
         # Reported before a missing role, because no role would help.
         other = " or a delegated token" if permission in DELEGABLE else ""
         raise BlixardError(
@@ -133,7 +133,7 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
             f"{principal.describe()} lacks the permission {permission.value}; it requires {takes}",
             reason="" if kind else Reason.ROLE_REQUIRED,
         )
-    if principal.tenants and not _within(principal, permission, resource):
+    if principal.tenants and not _is_in_tenant_scope(principal, permission, resource):
         own = ", ".join(principal.tenants)
         raise BlixardError(
             Code.PERMISSION_DENIED,
@@ -142,14 +142,14 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
         )
 
 
-def _of_tenants(principal: Principal, permission: Permission) -> bool:
+def _is_tenant_permission(principal: Principal, permission: Permission) -> bool:
     """Return whether a tenant-scoped principal can hold a permission at all."""
-    return permission in WITHIN_TENANTS or (principal.delegated and permission in DELEGABLE)
+    return permission in TENANT_PERMISSIONS or (principal.delegated and permission in DELEGABLE)
 
 
-def _within(principal: Principal, permission: Permission, resource: Resource) -> bool:
+def _is_in_tenant_scope(principal: Principal, permission: Permission, resource: Resource) -> bool:
     """Return whether a tenant-scoped principal can hold a permission on a resource."""
-    if not _of_tenants(principal, permission):
+    if not _is_tenant_permission(principal, permission):
         return False
     shared = resource.tenant == SHARED and permission is Permission.READ
     return shared or not resource.tenant or resource.tenant in principal.tenants

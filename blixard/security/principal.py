@@ -22,7 +22,7 @@ class Principal(Value, frozen=True, omit_defaults=True):
     - ``tenants``: the tenants for which the caller may act, sorted. Empty means all.
     - ``tenant``: always empty. Kept because nodes that run 0.3.0 send the field.
     - ``token``: the ID of the token's record. Only the node that received the call knows the ID:
-      `told` omits it, because 0.3.0 cannot decode the field.
+      `encode` omits it, because 0.3.0 cannot decode the field.
     - ``delegated``: the role also applies to the tenants' tokens and their part of the audit log.
     """
 
@@ -39,6 +39,6 @@ class Principal(Value, frozen=True, omit_defaults=True):
         role = "" if self.role is None else f" ({self.role.value})"
         return f"{self.kind}:{self.name}{role}"
 
-    def told(self) -> bytes:
+    def encode(self) -> bytes:
         """Encode the principal in MessagePack, for a call to another node on its behalf."""
         return msgspec.msgpack.encode(replace(self, token=""))

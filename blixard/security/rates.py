@@ -11,7 +11,7 @@ CALLERS_MAX = 10_000
 """Maximum number of tracked callers. The least recently active caller is evicted first."""
 
 
-class Rates:
+class RateLimiter:
     """Token buckets, keyed by the caller's kind and name.
 
     :param per_second: the sustained call rate. 0 disables the limit.
@@ -21,9 +21,9 @@ class Rates:
     def __init__(self, per_second: int, burst: int) -> None:
         self._per_second = per_second
         self._burst = float(max(burst, 1))
-        self._left: OrderedDict[tuple[str, str], tuple[float, float]] = OrderedDict()
+        self._buckets: OrderedDict[tuple[str, str], tuple[float, float]] = OrderedDict()
 
-    def spend(self, principal: Principal, now: float) -> None:
+    def charge(self, principal: Principal, now: float) -> None:
         """Charge one call to the principal.
 
         :param now: seconds on a monotonic clock.
@@ -32,12 +32,12 @@ class Rates:
         if not self._per_second:
             return
         key = (principal.kind, principal.name)
-        left, since = self._left.pop(key, (self._burst, now))
+        left, since = self._buckets.pop(key, (self._burst, now))
         left = min(self._burst, left + (now - since) * self._per_second)
         allowed = left >= 1
-        self._left[key] = (left - 1 if allowed else left, now)
-        if len(self._left) > CALLERS_MAX:
-            self._left.popitem(last=False)
+        self._buckets[key] = (left - 1 if allowed else left, now)
+        if len(self._buckets) > CALLERS_MAX:
+            self._buckets.popitem(last=False)
         if not allowed:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,

@@ -28,10 +28,10 @@ _log = structlog.get_logger(__name__)
 IMAGE_USER = "blixard-img"
 """The account that parses untrusted disk images. packaging/sysusers.d creates it."""
 
-CONFINERS = ("prlimit", "setpriv")
+SANDBOX_TOOLS = ("prlimit", "setpriv")
 
 # systemd's range for users that exist only while a service runs (systemd.io/UIDS-GIDS).
-_NAMELESS = range(65519, 61183, -1)
+_FALLBACK_UIDS = range(65519, 61183, -1)
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 # glibc's malloc reserves 64 MiB of address space per thread, which counts against the memory limit.
@@ -40,7 +40,7 @@ _ENVIRONMENT = {"MALLOC_ARENA_MAX": "1"}
 
 # A shell sets the umask, because uvloop rejects subprocess's `umask` argument. The shell would
 # export PWD, so PWD is unset.
-_PRIVATE_FILES = 'umask 077 && unset PWD && exec "$@"'
+_UMASK_SCRIPT = 'umask 077 && unset PWD && exec "$@"'
 
 
 @dataclass(frozen=True)
@@ -70,12 +70,12 @@ class Limits:
 
 
 @dataclass(frozen=True)
-class Ended:
+class RunResult:
     """A run's exit status (negative for a signal number) and the tails of stdout and stderr."""
 
     status: int
-    output: bytes
-    errors: bytes
+    stdout: bytes
+    stderr: bytes
 
     def as_os_error(self) -> OSError | None:
         """Return the error if a limit or a full disk ended the run. CPU time is a TimeoutError."""
@@ -83,7 +83,7 @@ class Ended:
             return TimeoutError()
         for number in (errno.EFBIG, errno.ENOSPC, errno.EDQUOT):
             # The messages are in English, because the program has no locale.
-            if os.strerror(number).encode() in self.errors:
+            if os.strerror(number).encode() in self.stderr:
                 return OSError(number, os.strerror(number))
         if self.status == -signal.SIGXFSZ:
             return OSError(errno.EFBIG, os.strerror(errno.EFBIG))
@@ -110,7 +110,7 @@ class Sandbox:
         environment: Mapping[str, str] | None = None,
         on_output: Callable[[bytes], None] | None = None,
         stdin: int = asyncio.subprocess.DEVNULL,
-    ) -> Ended:
+    ) -> RunResult:
         """Run a program to completion. Cancellation kills the program and waits for its exit.
 
         :param fds: descriptors that the program inherits under the same numbers; `fd_path` returns
@@ -120,8 +120,8 @@ class Sandbox:
         :raises TimeoutError: if the wall-clock limit is exceeded. The program has been killed.
         """
         process = await asyncio.create_subprocess_exec(
-            *self._confinement(limits),
-            _found(program),
+            *self._command_prefix(limits),
+            _find_program(program),
             *arguments,
             stdin=stdin,
             stdout=asyncio.subprocess.PIPE,
@@ -133,19 +133,19 @@ class Sandbox:
         assert process.stdout is not None and process.stderr is not None
         try:
             async with asyncio.timeout(limits.wall_seconds), asyncio.TaskGroup() as group:
-                output = group.create_task(_end_of(process.stdout, limits.output_bytes, on_output))
-                errors = group.create_task(_end_of(process.stderr, limits.output_bytes))
+                output = group.create_task(_read_tail(process.stdout, limits.output_bytes, on_output))
+                errors = group.create_task(_read_tail(process.stderr, limits.output_bytes))
                 status = await process.wait()
         finally:
             if process.returncode is None:
                 process.kill()
                 await process.wait()
-        return Ended(status, output.result(), errors.result())
+        return RunResult(status, output.result(), errors.result())
 
-    def _confinement(self, limits: Limits) -> tuple[str, ...]:
+    def _command_prefix(self, limits: Limits) -> tuple[str, ...]:
         confined: tuple[str, ...] = (
-            *(_found("sh"), "-c", _PRIVATE_FILES, "sh"),
-            _found("prlimit"),
+            *(_find_program("sh"), "-c", _UMASK_SCRIPT, "sh"),
+            _find_program("prlimit"),
             f"--cpu={limits.cpu_seconds}",
             f"--as={limits.memory_bytes}",
             f"--fsize={limits.file_bytes}",
@@ -153,7 +153,7 @@ class Sandbox:
             f"--nofile={limits.open_files}",
             "--core=0",
             "--",
-            _found("setpriv"),
+            _find_program("setpriv"),
             "--no-new-privs",
             "--pdeathsig=KILL",
         )
@@ -180,7 +180,7 @@ def image_sandbox() -> Sandbox:
     try:
         account = pwd.getpwnam(IMAGE_USER)
     except KeyError:
-        uid = next(uid for uid in _NAMELESS if not _is_taken(uid))
+        uid = next(uid for uid in _FALLBACK_UIDS if not _is_uid_in_use(uid))
         _log.warning(
             "the user for parsing disk images does not exist; using an unassigned UID instead",
             user=IMAGE_USER,
@@ -192,7 +192,7 @@ def image_sandbox() -> Sandbox:
     return Sandbox(Identity(account.pw_uid, account.pw_gid))
 
 
-def _is_taken(uid: int) -> bool:
+def _is_uid_in_use(uid: int) -> bool:
     try:
         pwd.getpwuid(uid)
     except KeyError:
@@ -200,20 +200,20 @@ def _is_taken(uid: int) -> bool:
     return True
 
 
-def _found(program: str) -> str:
+def _find_program(program: str) -> str:
     path = shutil.which(program) or shutil.which(program, path=_PATH)
     if path is None:
         raise FileNotFoundError(program)
     return path
 
 
-async def _end_of(
-    stream: asyncio.StreamReader, count: int, heard: Callable[[bytes], None] | None = None
+async def _read_tail(
+    stream: asyncio.StreamReader, count: int, on_output: Callable[[bytes], None] | None = None
 ) -> bytes:
     """Return the last `count` bytes of a stream, using bounded memory."""
     kept = b""
     while data := await stream.read(1 << 16):
         kept = (kept + data)[-count:]
-        if heard is not None:
-            heard(data)
+        if on_output is not None:
+            on_output(data)
     return kept

@@ -39,8 +39,8 @@ class SecretBox:
     def __init__(self, root: bytes, *, random: Callable[[int], bytes] = os.urandom) -> None:
         assert len(root) == _KEY_BYTES
         self.key_id = _derive(root, b"id")[:8].hex()
-        self._wrapping = AESGCM(_derive(root, b"wrap"))
-        self._fingerprinting = hmac.new(_derive(root, b"fingerprint"), digestmod="sha256")
+        self._wrapping_key = AESGCM(_derive(root, b"wrap"))
+        self._fingerprint_hmac = hmac.new(_derive(root, b"fingerprint"), digestmod="sha256")
         # Separate from the fingerprint key: anyone who creates a VM can obtain the fingerprint of
         # an arbitrary text, and could otherwise forge tickets.
         self._ticket_key = _derive(root, b"ticket")
@@ -53,7 +53,7 @@ class SecretBox:
         """Return the HMAC (hex) that replaces a text in views, diffs and digests; '' for ''."""
         if not text:
             return ""
-        mac = self._fingerprinting.copy()  # several times faster than initializing from the key
+        mac = self._fingerprint_hmac.copy()  # several times faster than initializing from the key
         mac.update(text.encode())
         return mac.hexdigest()
 
@@ -61,17 +61,17 @@ class SecretBox:
         """Return the signature of an encoded console ticket."""
         return hmac.digest(self._ticket_key, data, "sha256")
 
-    def seal(self, text: str, belongs_to: str) -> Sealed:
-        """Encrypt a text. Decryption requires the same owner, `belongs_to`."""
+    def seal(self, text: str, owner: str) -> Sealed:
+        """Encrypt a text. Decryption requires the same owner, `owner`."""
         data_key = self._random(_KEY_BYTES)
         return Sealed(
             key_id=self.key_id,
-            wrapped_key=self._encrypt(self._wrapping, data_key, belongs_to),
-            box=self._encrypt(AESGCM(data_key), text.encode(), belongs_to),
+            wrapped_key=self._encrypt(self._wrapping_key, data_key, owner),
+            box=self._encrypt(AESGCM(data_key), text.encode(), owner),
             fingerprint=self.fingerprint(text),
         )
 
-    def open(self, sealed: Sealed, belongs_to: str) -> str:
+    def open(self, sealed: Sealed, owner: str) -> str:
         """Decrypt a text.
 
         :raises BlixardError: FAILED_PRECONDITION if the ciphertext is damaged, or belongs to
@@ -80,26 +80,26 @@ class SecretBox:
         if sealed.key_id != self.key_id:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the secret of {belongs_to} was encrypted with key {sealed.key_id}, but this "
+                f"the secret of {owner} was encrypted with key {sealed.key_id}, but this "
                 f"node has key {self.key_id}",
             )
         try:
-            data_key = _decrypt(self._wrapping, sealed.wrapped_key, belongs_to)
-            return _decrypt(AESGCM(data_key), sealed.box, belongs_to).decode()
+            data_key = _decrypt(self._wrapping_key, sealed.wrapped_key, owner)
+            return _decrypt(AESGCM(data_key), sealed.box, owner).decode()
         except (InvalidTag, ValueError) as error:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"cannot decrypt the secret of {belongs_to}: the ciphertext is damaged or belongs "
+                f"cannot decrypt the secret of {owner}: the ciphertext is damaged or belongs "
                 "to another owner",
             ) from error
 
-    def _encrypt(self, key: AESGCM, data: bytes, belongs_to: str) -> bytes:
+    def _encrypt(self, key: AESGCM, data: bytes, owner: str) -> bytes:
         nonce = self._random(_NONCE_BYTES)
-        return nonce + key.encrypt(nonce, data, belongs_to.encode())
+        return nonce + key.encrypt(nonce, data, owner.encode())
 
 
-def _decrypt(key: AESGCM, box: bytes, belongs_to: str) -> bytes:
-    return key.decrypt(box[:_NONCE_BYTES], box[_NONCE_BYTES:], belongs_to.encode())
+def _decrypt(key: AESGCM, box: bytes, owner: str) -> bytes:
+    return key.decrypt(box[:_NONCE_BYTES], box[_NONCE_BYTES:], owner.encode())
 
 
 def _derive(root: bytes, purpose: bytes) -> bytes:
@@ -107,23 +107,23 @@ def _derive(root: bytes, purpose: bytes) -> bytes:
     return HKDF(algorithm=hashes.SHA256(), length=_KEY_BYTES, salt=None, info=info).derive(root)
 
 
-def open_box(directory: Path, *, needed: frozenset[str]) -> SecretBox:
+def open_box(directory: Path, *, required_key_ids: frozenset[str]) -> SecretBox:
     """Load a node's `SecretBox`, creating its key if needed. Blocking; one caller at a time.
 
     :param directory: holds the key file. Created with mode 0700 if missing.
-    :param needed: IDs of the keys under which the state holds secrets. If there are any, a missing
+    :param required_key_ids: IDs of the keys under which the state holds secrets. If there are any, a missing
         key is an error and no new key is created.
     :raises BlixardError: FAILED_PRECONDITION if the key is missing, damaged, readable by other
         users or not the needed key; UNAVAILABLE if files cannot be read or written.
     """
     path = directory / KEY_FILE
     try:
-        box = SecretBox(_root_key(path, create=not needed))
+        box = SecretBox(_root_key(path, create=not required_key_ids))
     except OSError as error:
         raise BlixardError(
             Code.UNAVAILABLE, f"{path}: cannot read or write the secrets key: {error}"
         ) from error
-    if foreign := sorted(needed - {box.key_id}):
+    if foreign := sorted(required_key_ids - {box.key_id}):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{path} contains key {box.key_id}, but the cluster state has secrets encrypted with "
@@ -164,7 +164,7 @@ def _root_key(path: Path, *, create: bool) -> bytes:
                 "restore the file from a backup",
             ) from error
     path.parent.mkdir(mode=0o700, exist_ok=True)
-    keyfiles.sweep(path.parent)
+    keyfiles.remove_temporary_files(path.parent)
     root = os.urandom(_KEY_BYTES)
     keyfiles.write(path, f"{_HEADER} {base64.b64encode(root).decode()}\n".encode())
     return root

@@ -25,8 +25,8 @@ _NONCE_BYTES = 12
 def wrap(data: bytes, key: PublicKey, purpose: str) -> bytes:
     """Encrypt `data` to a public key. Decryption requires the same `purpose`."""
     fresh = new_key()
-    point, nonce = _point(fresh.public_key()), os.urandom(_NONCE_BYTES)
-    secret = _agreed(fresh, key, point + _point(key))
+    point, nonce = _encode_point(fresh.public_key()), os.urandom(_NONCE_BYTES)
+    secret = _derive_key(fresh, key, point + _encode_point(key))
     return point + nonce + secret.encrypt(nonce, data, purpose.encode())
 
 
@@ -39,7 +39,7 @@ def unwrap(box: bytes, key: PrivateKey, purpose: str) -> bytes:
     point, nonce = box[:_POINT_BYTES], box[_POINT_BYTES : _POINT_BYTES + _NONCE_BYTES]
     try:
         fresh = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), point)
-        secret = _agreed(key, fresh, point + _point(key.public_key()))
+        secret = _derive_key(key, fresh, point + _encode_point(key.public_key()))
         return secret.decrypt(nonce, box[_POINT_BYTES + _NONCE_BYTES :], purpose.encode())
     except (InvalidTag, ValueError) as error:
         raise BlixardError(
@@ -48,13 +48,13 @@ def unwrap(box: bytes, key: PrivateKey, purpose: str) -> bytes:
         ) from error
 
 
-def _agreed(ours: PrivateKey, theirs: PublicKey, points: bytes) -> AESGCM:
-    shared = ours.exchange(ec.ECDH(), theirs)
+def _derive_key(private_key: PrivateKey, public_key: PublicKey, points: bytes) -> AESGCM:
+    shared = private_key.exchange(ec.ECDH(), public_key)
     info = b"blixard wrapping 1 " + points
     return AESGCM(HKDF(algorithm=hashes.SHA256(), length=32, salt=None, info=info).derive(shared))
 
 
-def _point(key: PublicKey) -> bytes:
+def _encode_point(key: PublicKey) -> bytes:
     return key.public_bytes(
         serialization.Encoding.X962, serialization.PublicFormat.UncompressedPoint
     )

@@ -9,37 +9,37 @@ from typing import Any
 from msgspec.structs import replace
 
 from blixard.schema.methods import BY_KEY, Effect, Kind
-from blixard.services.base.context import Request
+from blixard.services.base.context import CallContext
 
 
-def minding_room(key: str, handle: Callable[..., Any]) -> Callable[..., Any]:
+def with_capacity_warnings(method_key: str, handle: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a handler to add capacity warnings, if it makes changes and its reply has warnings."""
-    method = BY_KEY[key]
+    method = BY_KEY[method_key]
     if method.effect is Effect.READ or "warnings" not in method.reply.__struct_fields__:
         return handle
-    return _stream(handle) if method.kind is Kind.SERVER_STREAM else _unary(handle)
+    return _wrap_stream(handle) if method.kind is Kind.SERVER_STREAM else _wrap_unary(handle)
 
 
-def _unary(handle: Callable[[Request, Any], Awaitable[Any]]) -> Callable[..., Any]:
-    async def minding(ctx: Request, request: Any) -> Any:
-        return _with(await handle(ctx, request), ctx)
+def _wrap_unary(handle: Callable[[CallContext, Any], Awaitable[Any]]) -> Callable[..., Any]:
+    async def wrapper(ctx: CallContext, request: Any) -> Any:
+        return _add_warnings(await handle(ctx, request), ctx)
 
-    return minding
+    return wrapper
 
 
-def _stream(handle: Callable[[Request, Any], AsyncIterator[Any]]) -> Callable[..., Any]:
-    async def minding(ctx: Request, request: Any) -> AsyncGenerator[Any, None]:
+def _wrap_stream(handle: Callable[[CallContext, Any], AsyncIterator[Any]]) -> Callable[..., Any]:
+    async def wrapper(ctx: CallContext, request: Any) -> AsyncGenerator[Any, None]:
         items = handle(ctx, request)
         assert isinstance(items, AsyncGenerator)
         async with aclosing(items):
             async for item in items:
-                yield _with(item, ctx) if getattr(item, "vm", None) else item
+                yield _add_warnings(item, ctx) if getattr(item, "vm", None) else item
 
-    return minding
+    return wrapper
 
 
-def _with(reply: Any, ctx: Request) -> Any:
-    """Add the call's warnings to a reply, dropping duplicates from `Request.rehearse`."""
+def _add_warnings(reply: Any, ctx: CallContext) -> Any:
+    """Add the call's warnings to a reply, dropping duplicates from `CallContext.dry_run`."""
     if not ctx.warnings:
         return reply
     return replace(reply, warnings=tuple(dict.fromkeys((*reply.warnings, *ctx.warnings))))

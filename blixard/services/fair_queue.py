@@ -9,27 +9,27 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcon
 from blixard.schema.methods import Effect, Kind
 from blixard.services.base.call import Call
 
-AT_ONCE = {Effect.READ: 8, Effect.REPLICATED: 32}
+CONCURRENCY_PER_CALLER = {Effect.READ: 8, Effect.REPLICATED: 32}
 """Maximum number of concurrent calls per caller.
 
 Concurrent changes share log writes, so they gain throughput. Concurrent reads gain nothing and
 delay other callers.
 """
 
-_COUNTED = frozenset({"token", "certificate"})
+_LIMITED_PRINCIPAL_KINDS = frozenset({"token", "certificate"})
 
 
-class Turns:
+class FairQueue:
     """Keeps a queue for each principal, with separate queues for reads and changes."""
 
     def __init__(self) -> None:
-        self._queues: dict[tuple[str, str, Effect], _Queue] = {}
+        self._queues: dict[tuple[str, str, Effect], _CallerQueue] = {}
 
-    def turn(self, call: Call) -> AbstractAsyncContextManager[None]:
+    def slot(self, call: Call) -> AbstractAsyncContextManager[None]:
         """Return a context that holds a slot while the call runs on any node. Slots are FIFO."""
-        return self._turn(call) if self._counts(call) else nullcontext()
+        return self._hold_slot(call) if self._is_limited(call) else nullcontext()
 
-    def _counts(self, call: Call) -> bool:
+    def _is_limited(self, call: Call) -> bool:
         """Return whether a call is subject to the limit.
 
         Calls of unbounded duration are exempt. So are forwarded calls, because two nodes with full
@@ -37,23 +37,23 @@ class Turns:
         """
         method, principal = call.method, call.principal
         return (
-            principal.kind in _COUNTED
+            principal.kind in _LIMITED_PRINCIPAL_KINDS
             and method.kind is Kind.UNARY
-            and method.effect in AT_ONCE
+            and method.effect in CONCURRENCY_PER_CALLER
             and not method.waits
-            and not call.asked
+            and not call.entry_node
         )
 
     @asynccontextmanager
-    async def _turn(self, call: Call) -> AsyncIterator[None]:
+    async def _hold_slot(self, call: Call) -> AsyncIterator[None]:
         effect = call.method.effect
         key = (call.principal.kind, call.principal.name, effect)
         queue = self._queues.get(key)
         if queue is None:
-            queue = self._queues[key] = _Queue(AT_ONCE[effect])
+            queue = self._queues[key] = _CallerQueue(CONCURRENCY_PER_CALLER[effect])
         queue.calls += 1
         try:
-            async with queue.places:
+            async with queue.slots:
                 yield
         finally:
             queue.calls -= 1
@@ -61,9 +61,9 @@ class Turns:
                 del self._queues[key]
 
 
-class _Queue:
+class _CallerQueue:
     """The queue of one caller. `calls` counts both running and waiting calls."""
 
-    def __init__(self, at_once: int) -> None:
-        self.places = asyncio.Semaphore(at_once)
+    def __init__(self, concurrency: int) -> None:
+        self.slots = asyncio.Semaphore(concurrency)
         self.calls = 0

@@ -16,18 +16,18 @@ from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
 from blixard.services.base.call import Call
 from blixard.services.base.rpc import BoundHandler, Handler, Rpc
-from blixard.services.capacity_warnings import minding_room
+from blixard.services.capacity_warnings import with_capacity_warnings
 from blixard.services.cluster import rpcs as cluster
 from blixard.services.cluster.service import ClusterService
 from blixard.services.guest import rpcs as guest
 from blixard.services.images import rpcs as images
-from blixard.services.images.imports import ImageImports
-from blixard.services.images.orphan_sweep import Arrivals
+from blixard.services.images.imports import ImageImportService
+from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.images.service import ImageService
 from blixard.services.importing import rpcs as importing
 from blixard.services.migration import rpcs as migration
 from blixard.services.replication import rpcs as replication
-from blixard.services.tenant_warnings import minding_tenants
+from blixard.services.tenant_warnings import with_tenant_warnings
 from blixard.services.validation.version_gate import check_levels
 from blixard.services.vm import rpcs as vm
 from blixard.services.vm.service import VmService
@@ -47,18 +47,18 @@ def index(rpcs: Iterable[Rpc[Any]]) -> Mapping[type, Rpc[Any]]:
 
 _SUBJECTS = (access, audit, backup, cluster, guest, images, importing, migration, replication, vm)
 RPCS = index(rpc for subject in _SUBJECTS for rpc in subject.RPCS)
-REQUESTS = {request: rpc.fields for request, rpc in RPCS.items() if rpc.fields}
+REQUEST_RULES = {request: rpc.fields for request, rpc in RPCS.items() if rpc.fields}
 """The field rules of each request type that has any."""
 
 
-def handlers(readiness: Callable[[], str], arrivals: Arrivals) -> Mapping[str, Handler[Any]]:
+def build_handlers(readiness: Callable[[], str], import_tracker: ImportTracker) -> Mapping[str, Handler[Any]]:
     """Create one node's services, and return the handlers, indexed by method key."""
     services = {
-        VmService: VmService(arrivals),
-        ImageService: ImageService(arrivals),
-        ImageImports: ImageImports(arrivals),
-        RestoreService: RestoreService(arrivals),
-        VolumeRestoreService: VolumeRestoreService(arrivals),
+        VmService: VmService(import_tracker),
+        ImageService: ImageService(import_tracker),
+        ImageImportService: ImageImportService(import_tracker),
+        RestoreService: RestoreService(import_tracker),
+        VolumeRestoreService: VolumeRestoreService(import_tracker),
         ClusterService: ClusterService(readiness),
     }
     found = {}
@@ -66,11 +66,11 @@ def handlers(readiness: Callable[[], str], arrivals: Arrivals) -> Mapping[str, H
         handler = RPCS[method.request].handler
         if isinstance(handler, BoundHandler):
             handler = handler.select(services[handler.service])
-        found[method.key] = minding_room(method.key, minding_tenants(method.key, handler))
+        found[method.key] = with_capacity_warnings(method.key, with_tenant_warnings(method.key, handler))
     return found
 
 
-def check(request: Value) -> None:
+def validate_request(request: Value) -> None:
     """Validate a request's syntax, without the state. :raises BlixardError: INVALID_ARGUMENT."""
     if (rpc := RPCS.get(type(request))) is not None:
         check_fields(request, rpc.fields)
@@ -78,6 +78,6 @@ def check(request: Value) -> None:
             rpc.check(request)
 
 
-def check_known(state: ClusterState, call: Call) -> None:
+def check_feature_levels(state: ClusterState, call: Call) -> None:
     """Raise FAILED_PRECONDITION, with the field, if a call uses a feature that some nodes lack."""
     check_levels(state, call.request, RPCS[call.method.request].level)

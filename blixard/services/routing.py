@@ -11,26 +11,26 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, suppress
 from typing import Any, Protocol
 
-from blixard.consensus.raft.membership import Membership, Standing
+from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.schema.methods import Effect, Kind, Where
-from blixard.services.audit.merge import gathered
-from blixard.services.backup.routing import following, opens_store_here, store_node
+from blixard.schema.methods import Effect, Kind, Routing
+from blixard.services.audit.merge import merge_events
+from blixard.services.backup.routing import follow_migrations, should_open_store_locally, store_node
 from blixard.services.base.call import Call
-from blixard.services.base.node_context import Core
-from blixard.services.fair_queue import Turns
-from blixard.services.guest.console_handoff import is_console, moving_on
+from blixard.services.base.node_context import NodeContext
+from blixard.services.fair_queue import FairQueue
+from blixard.services.guest.console_handoff import is_console_stream, stream_across_migrations
 from blixard.services.pipeline import Pipeline
-from blixard.services.registry import check_known
+from blixard.services.registry import check_feature_levels
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 
-RETRY_SECONDS = 30.0
+LEADER_TIMEOUT_SECONDS = 30.0
 """How long to keep looking for a leader if the caller set no deadline."""
 
-_PAUSE_SECONDS = 0.5
+_RETRY_SECONDS = 0.5
 
 
 class Peers(Protocol):
@@ -52,141 +52,141 @@ class Peers(Protocol):
 class Router:
     """The dispatcher of a node that may have peers.
 
-    :param number: returns the number of a node by name, or 0 if it is not in the cluster.
+    :param member_id_of: returns the number of a node by name, or 0 if it is not in the cluster.
     """
 
     def __init__(
         self,
         pipeline: Pipeline,
-        core: Core,
+        node_ctx: NodeContext,
         *,
         membership: Membership,
-        number: Callable[[str], int],
+        member_id_of: Callable[[str], int],
         peers: Peers,
     ) -> None:
         self._pipeline = pipeline
-        self._core = core
+        self._node_ctx = node_ctx
         self._membership = membership
-        self._number = number
+        self._member_id_of = member_id_of
         self._peers = peers
-        self._turns = Turns()
+        self._fair_queue = FairQueue()
         self.unix_principal = pipeline.unix_principal
         self.authenticate = pipeline.authenticate
-        self.certified = pipeline.certified
-        self.ticket = pipeline.ticket
-        self.redeem = pipeline.redeem
+        self.authenticate_certificate = pipeline.authenticate_certificate
+        self.issue_ticket = pipeline.issue_ticket
+        self.redeem_ticket = pipeline.redeem_ticket
         self.observe = pipeline.observe
         self.readiness = pipeline.readiness
         self.metrics_text = pipeline.metrics_text
 
     async def unary(self, call: Call) -> Value:
         """Wait in the caller's queue, then run a single-reply call on the responsible node."""
-        async with self._turns.turn(call):
+        async with self._fair_queue.slot(call):
             if call.method.kind is Kind.UNARY and not call.method.waits:
-                return await self._unary(call)
-            async with self._pipeline.sessions.limit(call.principal):
-                return await self._unary(call)
+                return await self._route_unary(call)
+            async with self._pipeline.sessions.guard(call.principal):
+                return await self._route_unary(call)
 
-    async def _unary(self, call: Call) -> Value:
-        where = _where(call)
-        if where is Where.HERE or self._alone():
+    async def _route_unary(self, call: Call) -> Value:
+        where = _call_destination(call)
+        if where is Routing.HERE or self._is_single_node():
             return await self._pipeline.unary(call)
-        if where is Where.LEADER and not call.method.needs_quorum:
-            return await self._at_leader_or_here(call)
-        if where is Where.LEADER:
-            return await self._at_leader(call)
-        if where is Where.MEMBER:
-            to = self._member(call)
-        elif where is Where.NODE:
-            to = 0 if call.asked else self._other(call)
+        if where is Routing.LEADER and not call.method.needs_quorum:
+            return await self._run_on_leader_or_locally(call)
+        if where is Routing.LEADER:
+            return await self._run_on_leader(call)
+        if where is Routing.MEMBER:
+            to = self._member_id_from_name(call)
+        elif where is Routing.NODE:
+            to = 0 if call.entry_node else self._member_id_from_node(call)
         else:
-            to = await self._holder(call, where)
+            to = await self._owner_member_id(call, where)
         if not to:
             return await self._pipeline.unary(call)
         return await self._peers.unary(to, self._pipeline.admit(call).call)
 
     def stream(self, call: Call) -> AsyncIterator[Value]:
         """Run a streaming call on the responsible node."""
-        if is_console(call) and not call.asked:  # even with one node: others may join later
-            return moving_on(call, self._stream_elsewhere, lambda: self._core.state)
-        if isinstance(call.request, r.BackupVmRequest) and not call.asked:
-            return self._backup(call)
-        if call.method.where is Where.HERE or self._alone():
+        if is_console_stream(call) and not call.entry_node:  # even with one node: others may join later
+            return stream_across_migrations(call, self._route_stream, lambda: self._node_ctx.state)
+        if isinstance(call.request, r.BackupVmRequest) and not call.entry_node:
+            return self._stream_backup(call)
+        if call.method.where is Routing.HERE or self._is_single_node():
             return self._pipeline.stream(call)
-        if call.method.where is Where.EVERY:
-            return self._pipeline.stream(call) if call.asked else self._everywhere(call)
-        return self._stream_elsewhere(call)
+        if call.method.where is Routing.EVERY:
+            return self._pipeline.stream(call) if call.entry_node else self._stream_merged_audit_log(call)
+        return self._route_stream(call)
 
-    async def _backup(self, call: Call) -> AsyncGenerator[Value, None]:
-        items = following(self._pipeline.admit(call).call, self._stream_elsewhere)
+    async def _stream_backup(self, call: Call) -> AsyncGenerator[Value, None]:
+        items = follow_migrations(self._pipeline.admit(call).call, self._route_stream)
         async with aclosing(items):
             async for item in items:
                 yield item
 
-    async def _everywhere(self, call: Call) -> AsyncGenerator[Value, None]:
+    async def _stream_merged_audit_log(self, call: Call) -> AsyncGenerator[Value, None]:
         """Yield the audit log, merged with the denials that the other nodes recorded."""
-        call, state = self._pipeline.admit(call).call, self._core.state
+        call, state = self._pipeline.admit(call).call, self._node_ctx.state
         assert isinstance(call.request, r.ListAuditEventsRequest)
-        nodes = [node for node in sorted(state.nodes) if node != self._core.node]
+        nodes = [node for node in sorted(state.nodes) if node != self._node_ctx.node]
         if call.request.from_index:
             nodes = []  # only changes are requested, and every node records those
-        silent = {node for node in nodes if why_unknown(state, node)}
+        silent = {node for node in nodes if unreachable_reason(state, node)}
         others = {
             node: self._peers.stream(number, call)
             for node in nodes
-            if node not in silent and (number := self._number(node))
+            if node not in silent and (number := self._member_id_of(node))
         }
         own = self._pipeline.stream(call)
-        items = gathered(call.request, own, others, silent, self._core.now_ms())
+        items = merge_events(call.request, own, others, silent, self._node_ctx.now_ms())
         async with aclosing(items):
             async for item in items:
                 yield item
 
-    async def _stream_elsewhere(self, call: Call) -> AsyncGenerator[Value, None]:
-        to = 0 if self._alone() else await self._holder(call, call.method.where)
+    async def _route_stream(self, call: Call) -> AsyncGenerator[Value, None]:
+        to = 0 if self._is_single_node() else await self._owner_member_id(call, call.method.where)
         if to:
             admitted = self._pipeline.admit(call).call
-            check_known(self._core.state, call)  # an older node would ignore newer fields
-            items = self._pipeline.paced(call, self._peers.stream(to, admitted))
+            check_feature_levels(self._node_ctx.state, call)  # an older node would ignore newer fields
+            items = self._pipeline.guard_stream(call, self._peers.stream(to, admitted))
         else:
             items = self._pipeline.stream(call)
         async with aclosing(items):
             async for item in items:
                 yield item
 
-    def _alone(self) -> bool:
+    def _is_single_node(self) -> bool:
         """Return whether this is the only node of the cluster."""
-        standing = self._membership.standing()
+        standing = self._membership.status()
         configuration = standing.configuration
         log = configuration.voters == (standing.node,) and not configuration.learners
-        return log and len(self._core.state.members) <= 1
+        return log and len(self._node_ctx.state.members) <= 1
 
-    async def _at_leader_or_here(self, call: Call) -> Value:
+    async def _run_on_leader_or_locally(self, call: Call) -> Value:
         """Run the call on the leader, which knows most, or locally if that is not possible."""
-        standing = self._membership.standing()
-        if standing.leader and not standing.leads and not call.asked:
+        standing = self._membership.status()
+        if standing.leader and not standing.is_leader and not call.entry_node:
             with suppress(BlixardError):
                 return await self._peers.unary(standing.leader, self._pipeline.admit(call).call)
         return await self._pipeline.unary(call)
 
-    async def _at_leader(self, call: Call) -> Value:
+    async def _run_on_leader(self, call: Call) -> Value:
         """Run the call on the leader; retry after a leader failure unless it could run twice."""
-        if call.asked:
-            return await self._as_leader(call)
+        if call.entry_node:
+            return await self._run_as_leader(call)
         call = self._pipeline.admit(call).call
         now = asyncio.get_running_loop().time
-        until = now() + RETRY_SECONDS if call.deadline is None else call.deadline
+        until = now() + LEADER_TIMEOUT_SECONDS if call.deadline is None else call.deadline
         while True:
-            standing = self._membership.standing()
+            standing = self._membership.status()
             try:
-                if standing.leads:
+                if standing.is_leader:
                     return await self._pipeline.unary(call)
                 if standing.leader:
-                    check_known(self._core.state, call)
+                    check_feature_levels(self._node_ctx.state, call)
                     return await self._peers.unary(standing.leader, call)
                 raise BlixardError(
                     Code.UNAVAILABLE,
-                    f"{self._core.node} has no leader: the node is partitioned from the others, "
+                    f"{self._node_ctx.node} has no leader: the node is partitioned from the others, "
                     "or the cluster has lost quorum; blixard cluster status shows which",
                     retry_after=1.0,
                 )
@@ -195,86 +195,86 @@ class Router:
                 tried_once = call.method.effect is Effect.LOCAL and standing.leader
                 if error.code is not Code.UNAVAILABLE or left <= 0 or tried_once:
                     raise
-                await self._other_leader(standing, min(left, error.retry_after or _PAUSE_SECONDS))
+                await self._wait_for_new_leader(standing, min(left, error.retry_after or _RETRY_SECONDS))
 
-    async def _as_leader(self, call: Call) -> Value:
+    async def _run_as_leader(self, call: Call) -> Value:
         """Run a forwarded call as leader. If this node is not the leader, the sender retries."""
-        if not self._membership.standing().leads:
-            raise _moved(f"{self._core.node} is not the leader")
+        if not self._membership.status().is_leader:
+            raise _misrouted_error(f"{self._node_ctx.node} is not the leader")
         return await self._pipeline.unary(call)
 
-    async def _other_leader(self, tried: Standing, seconds: float) -> None:
+    async def _wait_for_new_leader(self, previous: RaftStatus, seconds: float) -> None:
         """Wait until a different node is the leader, for at most `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                async for standing in self._membership.standings():
-                    if standing.leader not in {0, tried.leader}:
+                async for standing in self._membership.watch_status():
+                    if standing.leader not in {0, previous.leader}:
                         return
                 await asyncio.sleep(seconds)
 
-    def _member(self, call: Call) -> int:
+    def _member_id_from_name(self, call: Call) -> int:
         """Return the number of the node in `request.name`; 0 for this node or an unknown node.
 
         This uses the local state without a read barrier, because it must work without quorum.
         """
         request: Any = call.request
-        if call.asked or request.name in ("", self._core.node):
+        if call.entry_node or request.name in ("", self._node_ctx.node):
             return 0
-        return self._number(request.name)
+        return self._member_id_of(request.name)
 
-    def _other(self, call: Call) -> int:
+    def _member_id_from_node(self, call: Call) -> int:
         """Return the number of the node in `request.node`; 0 for this node or an unknown node."""
         request: Any = call.request
-        return 0 if request.node in ("", self._core.node) else self._number(request.node)
+        return 0 if request.node in ("", self._node_ctx.node) else self._member_id_of(request.node)
 
-    async def _holder(self, call: Call, where: Where) -> int:
+    async def _owner_member_id(self, call: Call, where: Routing) -> int:
         """Return the number of the node with the call's VM, image or store; 0 to run locally.
 
         :raises BlixardError: UNAVAILABLE if that node is unreachable or has left the cluster, or
             if the resource has moved since the call was forwarded.
         """
-        await self._core.consensus.read_index()
-        find = {Where.VM_NODE: _vm_node, Where.STORE_NODE: store_node}.get(where, _image_node)
-        seen = self._pipeline.seen_by(call.principal).state
-        node = find(seen, self._core.node, call.request)
-        if node == self._core.node:
+        await self._node_ctx.consensus.read_index()
+        find = {Routing.VM_NODE: _vm_node, Routing.STORE_NODE: store_node}.get(where, _image_node)
+        seen = self._pipeline.context_for(call.principal).state
+        node = find(seen, self._node_ctx.node, call.request)
+        if node == self._node_ctx.node:
             return 0
-        if where is Where.STORE_NODE and await opens_store_here(self._core, call, node):
+        if where is Routing.STORE_NODE and await should_open_store_locally(self._node_ctx, call, node):
             return 0
-        if call.asked:
-            raise _moved(f"the resource is on {node}, not on {self._core.node}")
-        if not (number := self._number(node)):
+        if call.entry_node:
+            raise _misrouted_error(f"the resource is on {node}, not on {self._node_ctx.node}")
+        if not (number := self._member_id_of(node)):
             raise BlixardError(
                 Code.UNAVAILABLE,
                 f"the resource is on node {node}, which is no longer a member of the cluster",
             )
-        if why := why_unknown(seen, node):  # fail immediately instead of after a timeout
+        if why := unreachable_reason(seen, node):  # fail immediately instead of after a timeout
             raise BlixardError(
                 Code.UNAVAILABLE, f"the resource is on another node: {why}", field="node"
             )
         return number
 
 
-def _where(call: Call) -> Where:
+def _call_destination(call: Call) -> Routing:
     """Return where to run a call. WaitVm needs the VM's node only to read the console log."""
     if isinstance(call.request, r.WaitVmRequest) and not call.request.console_text:
-        return Where.HERE
+        return Routing.HERE
     return call.method.where
 
 
-def _vm_node(state: ClusterState, here: str, request: Any) -> str:
+def _vm_node(state: ClusterState, local_node: str, request: Any) -> str:
     vm = state.vm(request.name)
-    return here if vm is None else vm.node
+    return local_node if vm is None else vm.node
 
 
-def _image_node(state: ClusterState, here: str, request: Any) -> str:
+def _image_node(state: ClusterState, local_node: str, request: Any) -> str:
     """Return this node if it has the image or no node does; else prefer an undamaged replica."""
     image = state.images.get(f"{request.name}:{request.version}")
     holders = () if image is None else image.holders
-    if image is None or here in holders or not holders:
-        return here
+    if image is None or local_node in holders or not holders:
+        return local_node
     return min(holders, key=lambda node: (node in image.damaged_on, node))
 
 
-def _moved(message: str) -> BlixardError:
+def _misrouted_error(message: str) -> BlixardError:
     return BlixardError(Code.UNAVAILABLE, f"{message}: try again", retry_after=0.1)

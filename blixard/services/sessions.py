@@ -10,7 +10,7 @@ from typing import NamedTuple
 from blixard.aiokit.watermark import Watch
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
-from blixard.security.identity import check_good
+from blixard.security.identity import check_active
 from blixard.security.principal import Principal
 from blixard.state.cluster import ClusterState
 
@@ -31,10 +31,10 @@ class Sessions:
     def __init__(self, state: Callable[[], ClusterState], now_ms: Callable[[], int]) -> None:
         self._state = state
         self._now_ms = now_ms
-        self._limits: dict[asyncio.Timeout, Session] = {}
+        self._active: dict[asyncio.Timeout, Session] = {}
 
     @asynccontextmanager
-    async def limit(self, principal: Principal, vm: VmRecord | None = None) -> AsyncIterator[None]:
+    async def guard(self, principal: Principal, vm: VmRecord | None = None) -> AsyncIterator[None]:
         """Run the enclosed work for as long as the principal keeps its access.
 
         :raises BlixardError: UNAUTHENTICATED once the token is revoked or has expired; NOT_FOUND
@@ -44,45 +44,45 @@ class Sessions:
             yield
             return
         session = Session(principal, vm)
-        end = self._end(session)
+        end = self._deadline(session)
         if end is not None and end <= asyncio.get_running_loop().time():
-            raise self._over(session)  # a timeout would interrupt only work that suspends
+            raise self._session_ended_error(session)  # a timeout would interrupt only work that suspends
         limit = asyncio.timeout_at(end)
         try:
             async with limit:
-                self._limits[limit] = session
+                self._active[limit] = session
                 yield
         except TimeoutError as error:
             if not limit.expired():
                 raise
-            raise self._over(session) from error
+            raise self._session_ended_error(session) from error
         finally:
-            self._limits.pop(limit, None)
+            self._active.pop(limit, None)
 
-    async def follow(self, watch: Watch) -> None:
+    async def watch_revocations(self, watch: Watch) -> None:
         """Watch the state, and end sessions whose token is revoked or whose VM changes tenant."""
         tokens = self._state().tokens
-        async for _ in watch(self._minded):
+        async for _ in watch(self._watched):
             before, tokens = tokens, self._state().tokens
-            for limit, session in self._limits.items():
-                if (tokens is not before or self._lost(session)) and not limit.expired():
-                    limit.reschedule(self._end(session))
+            for limit, session in self._active.items():
+                if (tokens is not before or self._has_lost_vm_access(session)) and not limit.expired():
+                    limit.reschedule(self._deadline(session))
 
-    def _minded(self) -> tuple[object, ...]:
+    def _watched(self) -> tuple[object, ...]:
         state = self._state()
-        return (state.tokens, state.vms) if self._limits else (state.tokens,)
+        return (state.tokens, state.vms) if self._active else (state.tokens,)
 
-    def _lost(self, session: Session) -> bool:
+    def _has_lost_vm_access(self, session: Session) -> bool:
         """Return whether the session's VM now belongs to a tenant outside the caller's scope."""
         if session.vm is None or not session.principal.tenants:
             return False
         vm = self._state().vms.get(session.vm.uuid)
         return vm is not None and vm.owner not in session.principal.tenants
 
-    def _end(self, session: Session) -> float | None:
+    def _deadline(self, session: Session) -> float | None:
         """Return when a session ends, on the event loop's clock, or None if it never does."""
         now, record = asyncio.get_running_loop().time(), None
-        if not self._lost(session):
+        if not self._has_lost_vm_access(session):
             record = self._state().tokens.get(session.principal.token)
         if record is None or record.revoked:
             return now
@@ -90,14 +90,14 @@ class Sessions:
             return None
         return now + (record.expires_at_ms - self._now_ms()) / 1000
 
-    def _over(self, session: Session) -> BlixardError:
+    def _session_ended_error(self, session: Session) -> BlixardError:
         principal = session.principal
-        if session.vm is not None and self._lost(session):
+        if session.vm is not None and self._has_lost_vm_access(session):
             return BlixardError(Code.NOT_FOUND, f"there is no VM {session.vm.name} anymore")
         record = self._state().tokens.get(principal.token)
         if record is not None:
             try:
-                check_good(principal.kind, record, max(self._now_ms(), record.expires_at_ms))
+                check_active(principal.kind, record, max(self._now_ms(), record.expires_at_ms))
             except BlixardError as error:
                 return error
         return BlixardError(Code.UNAUTHENTICATED, f"{principal.describe()} is no longer valid")

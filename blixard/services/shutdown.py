@@ -9,29 +9,29 @@ from contextlib import asynccontextmanager
 from blixard.model.errors import BlixardError, Code
 
 
-class Stopping:
-    """Interrupts the work inside `limit` when `stop` is called. Other calls may finish."""
+class ShutdownSignal:
+    """Interrupts the work inside `interruptible` when `stop` is called. Other calls may finish."""
 
     def __init__(self) -> None:
-        self._limits: set[asyncio.Timeout] = set()
+        self._waits: set[asyncio.Timeout] = set()
         self._stopped = False
 
     def stop(self) -> None:
         """End all current and future waits with UNAVAILABLE."""
         self._stopped = True
         now = asyncio.get_running_loop().time()
-        for limit in self._limits:
+        for limit in self._waits:
             if limit.when() is None:
                 limit.reschedule(now)
 
     @asynccontextmanager
-    async def limit(self) -> AsyncIterator[None]:
+    async def interruptible(self) -> AsyncIterator[None]:
         """Enclose an open-ended wait. :raises BlixardError: UNAVAILABLE once the node stops."""
         now = asyncio.get_running_loop().time()
         limit = asyncio.timeout_at(now if self._stopped else None)
         try:
             async with limit:
-                self._limits.add(limit)
+                self._waits.add(limit)
                 yield
         except TimeoutError as error:
             if not limit.expired():
@@ -40,4 +40,4 @@ class Stopping:
                 Code.UNAVAILABLE, "this node is stopping", retry_after=1.0
             ) from error
         finally:
-            self._limits.discard(limit)
+            self._waits.discard(limit)

@@ -15,20 +15,20 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.security import identity, policy
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call, Dispatcher
-from blixard.services.base.ports import Moves
-from blixard.services.cluster.join import entered
-from blixard.services.pipeline import HEALTH
-from blixard.services.registry import check
+from blixard.services.base.ports import ClusterSwitch
+from blixard.services.cluster.join import join_unchecked
+from blixard.services.pipeline import HEALTH_METHOD
+from blixard.services.registry import validate_request
 
-_ENTER, _LEAVE = "NodeService/EnterCluster", "NodeService/LeaveCluster"
+_ENTER_METHOD, _LEAVE_METHOD = "NodeService/EnterCluster", "NodeService/LeaveCluster"
 
 
-class Front:
+class StartupGate:
     """The dispatcher that answers calls until `serve` installs the node's real dispatcher.
 
     :param reason: returns why the node is not ready.
-    :param stranded: returns whether the node awaits the state of a cluster that has admitted it.
-    :param moves: switches the node to another cluster.
+    :param is_awaiting_state: returns whether the node awaits the state of a cluster that has admitted it.
+    :param cluster_switch: switches the node to another cluster.
     :param user_name: returns the user name for a uid.
     """
 
@@ -36,87 +36,87 @@ class Front:
         self,
         *,
         reason: Callable[[], str],
-        stranded: Callable[[], bool],
-        moves: Moves,
+        is_awaiting_state: Callable[[], bool],
+        cluster_switch: ClusterSwitch,
         user_name: Callable[[int], str],
     ) -> None:
         self._reason = reason
-        self._stranded = stranded
-        self._moves = moves
+        self._is_awaiting_state = is_awaiting_state
+        self._cluster_switch = cluster_switch
         self._user_name = user_name
-        self._behind: Dispatcher | None = None
+        self._delegate: Dispatcher | None = None
 
     def serve(self, dispatcher: Dispatcher) -> None:
         """Delegate all further calls to `dispatcher`."""
-        self._behind = dispatcher
+        self._delegate = dispatcher
 
     async def unary(self, call: Call) -> Value:
         """As Dispatcher.unary."""
-        if self._behind is not None:
-            return await self._behind.unary(call)
-        if call.method.key == HEALTH:
+        if self._delegate is not None:
+            return await self._delegate.unary(call)
+        if call.method.key == HEALTH_METHOD:
             return r.HealthCheckReply(healthy=False, message=self._reason())
-        if call.method.key not in (_ENTER, _LEAVE) or not self._stranded():
-            raise self._not_ready()
+        if call.method.key not in (_ENTER_METHOD, _LEAVE_METHOD) or not self._is_awaiting_state():
+            raise self._not_ready_error()
         policy.check(call.principal, policy.Permission(call.method.permission))
-        check(call.request)
+        validate_request(call.request)
         if isinstance(call.request, r.EnterClusterRequest):
-            return await entered(self._moves, call.request)
-        await self._moves.leave()
+            return await join_unchecked(self._cluster_switch, call.request)
+        await self._cluster_switch.leave()
         return r.LeaveClusterReply()
 
     def stream(self, call: Call) -> AsyncIterator[Value]:
         """As Dispatcher.stream."""
-        if self._behind is None:
-            raise self._not_ready()
-        return self._behind.stream(call)
+        if self._delegate is None:
+            raise self._not_ready_error()
+        return self._delegate.stream(call)
 
     def unix_principal(self, uid: int | None) -> Principal:
         """As Dispatcher.unix_principal."""
-        if self._behind is not None:
-            return self._behind.unix_principal(uid)
+        if self._delegate is not None:
+            return self._delegate.unix_principal(uid)
         return identity.from_unix_peer(uid, "" if uid is None else self._user_name(uid))
 
-    def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
+    def authenticate(self, bearer: str, *, rate_limited: bool = True) -> Principal:
         """As Dispatcher.authenticate. Fails during startup, because tokens are in the state."""
-        if self._behind is None:
-            raise self._not_ready()
-        return self._behind.authenticate(bearer, counted=counted)
+        if self._delegate is None:
+            raise self._not_ready_error()
+        return self._delegate.authenticate(bearer, rate_limited=rate_limited)
 
-    def certified(self, certificate: bytes, *, counted: bool = True) -> Principal:
+    def authenticate_certificate(self, certificate: bytes, *, rate_limited: bool = True) -> Principal:
         """As Dispatcher.certified."""
-        if self._behind is None:
-            raise self._not_ready()
-        return self._behind.certified(certificate, counted=counted)
+        if self._delegate is None:
+            raise self._not_ready_error()
+        return self._delegate.authenticate_certificate(certificate, rate_limited=rate_limited)
 
-    def ticket(self, principal: Principal, method_key: str, name: str) -> str:
+    def issue_ticket(self, principal: Principal, method_key: str, name: str) -> str:
         """As Dispatcher.ticket."""
-        if self._behind is None:
-            raise self._not_ready()
-        return self._behind.ticket(principal, method_key, name)
+        if self._delegate is None:
+            raise self._not_ready_error()
+        return self._delegate.issue_ticket(principal, method_key, name)
 
-    def redeem(self, ticket: str, method_key: str, name: str) -> Principal:
+    def redeem_ticket(self, ticket: str, method_key: str, name: str) -> Principal:
         """As Dispatcher.redeem."""
-        if self._behind is None:
-            raise self._not_ready()
-        return self._behind.redeem(ticket, method_key, name)
+        if self._delegate is None:
+            raise self._not_ready_error()
+        return self._delegate.redeem_ticket(ticket, method_key, name)
 
-    def observe(self, wire: str, method_key: str, code: str) -> None:
+    def observe(self, transport: str, method_key: str, code: str) -> None:
         """As Dispatcher.observe."""
-        if self._behind is not None:
-            self._behind.observe(wire, method_key, code)
+        if self._delegate is not None:
+            self._delegate.observe(transport, method_key, code)
 
     def readiness(self) -> str:
         """As Dispatcher.readiness."""
-        return self._reason() if self._behind is None else self._behind.readiness()
+        return self._reason() if self._delegate is None else self._delegate.readiness()
 
     async def metrics_text(self, principal: Principal) -> bytes:
         """As Dispatcher.metrics_text."""
-        if self._behind is None:
-            raise self._not_ready()
-        return await self._behind.metrics_text(principal)
+        if self._delegate is None:
+            raise self._not_ready_error()
+        return await self._delegate.metrics_text(principal)
 
-    def _not_ready(self) -> BlixardError:
+    def _not_ready_error(self) -> BlixardError:
         return BlixardError(
             Code.UNAVAILABLE,
             f"not ready: {self._reason()}",

@@ -11,16 +11,16 @@ from msgspec.structs import replace
 from blixard.model.governing_requests import SetTenantQuotaRequest
 from blixard.model.tenant import DEFAULT, SHARED
 from blixard.schema.methods import BY_KEY, Effect, Kind
-from blixard.services.base.context import Request
+from blixard.services.base.context import CallContext
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 
-KNOWN_SHOWN = 5
+TENANTS_SHOWN = 5
 
 
-def minding_tenants(key: str, handle: Callable[..., Any]) -> Callable[..., Any]:
+def with_tenant_warnings(method_key: str, handle: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a handler to add the warning, if the method makes changes and can name a tenant."""
-    method = BY_KEY[key]
+    method = BY_KEY[method_key]
     fields = {"tenant", "tenants", "new_tenant"} & set(method.request.__struct_fields__)
     if (
         not fields
@@ -28,54 +28,54 @@ def minding_tenants(key: str, handle: Callable[..., Any]) -> Callable[..., Any]:
         or "warnings" not in method.reply.__struct_fields__
     ):
         return handle
-    return _stream(handle) if method.kind is Kind.SERVER_STREAM else _unary(handle)
+    return _wrap_stream(handle) if method.kind is Kind.SERVER_STREAM else _wrap_unary(handle)
 
 
-def warnings(ctx: Request) -> tuple[str, ...]:
+def new_tenant_warnings(ctx: CallContext) -> tuple[str, ...]:
     """Return a warning for each new tenant. Scoped callers can name only their own, so get none."""
     request: Any = ctx.call.request
     asked = {getattr(request, name, "") for name in ("tenant", "new_tenant")}
     asked |= set(getattr(request, "tenants", ()))
-    asked -= {"", DEFAULT, SHARED, quotas.EVERY}
+    asked -= {"", DEFAULT, SHARED, quotas.DEFAULT_QUOTA_TENANT}
     if not asked or ctx.call.principal.tenants:
         return ()
-    state, limits = ctx.core.state, isinstance(request, SetTenantQuotaRequest)
-    new = sorted(asked - quotas.tenants(state))
-    return tuple(_warning(state, name, "" if limits else _limited(state)) for name in new)
+    state, limits = ctx.node_ctx.state, isinstance(request, SetTenantQuotaRequest)
+    new = sorted(asked - quotas.known_tenants(state))
+    return tuple(_new_tenant_warning(state, name, "" if limits else _quota_note(state)) for name in new)
 
 
-def _limited(state: ClusterState) -> str:
-    return ", and has the default quota" if quotas.EVERY in state.quotas else ", and has no quota"
+def _quota_note(state: ClusterState) -> str:
+    return ", and has the default quota" if quotas.DEFAULT_QUOTA_TENANT in state.quotas else ", and has no quota"
 
 
-def _warning(state: ClusterState, name: str, limited: str) -> str:
-    known = sorted(quotas.tenants(state) - {DEFAULT, SHARED})
-    others = f" (existing tenants: {', '.join(known[:KNOWN_SHOWN])})" if known else ""
-    return f"tenant {name} is new{limited}{others}"
+def _new_tenant_warning(state: ClusterState, name: str, quota_note: str) -> str:
+    known = sorted(quotas.known_tenants(state) - {DEFAULT, SHARED})
+    others = f" (existing tenants: {', '.join(known[:TENANTS_SHOWN])})" if known else ""
+    return f"tenant {name} is new{quota_note}{others}"
 
 
-def _unary(handle: Callable[[Request, Any], Awaitable[Any]]) -> Callable[..., Any]:
-    async def minding(ctx: Request, request: Any) -> Any:
-        found = warnings(ctx)
+def _wrap_unary(handle: Callable[[CallContext, Any], Awaitable[Any]]) -> Callable[..., Any]:
+    async def wrapper(ctx: CallContext, request: Any) -> Any:
+        found = new_tenant_warnings(ctx)
         reply = await handle(ctx, request)
-        return _with(reply, found)
+        return _add_warnings(reply, found)
 
-    return minding
+    return wrapper
 
 
-def _stream(handle: Callable[[Request, Any], AsyncIterator[Any]]) -> Callable[..., Any]:
-    async def minding(ctx: Request, request: Any) -> AsyncGenerator[Any, None]:
-        found, items = warnings(ctx), handle(ctx, request)
+def _wrap_stream(handle: Callable[[CallContext, Any], AsyncIterator[Any]]) -> Callable[..., Any]:
+    async def wrapper(ctx: CallContext, request: Any) -> AsyncGenerator[Any, None]:
+        found, items = new_tenant_warnings(ctx), handle(ctx, request)
         assert isinstance(items, AsyncGenerator)
         async with aclosing(items):
             async for item in items:
                 made = getattr(item, "vm", None) or getattr(item, "image", None)
-                yield _with(item, found) if made else item
+                yield _add_warnings(item, found) if made else item
 
-    return minding
+    return wrapper
 
 
-def _with(reply: Any, found: tuple[str, ...]) -> Any:
+def _add_warnings(reply: Any, messages: tuple[str, ...]) -> Any:
     """Add the warnings to a reply, but only if the call changed something."""
     made = getattr(reply, "changed", True) and not getattr(reply, "needs_content", False)
-    return replace(reply, warnings=(*found, *reply.warnings)) if found and made else reply
+    return replace(reply, warnings=(*messages, *reply.warnings)) if messages and made else reply

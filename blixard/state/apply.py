@@ -15,13 +15,13 @@ from blixard.model.record import Outcome
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
-from blixard.state.images import usage as launches
+from blixard.state.images import usage as image_usage
 from blixard.state.nodes import members
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity, cordons
-from blixard.state.results import advanced, may_be_forgotten, recorded, with_result
+from blixard.state.results import advance_clock, may_be_evicted, find_outcome, with_result
 
-_NO_MEMBER = Outcome(
+_NOT_A_MEMBER = Outcome(
     code=Code.UNAVAILABLE,
     message="this node is not a member of the cluster: send the request to another node",
 )
@@ -30,7 +30,7 @@ node.
 """
 
 
-_FORGOTTEN = Outcome(
+_RESULT_EVICTED = Outcome(
     code=Code.FAILED_PRECONDITION,
     message=(
         "the result of this request ID is no longer stored, because a clock ran ahead: check "
@@ -40,7 +40,7 @@ _FORGOTTEN = Outcome(
 )
 
 
-class Applied(NamedTuple):
+class ApplyResult(NamedTuple):
     """The next state, and the outcome that is returned to the proposer."""
 
     state: ClusterState
@@ -51,7 +51,7 @@ class UnknownLevel(Exception):
     """A command has a feature level that this version does not support. The node must halt."""
 
 
-def apply(state: ClusterState, command: c.Command) -> Applied:
+def apply(state: ClusterState, command: c.Command) -> ApplyResult:
     """Apply `command` and return the next state and the outcome.
 
     :raises UnknownLevel: if the command's feature level is newer than this version supports.
@@ -61,31 +61,31 @@ def apply(state: ClusterState, command: c.Command) -> Applied:
             f"the log contains a command of feature level {command.level}, and this version "
             f"supports level {c.FEATURE_LEVEL}: install the version that the other nodes run"
         )
-    state = advanced(state, command)
+    state = advance_clock(state, command)
     if command.request_id:
-        known = recorded(state, command.request_id, command.digest)
+        known = find_outcome(state, command.request_id, command.digest)
         if known is not None:
-            return Applied(state, known)
-        if may_be_forgotten(state, command):
-            return Applied(state, _FORGOTTEN)
-    if members.is_stranger(state, command):
-        return Applied(state, _NO_MEMBER)
+            return ApplyResult(state, known)
+        if may_be_evicted(state, command):
+            return ApplyResult(state, _RESULT_EVICTED)
+    if members.is_from_non_member(state, command):
+        return ApplyResult(state, _NOT_A_MEMBER)
     try:
         if command.level >= c.TENANTS_LEVEL:
             quotas.check(state, command.body, command.level)
         if command.level >= c.PLACEMENT_LEVEL:
             cordons.check(state, command.body)
         row = COMMANDS[type(command.body)]
-        row.proposer(state, command, command.body)
+        row.check_proposer(state, command, command.body)
         after, key = row.rule(state, command, command.body)
         if command.level >= c.PLACEMENT_LEVEL:
             capacity.check(state, after, command.body)
         state = after
         if command.level >= c.PLACING_LEVEL:
-            state = launches.noted(state, command.body)
+            state = image_usage.record_launches(state, command.body)
         outcome = Outcome(key=key, memo=command.memo)
     except Refused as refused:
         outcome = refused.outcome
     if command.request_id and outcome.code is not Code.CONFLICT:
         state = with_result(state, command, outcome)
-    return Applied(state, outcome)
+    return ApplyResult(state, outcome)

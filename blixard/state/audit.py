@@ -9,10 +9,10 @@ from blixard.model import command as c
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import Code
 from blixard.model.record import Outcome
-from blixard.state import audit_descriptions as words
+from blixard.state import audit_descriptions
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
-from blixard.state.results import recorded
+from blixard.state.results import find_outcome
 
 OK = "ok"
 
@@ -27,10 +27,10 @@ def describe(
     same request ID.
     """
     body, with_tenant = command.body, command.level >= c.TELLING_LEVEL
-    about, details = COMMANDS[type(body)].about, COMMANDS[type(body)].details
+    about, details = COMMANDS[type(body)].audit_resource, COMMANDS[type(body)].audit_fields
     if not about or outcome.code is Code.CONFLICT:
         return None
-    if command.request_id and recorded(before, command.request_id, command.digest) is not None:
+    if command.request_id and find_outcome(before, command.request_id, command.digest) is not None:
         return None
     resource = about.format(body) if isinstance(about, str) else about(before, body)
     if not resource:
@@ -45,12 +45,12 @@ def describe(
         code=OK if outcome.code is None else outcome.code.value,
         request_id=command.request_id,
         node=command.proposer,
-        tenant=words.owner(before, command, resource) if with_tenant else "",
+        tenant=audit_descriptions.resource_owner(before, command, resource) if with_tenant else "",
         address=command.address or "",
     )
 
 
-def lost(state: ClusterState, first: int, last: int) -> AuditEvent:
+def gap_event(state: ClusterState, first: int, last: int) -> AuditEvent:
     """Return a placeholder for entries `first` to `last`, which a snapshot replaced unaudited."""
     return AuditEvent(
         at_ms=state.clock_ms, method="lost", resource=f"entries/{first}-{last}", code="unknown"

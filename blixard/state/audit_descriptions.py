@@ -17,16 +17,16 @@ from blixard.model.vm_backup_commands import NoteVmBackups
 from blixard.model.vm_fields import differing
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
-from blixard.state.vm.tenant_transfer import images_with
+from blixard.state.vm.tenant_transfer import transferred_images
 
 
-def vm(state: ClusterState, body: Any) -> str:
+def vm_resource(state: ClusterState, body: Any) -> str:
     """Return the resource name of the VM with the command's `uuid`."""
     record = state.vms.get(body.uuid)
     return f"vm/{body.uuid if record is None else record.name}"
 
 
-def copy(
+def image_replica_fields(
     state: ClusterState, command: c.Command, body: c.ReportImage | c.HoldImage
 ) -> tuple[str, ...]:
     """Return whether the node's image replica is damaged, repaired or complete."""
@@ -39,18 +39,18 @@ def copy(
     return ("copy=mended" if repaired else "copy=whole",)
 
 
-def image(state: ClusterState, body: Any) -> str:
+def image_resource(state: ClusterState, body: Any) -> str:
     """Return the resource name of the image with the command's `sha256`."""
     record = state.image_by_content(body.sha256)
     return f"image/{body.sha256 if record is None else record.key}"
 
 
-def nothing(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
+def no_fields(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
     """Return no fields, for commands that the resource name describes fully."""
     return ()
 
 
-def changed(before: ClusterState, command: c.Command, body: c.ChangeVm) -> tuple[str, ...]:
+def change_vm_fields(before: ClusterState, command: c.Command, body: c.ChangeVm) -> tuple[str, ...]:
     """Return the changed field names and any new platform, power state, name, home or tenant."""
     if (old := before.vms.get(body.uuid)) is None:
         return ()
@@ -58,36 +58,36 @@ def changed(before: ClusterState, command: c.Command, body: c.ChangeVm) -> tuple
     power = () if body.power is None else (f"power={body.power.value}",)
     name = (f"name={body.new_name}",) if body.new_name else ()
     platform = () if body.platform is UNSET else (f"platform={body.platform}",)
-    moved = () if body.tenant is UNSET else _moved(before, old, body, body.tenant)
+    moved = () if body.tenant is UNSET else _tenant_transfer_fields(before, old, body, body.tenant)
     home = () if body.home is UNSET else (f"home={body.home}",)
     return (*differ, *platform, *power, *name, *home, *moved)
 
 
-def _moved(before: ClusterState, old: VmRecord, body: c.ChangeVm, tenant: str) -> tuple[str, ...]:
+def _tenant_transfer_fields(before: ClusterState, old: VmRecord, body: c.ChangeVm, tenant: str) -> tuple[str, ...]:
     """Return the new tenant, and the volumes and images that are transferred with the VM."""
     vm = replace(old, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)
     vm = replace(vm, drivers_sha256=body.drivers_after(old))
     volumes = (f"volume={disk.volume}" for disk in vm.spec.disks)
-    images = (f"image={image.key}" for image in images_with(before, vm))
+    images = (f"image={image.key}" for image in transferred_images(before, vm))
     return (f"tenant={tenant}", *volumes, *images)
 
 
-def created(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
+def creation_fields(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
     """Mark a creation, because the same method may also change or delete the resource."""
     return ("created",) if command.level >= c.TELLING_LEVEL else ()
 
 
-def deleted(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
+def deletion_fields(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
     """Mark a deletion."""
     return ("deleted",) if command.level >= c.TELLING_LEVEL else ()
 
 
-def resized(before: ClusterState, command: c.Command, body: c.ChangeVolume) -> tuple[str, ...]:
+def resize_fields(before: ClusterState, command: c.Command, body: c.ChangeVolume) -> tuple[str, ...]:
     """Return the volume's new size."""
     return (f"size_mib={body.size_mib}",) if command.level >= c.TELLING_LEVEL else ()
 
 
-def put_image(before: ClusterState, command: c.Command, body: c.PutImage) -> tuple[str, ...]:
+def put_image_fields(before: ClusterState, command: c.Command, body: c.PutImage) -> tuple[str, ...]:
     """Mark a new image, or return the changes to an existing image."""
     if command.level < c.TELLING_LEVEL:
         return ()
@@ -98,26 +98,26 @@ def put_image(before: ClusterState, command: c.Command, body: c.PutImage) -> tup
     return (*metadata, *((f"tenant={body.image.owner}",) if moved else ()))
 
 
-def guest_access(
+def guest_access_fields(
     before: ClusterState, command: c.Command, body: c.NoteGuestAccess
 ) -> tuple[str, ...]:
     """Return the program that was run or the file that was accessed in the guest."""
     return (body.subject,)
 
 
-def snapshot(
+def snapshot_fields(
     before: ClusterState, command: c.Command, body: c.CreateVmSnapshot | c.DeleteVmSnapshot
 ) -> tuple[str, ...]:
     """Return the snapshot's name."""
     return (f"snapshot={body.name}",)
 
 
-def revert(before: ClusterState, command: c.Command, body: c.RevertVm) -> tuple[str, ...]:
+def revert_fields(before: ClusterState, command: c.Command, body: c.RevertVm) -> tuple[str, ...]:
     """Return the snapshot and the power state after the revert."""
     return (f"snapshot={body.snapshot}", f"power={body.power.value}")
 
 
-def token(before: ClusterState, command: c.Command, body: c.CreateToken) -> tuple[str, ...]:
+def create_token_fields(before: ClusterState, command: c.Command, body: c.CreateToken) -> tuple[str, ...]:
     """Return the token's name, role, tenants and lifetime.
 
     The state eventually drops the token, and audit records identify callers by the token's name.
@@ -129,38 +129,38 @@ def token(before: ClusterState, command: c.Command, body: c.CreateToken) -> tupl
     if command.level < c.TELLING_LEVEL:
         return found
     delegated = ("delegated",) if new.delegated is True else ()
-    return (*found, *_tenants(new), *delegated, _ends(new.created_at_ms, new.expires_at_ms))
+    return (*found, *_token_tenant_fields(new), *delegated, _ttl_field(new.created_at_ms, new.expires_at_ms))
 
 
-def revoked(before: ClusterState, command: c.Command, body: c.RevokeToken) -> tuple[str, ...]:
+def revoke_token_fields(before: ClusterState, command: c.Command, body: c.RevokeToken) -> tuple[str, ...]:
     """Return the revoked token's tenants and its name, which identifies its callers in the log."""
     old = before.tokens.get(body.id)
     if old is None or command.level < c.TELLING_LEVEL:
         return ()
-    tenants = _tenants(old) if command.level >= c.TEAMS_LEVEL else ()
+    tenants = _token_tenant_fields(old) if command.level >= c.TEAMS_LEVEL else ()
     return ("revoked", f"name={old.name}", *tenants)
 
 
-def _tenants(token: TokenRecord) -> tuple[str, ...]:
+def _token_tenant_fields(token: TokenRecord) -> tuple[str, ...]:
     """Return the tenants that the token may act for."""
     return () if token.tenants is UNSET else tuple(f"tenant={name}" for name in token.tenants)
 
 
-def enrolment(before: ClusterState, command: c.Command, body: c.CreateEnrolment) -> tuple[str, ...]:
+def enrolment_fields(before: ClusterState, command: c.Command, body: c.CreateEnrolment) -> tuple[str, ...]:
     """Return the enrolment token's role, number of uses and lifetime."""
     if command.level < c.TELLING_LEVEL:
         return ()
     new = body.enrolment
     uses = f"uses={new.uses_left}"
-    return (f"role={new.role.value}", uses, _ends(new.created_at_ms, new.expires_at_ms))
+    return (f"role={new.role.value}", uses, _ttl_field(new.created_at_ms, new.expires_at_ms))
 
 
-def policy(before: ClusterState, command: c.Command, body: c.PutPolicy) -> tuple[str, ...]:
+def policy_fields(before: ClusterState, command: c.Command, body: c.PutPolicy) -> tuple[str, ...]:
     """Return the complete new text of the policy."""
     return (f"text={body.policy.text}",) if command.level >= c.TELLING_LEVEL else ()
 
 
-def quota(before: ClusterState, command: c.Command, body: c.PutQuota) -> tuple[str, ...]:
+def quota_fields(before: ClusterState, command: c.Command, body: c.PutQuota) -> tuple[str, ...]:
     """Return the limits that changed, with their new values. 0 means unlimited."""
     if command.level < c.TELLING_LEVEL:
         return ()
@@ -171,45 +171,45 @@ def quota(before: ClusterState, command: c.Command, body: c.PutQuota) -> tuple[s
     return tuple(f"{name}={limit}" for name, limit in new.items() if limit != had[name])
 
 
-def admitted(before: ClusterState, command: c.Command, body: c.AdmitMember) -> tuple[str, ...]:
+def admit_member_fields(before: ClusterState, command: c.Command, body: c.AdmitMember) -> tuple[str, ...]:
     """Return the new member's role and ID, and the enrolment token that it used."""
     by = (f"enrolment={body.enrolment}",) if body.enrolment else ()
     return (f"role={body.member.role.value}", f"id={body.member.id}", *by)
 
 
-def member(before: ClusterState, command: c.Command, body: c.ChangeMember) -> tuple[str, ...]:
+def change_member_fields(before: ClusterState, command: c.Command, body: c.ChangeMember) -> tuple[str, ...]:
     """Return the new role, and a marker if the address changed."""
     role = () if body.role is None else (f"role={body.role.value}",)
     return role if body.address is None else (*role, "address")
 
 
-def removed(before: ClusterState, command: c.Command, body: c.RemoveMember) -> tuple[str, ...]:
+def remove_member_fields(before: ClusterState, command: c.Command, body: c.RemoveMember) -> tuple[str, ...]:
     """Return the member's ID, and a marker if data that only this node had was given up."""
     return (f"id={body.id}", *(("data_lost",) if body.data_lost else ()))
 
 
-def placing(before: ClusterState, command: c.Command, body: c.PlaceImage) -> tuple[str, ...]:
+def image_placement_fields(before: ClusterState, command: c.Command, body: c.PlaceImage) -> tuple[str, ...]:
     """Return the image's placement settings that changed."""
     return tuple(
-        f"{name}={_listed(getattr(body.after, name))}"
+        f"{name}={_format_value(getattr(body.after, name))}"
         for name in Placing.__struct_fields__
         if getattr(body.before, name) != getattr(body.after, name)
     )
 
 
-def image_rules(before: ClusterState, command: c.Command, body: c.SetImageRules) -> tuple[str, ...]:
+def image_rules_fields(before: ClusterState, command: c.Command, body: c.SetImageRules) -> tuple[str, ...]:
     """Return all image rules."""
     return tuple(f"{name}={value}" for name, value in asdict(body.rules).items())
 
 
-def platform(before: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[str, ...]:
+def platform_fields(before: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[str, ...]:
     """Return the CPU baseline's number, machine type and CPU models."""
     new = body.platform
     cpus = (f"cpu={cpu.model}" for cpu in new.cpus)
     return (f"number={new.number}", f"machine={new.machine}", *cpus)
 
 
-def operation(before: ClusterState, body: Any) -> str:
+def operation_resource(before: ClusterState, body: Any) -> str:
     """Return the resource name of an operation's VM, or '' for a step with no lasting effect."""
     found = before.operations.get(body.id)
     if isinstance(body, c.AdvanceOperation):
@@ -220,7 +220,7 @@ def operation(before: ClusterState, body: Any) -> str:
     return f"vm/{found.name}" if found is not None and single_vm else f"operation/{body.id}"
 
 
-def migration(before: ClusterState, command: c.Command, body: c.BeginMigration) -> tuple[str, ...]:
+def begin_migration_fields(before: ClusterState, command: c.Command, body: c.BeginMigration) -> tuple[str, ...]:
     """Return the migration's ID, source, target and method."""
     record = body.operation
     return (
@@ -231,17 +231,17 @@ def migration(before: ClusterState, command: c.Command, body: c.BeginMigration) 
     )
 
 
-def advanced(before: ClusterState, command: c.Command, body: c.AdvanceOperation) -> tuple[str, ...]:
+def advance_operation_fields(before: ClusterState, command: c.Command, body: c.AdvanceOperation) -> tuple[str, ...]:
     """Return the operation's new state. From COMPLETING on, the VM belongs to the target."""
     return (f"operation={body.id}", f"state={body.state.value}")
 
 
-def cancelled(before: ClusterState, command: c.Command, body: c.CancelOperation) -> tuple[str, ...]:
+def cancel_operation_fields(before: ClusterState, command: c.Command, body: c.CancelOperation) -> tuple[str, ...]:
     """Return the ID of the operation to cancel."""
     return (f"operation={body.id}", "cancelled")
 
 
-def host_is_off(
+def resolve_operation_fields(
     before: ClusterState, command: c.Command, body: c.ResolveOperation
 ) -> tuple[str, ...]:
     """Return the operation and the node whose host was confirmed to be off."""
@@ -249,19 +249,19 @@ def host_is_off(
     return (f"operation={body.id}", *(() if found is None else (f"host_is_off={found.source}",)))
 
 
-def placement_rules(
+def placement_rules_fields(
     before: ClusterState, command: c.Command, body: c.SetPlacementRules
 ) -> tuple[str, ...]:
     """Return all placement rules."""
     return tuple(f"{name}={value}" for name, value in asdict(body.rules).items())
 
 
-def cordoned(before: ClusterState, command: c.Command, body: c.CordonNode) -> tuple[str, ...]:
+def cordon_fields(before: ClusterState, command: c.Command, body: c.CordonNode) -> tuple[str, ...]:
     """Mark a cordon and return its reason."""
     return ("cordoned", *((f"reason={body.reason}",) if body.reason else ()))
 
 
-def uncordoned(before: ClusterState, command: c.Command, body: c.UncordonNode) -> tuple[str, ...]:
+def uncordon_fields(before: ClusterState, command: c.Command, body: c.UncordonNode) -> tuple[str, ...]:
     """Mark an uncordon and return the VMs that start as a result."""
     cordon = before.cordons.get(body.node)
     stopped = () if cordon is None or cordon.stopped is UNSET else cordon.stopped
@@ -269,13 +269,13 @@ def uncordoned(before: ClusterState, command: c.Command, body: c.UncordonNode) -
     return ("uncordoned", f"starts={','.join(names)}") if names else ("uncordoned",)
 
 
-def planned(before: ClusterState, body: c.BeginPlan) -> str:
+def begin_plan_resource(before: ClusterState, body: c.BeginPlan) -> str:
     """Return the node that is drained or gets its VMs back, or the resource of a rebalance."""
     node = body.operation.source or body.operation.target
     return f"node/{node}" if node else "cluster/balance"
 
 
-def plan(before: ClusterState, command: c.Command, body: c.BeginPlan) -> tuple[str, ...]:
+def begin_plan_fields(before: ClusterState, command: c.Command, body: c.BeginPlan) -> tuple[str, ...]:
     """Return the batch operation's ID, kind and number of VMs."""
     record = body.operation
     vms = 0 if record.plan is UNSET else len(record.plan.steps)
@@ -283,25 +283,25 @@ def plan(before: ClusterState, command: c.Command, body: c.BeginPlan) -> tuple[s
     return (*fields, "uncordoned") if body.uncordon else fields
 
 
-def plan_step(before: ClusterState, body: c.AdvancePlan) -> str:
+def advance_plan_resource(before: ClusterState, body: c.AdvancePlan) -> str:
     """Return the VM that a step starts or stops, or the operation if it has ended.
 
     Return '' for other steps, because migrations have their own audit records.
     """
-    if (step := _order(before, body)) is not None:
+    if (step := _power_step(before, body)) is not None:
         vm = before.vms.get(step.vm)
         return f"vm/{step.name if vm is None else vm.name}"
     return f"operation/{body.id}" if body.state in ENDED else ""
 
 
-def plan_state(before: ClusterState, command: c.Command, body: c.AdvancePlan) -> tuple[str, ...]:
+def advance_plan_fields(before: ClusterState, command: c.Command, body: c.AdvancePlan) -> tuple[str, ...]:
     """Return whether the step starts or stops its VM, or else the operation's final state."""
-    if (step := _order(before, body)) is not None:
+    if (step := _power_step(before, body)) is not None:
         return (f"operation={body.id}", step.way.value)
     return (f"state={body.state.value}",)
 
 
-def _order(before: ClusterState, body: c.AdvancePlan) -> StepRecord | None:
+def _power_step(before: ClusterState, body: c.AdvancePlan) -> StepRecord | None:
     """Return the step that begins to start or stop a VM. The leader begins one at a time."""
     record = before.operations.get(body.id)
     old = () if record is None or record.plan is UNSET else record.plan.steps
@@ -312,7 +312,7 @@ def _order(before: ClusterState, body: c.AdvancePlan) -> StepRecord | None:
     return None
 
 
-def owner(before: ClusterState, command: c.Command, resource: str) -> str:
+def resource_owner(before: ClusterState, command: c.Command, resource: str) -> str:
     """Return the tenant that owns the resource, or '' for a cluster-wide resource.
 
     For a transfer between tenants this is the previous owner. A field names the new owner.
@@ -342,9 +342,9 @@ def owner(before: ClusterState, command: c.Command, resource: str) -> str:
     return "" if found is None else found.owner
 
 
-def _ends(from_ms: int, to_ms: int) -> str:
+def _ttl_field(from_ms: int, to_ms: int) -> str:
     return f"ttl_seconds={(to_ms - from_ms) // 1000}" if to_ms else "ttl_seconds=never"
 
 
-def _listed(value: int | tuple[str, ...]) -> str:
+def _format_value(value: int | tuple[str, ...]) -> str:
     return str(value) if isinstance(value, int) else ",".join(value)

@@ -29,10 +29,10 @@ from blixard.model.record import (
 from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
-from blixard.state.indexes.affinity_groups import Groups
+from blixard.state.indexes.affinity_groups import GroupIndex
 from blixard.state.indexes.changed_vms import VmWrites
 from blixard.state.indexes.node_load import Load
-from blixard.state.indexes.node_usage import Fullness
+from blixard.state.indexes.node_usage import MemoryUsageIndex
 
 LEVEL_BEFORE_MEMBERS = 2
 """The feature level of a cluster whose log does not record a level."""
@@ -55,13 +55,13 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         indexes, which are rebuilt when a snapshot is loaded:
 
     - `vm_names`: the UUID of each VM by name.
-    - `residents`: the UUIDs of each node's VMs.
-    - `holdings`: the UUIDs of the VMs that have a replica on each node.
+    - `vms_by_node`: the UUIDs of each node's VMs.
+    - `replicas_by_node`: the UUIDs of the VMs that have a replica on each node.
     - `clones`: the UUID of a clone whose disk is not copied yet -> the UUID of its source.
     - `loads`: the CPUs and memory that guests use on each node.
     - `macs`: see :mod:`blixard.state.indexes.macs`.
     - `addresses`: see :mod:`blixard.state.vm.addresses`.
-    - `fullness`: see :mod:`blixard.state.indexes.node_usage`.
+    - `memory_usage`: see :mod:`blixard.state.indexes.node_usage`.
     - `groups`: see :mod:`blixard.state.indexes.affinity_groups`.
 
     `level` is the active feature level, in which commands are written. `members` is the desired
@@ -81,8 +81,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     vms: HashTrieMap[str, VmRecord] = HashTrieMap()
     vm_writes: VmWrites = VmWrites()
     vm_names: HashTrieMap[str, str] = HashTrieMap()
-    residents: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
-    holdings: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
+    vms_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
+    replicas_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     images: HashTrieMap[str, ImageRecord] = HashTrieMap()
     tokens: HashTrieMap[str, TokenRecord] = HashTrieMap()
     results: HashTrieMap[str, ResultRecord] = HashTrieMap()
@@ -94,8 +94,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     addresses: HashTrieMap[str, tuple[str, ...]] = HashTrieMap()
     clones: HashTrieMap[str, str] = HashTrieMap()
     loads: HashTrieMap[str, Load] = HashTrieMap()
-    groups: Groups = HashTrieMap()
-    fullness: Fullness = Fullness()
+    groups: GroupIndex = HashTrieMap()
+    memory_usage: MemoryUsageIndex = MemoryUsageIndex()
     volumes: HashTrieMap[str, VolumeRecord] = HashTrieMap()
     level: int = LEVEL_BEFORE_MEMBERS
     members: HashTrieMap[str, MemberRecord] = HashTrieMap()
@@ -125,20 +125,20 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         uuid = self.vm_names.get(name)
         return None if uuid is None else self.vms.get(uuid)
 
-    def vms_seen(self) -> Iterable[VmRecord]:
+    def visible_vms(self) -> Iterable[VmRecord]:
         """Return the VMs that are visible in this state. Only a scoped state hides any."""
         return self.vms.values()
 
     def vms_on(self, node: str) -> list[VmRecord]:
         """Return the VMs of a node, without scanning the VMs of other nodes."""
-        return [self.vms[uuid] for uuid in self.residents.get(node, ())]
+        return [self.vms[uuid] for uuid in self.vms_by_node.get(node, ())]
 
-    def vm_of_mac(self, mac: str) -> VmRecord | None:
+    def vm_by_mac(self, mac: str) -> VmRecord | None:
         """Return the VM that has an interface with this MAC address."""
         uuids = self.macs.get(mac)
         return None if uuids is None else self.vms.get(uuids[0])
 
-    def vm_of_address(self, address: str) -> VmRecord | None:
+    def vm_by_address(self, address: str) -> VmRecord | None:
         """Return the VM with this address on the `nat` network; any of them if there are
         several.
         """
@@ -147,7 +147,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     def vms_sorted(self) -> list[VmRecord]:
         """Return the visible VMs, sorted by name."""
-        return sorted(self.vms_seen(), key=lambda vm: vm.name)
+        return sorted(self.visible_vms(), key=lambda vm: vm.name)
 
     def images_sorted(self) -> list[ImageRecord]:
         """Return all images, sorted by name, creation time and version."""
@@ -166,10 +166,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     def image_by_content(self, sha256: str) -> ImageRecord | None:
         """Return the oldest image record with that SHA-256."""
-        found = self.images_of_content(sha256)
+        found = self.images_by_content(sha256)
         return found[0] if found else None
 
-    def images_of_content(self, sha256: str) -> list[ImageRecord]:
+    def images_by_content(self, sha256: str) -> list[ImageRecord]:
         """Return the image records with that SHA-256, oldest first."""
         return [image for image in self.images_sorted() if image.sha256 == sha256]
 
@@ -178,12 +178,12 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         sealed = (vm.sealed_user_data for vm in self.vms.values())
         return frozenset(secret.key_id for secret in sealed if secret is not msgspec.UNSET)
 
-    def users_of(self, sha256: str) -> list[VmRecord]:
+    def vms_using_image(self, sha256: str) -> list[VmRecord]:
         """Return the VMs that need the image content (see `VmRecord.images`), sorted by name."""
-        found = [vm for vm in self.vms_seen() if any(sha256 == needed for _, needed in vm.images)]
+        found = [vm for vm in self.visible_vms() if any(sha256 == needed for _, needed in vm.images)]
         return sorted(found, key=lambda vm: vm.name)
 
-    def volume_holders(self) -> dict[str, VmRecord]:
+    def vms_by_volume(self) -> dict[str, VmRecord]:
         """Return the VM that holds each attached or still detaching volume, by volume name."""
         found = {disk.volume: vm for vm in self.vms.values() for disk in vm.spec.disks}
         for vm in self.vms.values():
@@ -191,9 +191,9 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
                 found |= dict.fromkeys(vm.detaching, vm)
         return found
 
-    def volume_holder(self, name: str) -> VmRecord | None:
+    def vm_by_volume(self, name: str) -> VmRecord | None:
         """Return the VM that the volume is attached to or still detaching from."""
-        return self.volume_holders().get(name)
+        return self.vms_by_volume().get(name)
 
     def volumes_sorted(self) -> list[VolumeRecord]:
         """Return all volumes, sorted by name."""
@@ -209,9 +209,9 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         """Return all members, sorted by name."""
         return sorted(self.members.values(), key=lambda member: member.name)
 
-    def member_of(self, number: int) -> MemberRecord | None:
+    def member_by_id(self, member_id: int) -> MemberRecord | None:
         """Return the member with that ID."""
-        return next((member for member in self.members.values() if member.id == number), None)
+        return next((member for member in self.members.values() if member.id == member_id), None)
 
     def voters(self) -> list[MemberRecord]:
         """Return the members whose desired role is voter, sorted by name."""

@@ -37,7 +37,7 @@ from blixard.state.tables import vms as vm_table
 T = TypeVar("T")
 
 FORMAT = 1
-PIECE_RECORDS = 100
+RECORDS_PER_PART = 100
 
 
 class Snapshot(Value, frozen=True):
@@ -96,22 +96,22 @@ _record_decoders: dict[str, msgspec.msgpack.Decoder[Any]] = {
 
 def encode(state: ClusterState) -> bytes:
     """Return the snapshot of a state, encoded as msgpack."""
-    return b"".join(pieces(state))
+    return b"".join(encode_parts(state))
 
 
-def pieces(state: ClusterState) -> Iterator[bytes]:
+def encode_parts(state: ClusterState) -> Iterator[bytes]:
     """Yield the same bytes as `encode`, in lazily encoded pieces.
 
     The encoder holds the GIL, so encoding 100,000 records in one call would delay heartbeats.
     """
-    yield from _in_pieces(
+    yield from _encode_incrementally(
         Snapshot(
             format=FORMAT,
             cluster_id=state.cluster_id,
             result_window_ms=state.result_window_ms,
             clock_ms=state.clock_ms,
             nodes=sorted(state.nodes.values(), key=lambda node: node.name),
-            vms=sorted(_one_by_one(state.vms.values()), key=lambda vm: vm.uuid),
+            vms=sorted(_interruptible_list(state.vms.values()), key=lambda vm: vm.uuid),
             images=sorted(state.images.values(), key=lambda image: image.key),
             tokens=sorted(state.tokens.values(), key=lambda token: token.id),
             results=[state.results[request_id] for request_id in state.result_order],
@@ -142,36 +142,36 @@ def pieces(state: ClusterState) -> Iterator[bytes]:
     )
 
 
-def _one_by_one(records: Iterable[T]) -> list[T]:
+def _interruptible_list(records: Iterable[T]) -> list[T]:
     """Return ``list(records)``, but let other threads run between items, unlike ``list()``."""
     return [record for record in records]  # noqa: C416
 
 
-def _in_pieces(snapshot: Snapshot) -> Iterator[bytes]:
-    """Yield the msgpack encoding of ``snapshot``, PIECE_RECORDS records at a time."""
+def _encode_incrementally(snapshot: Snapshot) -> Iterator[bytes]:
+    """Yield the msgpack encoding of ``snapshot``, RECORDS_PER_PART records at a time."""
     fields = [
         (name, value)
         for name in Snapshot.__struct_fields__
         if (value := getattr(snapshot, name)) is not UNSET
     ]
-    yield _head(0x80, 0xDE, len(fields))
+    yield _container_header(0x80, 0xDE, len(fields))
     for name, value in fields:
         yield _encoder.encode(name)
         if isinstance(value, list):
-            yield _head(0x90, 0xDC, len(value))
-            for start in range(0, len(value), PIECE_RECORDS):
-                piece = value[start : start + PIECE_RECORDS]
+            yield _container_header(0x90, 0xDC, len(value))
+            for start in range(0, len(value), RECORDS_PER_PART):
+                piece = value[start : start + RECORDS_PER_PART]
                 if name == "vms":
                     piece = [stored(vm) for vm in piece]
-                yield _encoder.encode(piece)[len(_head(0x90, 0xDC, len(piece))) :]
+                yield _encoder.encode(piece)[len(_container_header(0x90, 0xDC, len(piece))) :]
         else:
             yield _encoder.encode(value)
 
 
-def _head(short: int, tag: int, count: int) -> bytes:
+def _container_header(fix_tag: int, tag: int, count: int) -> bytes:
     """Return the msgpack header of an array or map with `count` items."""
     if count < 16:
-        return bytes((short | count,))
+        return bytes((fix_tag | count,))
     if count < 1 << 16:
         return bytes((tag,)) + count.to_bytes(2, "big")
     return bytes((tag + 1,)) + count.to_bytes(4, "big")
@@ -182,7 +182,7 @@ def decode(data: bytes) -> ClusterState:
 
     :raises ValueError: if the bytes are not a snapshot, or have a newer format or feature level.
     """
-    snapshot = _out_of_pieces(data)
+    snapshot = _decode_incrementally(data)
     if snapshot.format != FORMAT:
         raise ValueError(
             f"snapshot format {snapshot.format} is from a newer version; this version reads "
@@ -222,12 +222,12 @@ def decode(data: bytes) -> ClusterState:
         wrong_clocks=HashTrieSet(snapshot.wrong_clocks or ()),
         old_disks=HashTrieMap({record.id: record for record in snapshot.old_disks or ()}),
         schedules=HashTrieMap({record.name: record for record in snapshot.schedules or ()}),
-        runs=schedules.indexed(snapshot.runs or ()),
+        runs=schedules.index_runs(snapshot.runs or ()),
     )
-    return vm_table.filled(state, snapshot.vms)
+    return vm_table.with_all_vms(state, snapshot.vms)
 
 
-def _out_of_pieces(data: bytes) -> Snapshot:
+def _decode_incrementally(data: bytes) -> Snapshot:
     """Decode a `Snapshot` record by record, because a single call would block other threads."""
     fields: dict[str, Any] = {}
     for name, encoded in _fields_decoder.decode(data).items():

@@ -15,166 +15,166 @@ from blixard.model import vm_recovery as recovery
 from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
-from blixard.state import audit_descriptions as words
+from blixard.state import audit_descriptions
 from blixard.state import failover, feature_levels, liveness
 from blixard.state.access import policies, quotas, tokens
-from blixard.state.backup import imports as archives
+from blixard.state.backup import imports
 from blixard.state.backup import restores, schedules
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
 from blixard.state.images import replicas
-from blixard.state.migration import drain as plans
+from blixard.state.migration import drain as drain_rules
 from blixard.state.migration import operations
 from blixard.state.nodes import clock_skew, enrolments, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.replication import old_disks, split_brains
-from blixard.state.replication import replicas as standbys
+from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import addresses, clones, disk_damage, permits, snapshots, volumes
 from blixard.state.vm import lifecycle as vms
 
 
-def _any_member(state: ClusterState, command: c.Command, body: object) -> None:
+def _allow_any_proposer(state: ClusterState, command: c.Command, body: object) -> None:
     """Allow any node to propose the command, for a caller or on its own behalf."""
 
 
-class Row(NamedTuple):
+class CommandSpec(NamedTuple):
     """The rule, audit description and restrictions of one command type.
 
-    `rule` returns the next state and the key of the affected record. `about` names the resource for
-    the audit log. If `about` is empty the command is not audited, which suits observations such as
-    a node's reports on its guests or the leader's reports on nodes. `details` returns the audit
-    record's fields. `proposer` refuses nodes that may not propose the command. `level` is the
+    `rule` returns the next state and the key of the affected record. `audit_resource` names the resource for
+    the audit log. If `audit_resource` is empty the command is not audited, which suits observations such as
+    a node's reports on its guests or the leader's reports on nodes. `audit_fields` returns the audit
+    record's fields. `check_proposer` refuses nodes that may not propose the command. `level` is the
     feature level that a node must support to read the command.
     """
 
     rule: Callable[[ClusterState, c.Command, Any], tuple[ClusterState, str]]
-    about: str | Callable[[ClusterState, Any], str]
-    details: Callable[[ClusterState, c.Command, Any], tuple[str, ...]] = words.nothing
-    proposer: Callable[[ClusterState, c.Command, Any], None] = _any_member
+    audit_resource: str | Callable[[ClusterState, Any], str]
+    audit_fields: Callable[[ClusterState, c.Command, Any], tuple[str, ...]] = audit_descriptions.no_fields
+    check_proposer: Callable[[ClusterState, c.Command, Any], None] = _allow_any_proposer
     level: int = 1
 
 
-COMMANDS: Mapping[type, Row] = {
-    c.Initialise: Row(nodes.initialise, "cluster/{0.cluster_id}"),
-    c.PutNode: Row(nodes.put, "node/{0.node.name}", proposer=nodes.itself),
-    c.CreateVm: Row(vms.create, "vm/{0.vm.name}", words.created),
-    c.ChangeVm: Row(vms.change, words.vm, words.changed),
-    c.DeleteVm: Row(vms.delete, words.vm, words.deleted),
-    c.RemoveVm: Row(vms.remove, words.vm, proposer=permits.its_node),
-    c.ReportVm: Row(vms.report, "", proposer=permits.its_node),
-    c.PutImage: Row(images.put, "image/{0.image.key}", words.put_image, proposer=images.its_holder),
-    c.DropImage: Row(images.drop, "image/{0.name}:{0.version}", words.deleted),
-    c.CreateToken: Row(tokens.create, "token/{0.token.id}", words.token),
-    c.RevokeToken: Row(tokens.revoke, "token/{0.id}", words.revoked),
-    c.SealVm: Row(vms.seal, words.vm, proposer=permits.its_node),
-    c.ReportImage: Row(images.report, words.image, words.copy, proposer=images.holder),
-    c.NoteGuestAccess: Row(
-        vms.note_guest_access, words.vm, words.guest_access, proposer=permits.its_node
+COMMANDS: Mapping[type, CommandSpec] = {
+    c.Initialise: CommandSpec(nodes.initialise, "cluster/{0.cluster_id}"),
+    c.PutNode: CommandSpec(nodes.put, "node/{0.node.name}", check_proposer=nodes.check_proposer),
+    c.CreateVm: CommandSpec(vms.create, "vm/{0.vm.name}", audit_descriptions.creation_fields),
+    c.ChangeVm: CommandSpec(vms.change, audit_descriptions.vm_resource, audit_descriptions.change_vm_fields),
+    c.DeleteVm: CommandSpec(vms.delete, audit_descriptions.vm_resource, audit_descriptions.deletion_fields),
+    c.RemoveVm: CommandSpec(vms.remove, audit_descriptions.vm_resource, check_proposer=permits.check_proposer),
+    c.ReportVm: CommandSpec(vms.report, "", check_proposer=permits.check_proposer),
+    c.PutImage: CommandSpec(images.put, "image/{0.image.key}", audit_descriptions.put_image_fields, check_proposer=images.check_importing_proposer),
+    c.DropImage: CommandSpec(images.drop, "image/{0.name}:{0.version}", audit_descriptions.deletion_fields),
+    c.CreateToken: CommandSpec(tokens.create, "token/{0.token.id}", audit_descriptions.create_token_fields),
+    c.RevokeToken: CommandSpec(tokens.revoke, "token/{0.id}", audit_descriptions.revoke_token_fields),
+    c.SealVm: CommandSpec(vms.encrypt_user_data, audit_descriptions.vm_resource, check_proposer=permits.check_proposer),
+    c.ReportImage: CommandSpec(images.report, audit_descriptions.image_resource, audit_descriptions.image_replica_fields, check_proposer=images.check_replica_proposer),
+    c.NoteGuestAccess: CommandSpec(
+        vms.audit_guest_access, audit_descriptions.vm_resource, audit_descriptions.guest_access_fields, check_proposer=permits.check_proposer
     ),
-    c.CreateVmSnapshot: Row(snapshots.create, words.vm, words.snapshot),
-    c.DeleteVmSnapshot: Row(snapshots.delete, words.vm, words.snapshot),
-    c.RevertVm: Row(snapshots.revert, words.vm, words.revert),
-    c.ReportVmSnapshot: Row(snapshots.report, "", proposer=permits.its_node),
-    c.CreateVolume: Row(volumes.create, "volume/{0.volume.name}", words.created),
-    c.ChangeVolume: Row(volumes.change, "volume/{0.name}", words.resized),
-    c.DeleteVolume: Row(volumes.delete, "volume/{0.name}", words.deleted),
-    c.RemoveVolume: Row(volumes.remove, "volume/{0.name}", proposer=volumes.its_node),
-    c.ReportVolume: Row(volumes.report, "", proposer=volumes.its_node),
-    c.ReleaseVolumes: Row(volumes.release, words.vm, proposer=permits.its_node),
-    c.CloneMade: Row(clones.made, words.vm, proposer=permits.its_node),
-    c.ImportVm: Row(
-        archives.import_vm, "vm/{0.vm.name}", archives.arrival, proposer=images.its_holder
+    c.CreateVmSnapshot: CommandSpec(snapshots.create, audit_descriptions.vm_resource, audit_descriptions.snapshot_fields),
+    c.DeleteVmSnapshot: CommandSpec(snapshots.delete, audit_descriptions.vm_resource, audit_descriptions.snapshot_fields),
+    c.RevertVm: CommandSpec(snapshots.revert, audit_descriptions.vm_resource, audit_descriptions.revert_fields),
+    c.ReportVmSnapshot: CommandSpec(snapshots.report, "", check_proposer=permits.check_proposer),
+    c.CreateVolume: CommandSpec(volumes.create, "volume/{0.volume.name}", audit_descriptions.creation_fields),
+    c.ChangeVolume: CommandSpec(volumes.change, "volume/{0.name}", audit_descriptions.resize_fields),
+    c.DeleteVolume: CommandSpec(volumes.delete, "volume/{0.name}", audit_descriptions.deletion_fields),
+    c.RemoveVolume: CommandSpec(volumes.remove, "volume/{0.name}", check_proposer=volumes.check_proposer),
+    c.ReportVolume: CommandSpec(volumes.report, "", check_proposer=volumes.check_proposer),
+    c.ReleaseVolumes: CommandSpec(volumes.release, audit_descriptions.vm_resource, check_proposer=permits.check_proposer),
+    c.CloneMade: CommandSpec(clones.finish_clone, audit_descriptions.vm_resource, check_proposer=permits.check_proposer),
+    c.ImportVm: CommandSpec(
+        imports.import_vm, "vm/{0.vm.name}", imports.audit_fields, check_proposer=images.check_importing_proposer
     ),
-    NoteVmBackups: Row(restores.note, restores.about, restores.noted, level=BACKUPS_LEVEL),
-    VmRestored: Row(restores.restored, "", proposer=permits.its_node, level=BACKUPS_LEVEL),
-    c.CreateEnrolment: Row(enrolments.create, "enrolment/{0.enrolment.id}", words.enrolment),
-    c.RevokeEnrolment: Row(enrolments.revoke, "enrolment/{0.id}"),
-    c.AdmitMember: Row(members.admit, "member/{0.member.name}", words.admitted),
-    c.ChangeMember: Row(members.change, "member/{0.name}", words.member),
-    c.RemoveMember: Row(members.remove, "member/{0.name}", words.removed),
-    c.ActivateLevel: Row(feature_levels.activate, "level/{0.level}"),
-    c.PutPolicy: Row(policies.put, "policy/{0.policy.name}", words.policy, level=c.TENANTS_LEVEL),
-    c.DropPolicy: Row(policies.drop, "policy/{0.name}", words.deleted, level=c.TENANTS_LEVEL),
-    c.PutQuota: Row(quotas.put, "quota/{0.quota.tenant}", words.quota, level=c.TENANTS_LEVEL),
-    c.DropQuota: Row(quotas.drop, "quota/{0.tenant}", words.deleted, level=c.TENANTS_LEVEL),
-    s.PutSchedule: Row(
-        schedules.put, "schedule/{0.spec.name}", schedules.changed, level=s.SCHEDULES_LEVEL
+    NoteVmBackups: CommandSpec(restores.audit_only, restores.audit_resource, restores.audit_fields, level=BACKUPS_LEVEL),
+    VmRestored: CommandSpec(restores.finish_restore, "", check_proposer=permits.check_proposer, level=BACKUPS_LEVEL),
+    c.CreateEnrolment: CommandSpec(enrolments.create, "enrolment/{0.enrolment.id}", audit_descriptions.enrolment_fields),
+    c.RevokeEnrolment: CommandSpec(enrolments.revoke, "enrolment/{0.id}"),
+    c.AdmitMember: CommandSpec(members.admit, "member/{0.member.name}", audit_descriptions.admit_member_fields),
+    c.ChangeMember: CommandSpec(members.change, "member/{0.name}", audit_descriptions.change_member_fields),
+    c.RemoveMember: CommandSpec(members.remove, "member/{0.name}", audit_descriptions.remove_member_fields),
+    c.ActivateLevel: CommandSpec(feature_levels.activate, "level/{0.level}"),
+    c.PutPolicy: CommandSpec(policies.put, "policy/{0.policy.name}", audit_descriptions.policy_fields, level=c.TENANTS_LEVEL),
+    c.DropPolicy: CommandSpec(policies.drop, "policy/{0.name}", audit_descriptions.deletion_fields, level=c.TENANTS_LEVEL),
+    c.PutQuota: CommandSpec(quotas.put, "quota/{0.quota.tenant}", audit_descriptions.quota_fields, level=c.TENANTS_LEVEL),
+    c.DropQuota: CommandSpec(quotas.drop, "quota/{0.tenant}", audit_descriptions.deletion_fields, level=c.TENANTS_LEVEL),
+    s.PutSchedule: CommandSpec(
+        schedules.put, "schedule/{0.spec.name}", schedules.put_audit_fields, level=s.SCHEDULES_LEVEL
     ),
-    s.DropSchedule: Row(
-        schedules.drop, "schedule/{0.name}", words.deleted, level=s.SCHEDULES_LEVEL
+    s.DropSchedule: CommandSpec(
+        schedules.drop, "schedule/{0.name}", audit_descriptions.deletion_fields, level=s.SCHEDULES_LEVEL
     ),
-    s.BeginRun: Row(schedules.begin, "", proposer=permits.its_node, level=s.SCHEDULES_LEVEL),
-    s.EndRun: Row(
-        schedules.end, words.vm, schedules.ended, permits.its_node, level=s.SCHEDULES_LEVEL
+    s.BeginRun: CommandSpec(schedules.begin_run, "", check_proposer=permits.check_proposer, level=s.SCHEDULES_LEVEL),
+    s.EndRun: CommandSpec(
+        schedules.end_run, audit_descriptions.vm_resource, schedules.end_run_audit_fields, permits.check_proposer, level=s.SCHEDULES_LEVEL
     ),
-    c.PlaceImage: Row(
-        replicas.place, "image/{0.name}:{0.version}", words.placing, level=c.PLACING_LEVEL
+    c.PlaceImage: CommandSpec(
+        replicas.set_placement, "image/{0.name}:{0.version}", audit_descriptions.image_placement_fields, level=c.PLACING_LEVEL
     ),
-    c.HoldImage: Row(
-        replicas.hold, words.image, words.copy, proposer=images.holder, level=c.PLACING_LEVEL
+    c.HoldImage: CommandSpec(
+        replicas.add_replica, audit_descriptions.image_resource, audit_descriptions.image_replica_fields, check_proposer=images.check_replica_proposer, level=c.PLACING_LEVEL
     ),
-    c.DropReplica: Row(replicas.drop, words.image, proposer=images.holder, level=c.PLACING_LEVEL),
-    c.SetImageRules: Row(
-        replicas.set_rules, "cluster/images", words.image_rules, level=c.PLACING_LEVEL
+    c.DropReplica: CommandSpec(replicas.drop, audit_descriptions.image_resource, check_proposer=images.check_replica_proposer, level=c.PLACING_LEVEL),
+    c.SetImageRules: CommandSpec(
+        replicas.set_rules, "cluster/images", audit_descriptions.image_rules_fields, level=c.PLACING_LEVEL
     ),
-    c.NoteSilence: Row(liveness.note, "", level=c.SILENCE_LEVEL),
-    c.ReportClock: Row(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
-    c.PutPlatform: Row(platforms.put, "cluster/platform", words.platform, level=c.PLATFORM_LEVEL),
-    c.GiveAddresses: Row(addresses.give, "", proposer=permits.its_node, level=c.ADDRESSES_LEVEL),
-    c.BeginMigration: Row(
-        operations.begin, "vm/{0.operation.name}", words.migration, level=c.MOVING_LEVEL
+    c.NoteSilence: CommandSpec(liveness.record_liveness, "", level=c.SILENCE_LEVEL),
+    c.ReportClock: CommandSpec(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
+    c.PutPlatform: CommandSpec(platforms.put, "cluster/platform", audit_descriptions.platform_fields, level=c.PLATFORM_LEVEL),
+    c.GiveAddresses: CommandSpec(addresses.assign, "", check_proposer=permits.check_proposer, level=c.ADDRESSES_LEVEL),
+    c.BeginMigration: CommandSpec(
+        operations.begin, "vm/{0.operation.name}", audit_descriptions.begin_migration_fields, level=c.MOVING_LEVEL
     ),
-    c.AdvanceOperation: Row(
+    c.AdvanceOperation: CommandSpec(
         operations.advance,
-        words.operation,
-        words.advanced,
-        proposer=operations.who_takes_part,
+        audit_descriptions.operation_resource,
+        audit_descriptions.advance_operation_fields,
+        check_proposer=operations.check_participant_proposer,
         level=c.MOVING_LEVEL,
     ),
-    c.CancelOperation: Row(
-        operations.cancel, words.operation, words.cancelled, level=c.MOVING_LEVEL
+    c.CancelOperation: CommandSpec(
+        operations.cancel, audit_descriptions.operation_resource, audit_descriptions.cancel_operation_fields, level=c.MOVING_LEVEL
     ),
-    c.ResolveOperation: Row(
-        operations.resolve, words.operation, words.host_is_off, level=c.MOVING_LEVEL
+    c.ResolveOperation: CommandSpec(
+        operations.resolve, audit_descriptions.operation_resource, audit_descriptions.resolve_operation_fields, level=c.MOVING_LEVEL
     ),
-    c.ExpireOperation: Row(
-        operations.expire, words.operation, operations.expired, level=c.INTEGRITY_LEVEL
+    c.ExpireOperation: CommandSpec(
+        operations.expire, audit_descriptions.operation_resource, operations.expire_audit_fields, level=c.INTEGRITY_LEVEL
     ),
-    c.TidyOperation: Row(operations.tidy, "", proposer=operations.itself, level=c.MOVING_LEVEL),
-    c.SetPlacementRules: Row(
-        capacity.set_rules, "cluster/placement", words.placement_rules, level=c.PLACEMENT_LEVEL
+    c.TidyOperation: CommandSpec(operations.record_cleanup, "", check_proposer=operations.check_cleanup_proposer, level=c.MOVING_LEVEL),
+    c.SetPlacementRules: CommandSpec(
+        capacity.set_rules, "cluster/placement", audit_descriptions.placement_rules_fields, level=c.PLACEMENT_LEVEL
     ),
-    c.ReportRoom: Row(capacity.report_room, "", proposer=capacity.itself, level=c.PLACEMENT_LEVEL),
-    c.CordonNode: Row(cordons.cordon, "node/{0.node}", words.cordoned, level=c.PLACEMENT_LEVEL),
-    c.UncordonNode: Row(plans.uncordon, "node/{0.node}", words.uncordoned, level=c.PLACEMENT_LEVEL),
-    c.BeginPlan: Row(plans.begin, words.planned, words.plan, level=c.PLACEMENT_LEVEL),
-    c.AdvancePlan: Row(plans.advance, words.plan_step, words.plan_state, level=c.PLACEMENT_LEVEL),
-    ReportStandbys: Row(standbys.report, "", proposer=permits.its_node, level=PROTECT_LEVEL),
-    LoseStandby: Row(standbys.lose, "", proposer=standbys.its_holder, level=PROTECT_LEVEL),
-    ReportDiskDamage: Row(
-        disk_damage.report, words.vm, disk_damage.details, permits.its_node, c.INTEGRITY_LEVEL
+    c.ReportRoom: CommandSpec(capacity.report_disk_space, "", check_proposer=capacity.check_proposer, level=c.PLACEMENT_LEVEL),
+    c.CordonNode: CommandSpec(cordons.cordon, "node/{0.node}", audit_descriptions.cordon_fields, level=c.PLACEMENT_LEVEL),
+    c.UncordonNode: CommandSpec(drain_rules.uncordon, "node/{0.node}", audit_descriptions.uncordon_fields, level=c.PLACEMENT_LEVEL),
+    c.BeginPlan: CommandSpec(drain_rules.begin, audit_descriptions.begin_plan_resource, audit_descriptions.begin_plan_fields, level=c.PLACEMENT_LEVEL),
+    c.AdvancePlan: CommandSpec(drain_rules.advance, audit_descriptions.advance_plan_resource, audit_descriptions.advance_plan_fields, level=c.PLACEMENT_LEVEL),
+    ReportStandbys: CommandSpec(replica_rules.report, "", check_proposer=permits.check_proposer, level=PROTECT_LEVEL),
+    LoseStandby: CommandSpec(replica_rules.record_loss, "", check_proposer=replica_rules.check_proposer, level=PROTECT_LEVEL),
+    ReportDiskDamage: CommandSpec(
+        disk_damage.report, audit_descriptions.vm_resource, disk_damage.audit_fields, permits.check_proposer, c.INTEGRITY_LEVEL
     ),
-    recovery.RecoverVm: Row(
-        failover.recover, words.vm, failover.details, level=recovery.RECOVERY_LEVEL
+    recovery.RecoverVm: CommandSpec(
+        failover.fail_over, audit_descriptions.vm_resource, failover.audit_fields, level=recovery.RECOVERY_LEVEL
     ),
-    recovery.FinishRecovery: Row(
+    recovery.FinishRecovery: CommandSpec(
         failover.finish,
-        words.vm,
-        failover.finished,
-        proposer=permits.its_node,
+        audit_descriptions.vm_resource,
+        failover.finish_audit_fields,
+        check_proposer=permits.check_proposer,
         level=recovery.RECOVERY_LEVEL,
     ),
-    recovery.ReportOldDisk: Row(
-        old_disks.report, "", proposer=old_disks.its_node, level=recovery.RECOVERY_LEVEL
+    recovery.ReportOldDisk: CommandSpec(
+        old_disks.report, "", check_proposer=old_disks.check_proposer, level=recovery.RECOVERY_LEVEL
     ),
-    recovery.ReportSplitBrain: Row(
+    recovery.ReportSplitBrain: CommandSpec(
         split_brains.report,
-        split_brains.about,
-        split_brains.details,
-        proposer=old_disks.its_node,
+        split_brains.audit_resource,
+        split_brains.audit_fields,
+        check_proposer=old_disks.check_proposer,
         level=c.INTEGRITY_LEVEL,
     ),
-    recovery.DeleteOldDisk: Row(
-        old_disks.delete, old_disks.about, old_disks.details, level=recovery.RECOVERY_LEVEL
+    recovery.DeleteOldDisk: CommandSpec(
+        old_disks.delete, old_disks.audit_resource, old_disks.audit_fields, level=recovery.RECOVERY_LEVEL
     ),
 }

@@ -23,54 +23,54 @@ from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import node_load
 from blixard.state.legacy_messages import stored_message
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 from blixard.state.migration import operations
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
-from blixard.state.placement.cordons import why_cordoned
+from blixard.state.placement.cordons import cordon_message
 from blixard.state.replication import old_disks
-from blixard.state.replication import replicas as standbys
+from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, permits
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 
-def recover(state: ClusterState, command: c.Command, body: RecoverVm) -> Step:
+def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleResult:
     """Fail a VM over to a replica, if the VM has not changed since the proposer's decision."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if vm.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
-    if body.host_is_off and not why_unknown(state, vm.node):
+    if body.host_is_off and not unreachable_reason(state, vm.node):
         raise Refused(Code.CONFLICT, f"node {vm.node} is reachable")
-    if reason := why_not_recovered(state, vm, host_is_off=body.host_is_off):
+    if reason := failover_blocker(state, vm, host_is_off=body.host_is_off):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     replica = vm.standby_on(body.node)
     if replica is None or not replica.is_whole or replica.node == vm.node:
         raise Refused(Code.CONFLICT, f"node {body.node} has no complete replica of VM {vm.name}")
     overrides_cordon = body.forced and command.level >= c.INTEGRITY_LEVEL
-    cordoned = "" if overrides_cordon else why_cordoned(state, body.node)
-    if reason := why_unknown(state, body.node) or cordoned:
+    cordoned = "" if overrides_cordon else cordon_message(state, body.node)
+    if reason := unreachable_reason(state, body.node) or cordoned:
         raise Refused(Code.FAILED_PRECONDITION, reason, field="node")
-    state = _with_recovered(state, vm, replica, power_there(vm, stays_off=body.stays_off is True))
+    state = _transfer_to_replica(state, vm, replica, power_after_failover(vm, stays_off=body.stays_off is True))
     if not body.forced:
         affinity.check(state, command, vm, replica.node)
-    lacking = capacity.why_no_memory(state, replica.node, state.vms[vm.uuid])
+    lacking = capacity.compute_blocker(state, replica.node, state.vms[vm.uuid])
     if lacking and state.placement_rules.enforced:
         raise Refused(Code.RESOURCE_EXHAUSTED, lacking, field="node")
     return state, vm.uuid
 
 
-def why_not_recovered(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -> str:
+def failover_blocker(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -> str:
     """Return why the VM cannot fail over to any replica now, or '' if it can."""
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
     if vm.moving is not UNSET and not host_is_off:
-        return permits.why_busy(state, vm)
-    return why_resolve_instead(state, vm)
+        return permits.busy_message(state, vm)
+    return resolve_advice(state, vm)
 
 
-def why_resolve_instead(state: ClusterState, vm: VmRecord) -> str:
+def resolve_advice(state: ClusterState, vm: VmRecord) -> str:
     """Return advice to resolve a migration if its target has the complete VM, or else ''."""
     if vm.moving is UNSET:
         return ""
@@ -78,7 +78,7 @@ def why_resolve_instead(state: ClusterState, vm: VmRecord) -> str:
     if (
         migration.arrived is True
         and migration.source == vm.node
-        and not why_unknown(state, migration.target)
+        and not unreachable_reason(state, migration.target)
     ):
         return (
             f"node {migration.target} has a complete copy of VM {vm.name} from an unfinished "
@@ -88,7 +88,7 @@ def why_resolve_instead(state: ClusterState, vm: VmRecord) -> str:
     return ""
 
 
-def power_there(vm: VmRecord, *, stays_off: bool = False) -> Power:
+def power_after_failover(vm: VmRecord, *, stays_off: bool = False) -> Power:
     """Return the desired state after a failover. A paused guest boots, as its memory is lost."""
     return Power.STOPPED if stays_off or vm.power is Power.STOPPED else Power.RUNNING
 
@@ -102,52 +102,52 @@ def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
     return stopped and vm.power is not Power.STOPPED
 
 
-def newest(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
+def newest_replicas(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
     """Return the VM's complete replicas, newest first. Replicas on unreachable nodes come last."""
     return sorted(
         (replica for replica in vm.kept_standbys if replica.is_whole and replica.node != vm.node),
         key=lambda replica: (
-            bool(why_unknown(state, replica.node)),
+            bool(unreachable_reason(state, replica.node)),
             -replica.taken_at_ms,
             replica.node,
         ),
     )
 
 
-def saved_from(state: ClusterState, node: str) -> ClusterState:
+def fail_over_removed_node(state: ClusterState, node: str) -> ClusterState:
     """Return the state in which each VM of a removed node has failed over to its newest replica.
 
     The VMs stay stopped, because removing a node does not confirm that its host is off.
     """
     for vm in sorted(state.vms_on(node), key=lambda vm: vm.uuid):
-        if outlives_node(vm):
-            state = _with_recovered(state, vm, newest(state, vm)[0], Power.STOPPED)
+        if survives_node_removal(vm):
+            state = _transfer_to_replica(state, vm, newest_replicas(state, vm)[0], Power.STOPPED)
     return state
 
 
-def outlives_node(vm: VmRecord) -> bool:
+def survives_node_removal(vm: VmRecord) -> bool:
     """Return whether the VM survives the removal of its node."""
     return not vm.deleting and vm.has_copy
 
 
-def as_recovered(state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: Power) -> VmRecord:
+def record_after_failover(state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power) -> VmRecord:
     """Return the VM's record after a failover, with only the disks and images still available."""
-    spec = replace(vm.spec, disks=_replicated_disks(state, vm, copy))
+    spec = replace(vm.spec, disks=_replicated_disks(state, vm, replica))
     cdrom, drivers = vm.cdrom_sha256, vm.drivers_sha256
-    if cdrom is not UNSET and not is_at_hand(state, cdrom, vm.node):
+    if cdrom is not UNSET and not is_image_available(state, cdrom, vm.node):
         spec, cdrom = replace(spec, cdrom=""), UNSET
-    if drivers is not UNSET and not is_at_hand(state, drivers, vm.node):
+    if drivers is not UNSET and not is_image_available(state, drivers, vm.node):
         spec, drivers = replace(spec, drivers=""), UNSET
     epoch = vm.permit_epoch + 1
     return replace(
-        standbys.without(vm, vm.node),  # Left by an earlier, unfinished failover.
+        replica_rules.without_replica(vm, vm.node),  # Left by an earlier, unfinished failover.
         spec=spec,
         cdrom_sha256=cdrom,
         drivers_sha256=drivers,
-        node=copy.node,
+        node=replica.node,
         epoch=epoch,
         recovery=RecoveryRecord(
-            source=vm.node, epoch=epoch, at_ms=state.clock_ms, copy_at_ms=copy.taken_at_ms
+            source=vm.node, epoch=epoch, at_ms=state.clock_ms, copy_at_ms=replica.taken_at_ms
         ),
         power=power,
         power_generation=vm.power_generation + 1,
@@ -174,29 +174,29 @@ def _replicated_disks(
     return tuple(disk for disk in disks if state.volumes[disk.volume].uuid in replica.volumes)
 
 
-def is_at_hand(state: ClusterState, sha256: str, lost: str) -> bool:
-    """Return whether a reachable node other than `lost` has an undamaged replica of the image."""
-    nodes = {node for image in state.images_of_content(sha256) for node in image.sources}
-    return any(node != lost and not why_unknown(state, node) for node in nodes)
+def is_image_available(state: ClusterState, sha256: str, lost_node: str) -> bool:
+    """Return whether a reachable node other than `lost_node` has an undamaged replica of the image."""
+    nodes = {node for image in state.images_by_content(sha256) for node in image.sources}
+    return any(node != lost_node and not unreachable_reason(state, node) for node in nodes)
 
 
-def _with_recovered(
-    state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: Power
+def _transfer_to_replica(
+    state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power
 ) -> ClusterState:
     """Transfer the VM, its replicated volumes and the run permit to the replica's node."""
-    names = [disk.volume for disk in _replicated_disks(state, vm, copy)]
-    state = fenced(state, vm, names, f"VM {vm.name} failed over to its replica")
-    new = as_recovered(state, state.vms[vm.uuid], copy, power)
-    return vm_table.put(_with_volumes(state, names, copy.node), addresses.arrived(state, new))
+    names = [disk.volume for disk in _replicated_disks(state, vm, replica)]
+    state = fence_old_node(state, vm, names, f"VM {vm.name} failed over to its replica")
+    new = record_after_failover(state, state.vms[vm.uuid], replica, power)
+    return vm_table.put(_transfer_volumes(state, names, replica.node), addresses.drop_unusable_addresses(state, new))
 
 
-def fenced(state: ClusterState, vm: VmRecord, volumes: Sequence[str], why: str) -> ClusterState:
+def fence_old_node(state: ClusterState, vm: VmRecord, volumes: Sequence[str], reason: str) -> ClusterState:
     """Return the state in which the VM's node must stop the guest and keep its disks as old disks.
 
     The caller gives the VM to another node, with the next epoch of the run permit.
 
     :param volumes: the names of the volumes that the VM gets on its new node.
-    :param why: the message for an active migration of the VM, which fails as a result.
+    :param reason: the message for an active migration of the VM, which fails as a result.
     """
     keepers = [vm.node]
     if vm.moving is not UNSET:
@@ -206,14 +206,14 @@ def fenced(state: ClusterState, vm: VmRecord, volumes: Sequence[str], why: str) 
             keepers.append(migration.source)
         elif migration.arrived is True:
             keepers.append(migration.target)
-        state = operations.given_up(state, migration, why)
+        state = operations.fail_migration(state, migration, reason)
     vm = state.vms[vm.uuid]
     for node in keepers:
-        state = old_disks.left(operations.not_to_be_tidied(state, vm.uuid, node), vm, node, volumes)
+        state = old_disks.record_old_disk(operations.cancel_cleanup(state, vm.uuid, node), vm, node, volumes)
     return state
 
 
-def _with_volumes(state: ClusterState, names: Sequence[str], node: str) -> ClusterState:
+def _transfer_volumes(state: ClusterState, names: Sequence[str], node: str) -> ClusterState:
     """Return the state in which the volumes belong to `node` and are reconciled again."""
     volumes = state.volumes
     for name in names:
@@ -222,26 +222,26 @@ def _with_volumes(state: ClusterState, names: Sequence[str], node: str) -> Clust
     return replace(state, volumes=volumes)
 
 
-def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Step:
+def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> RuleResult:
     """Record that the replica was promoted to the VM's disks, so that the guest may start."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if vm.recovery is UNSET or not vm.recovering or body.epoch != vm.permit_epoch:
         raise Refused(
             Code.CONFLICT, f"VM {vm.name} is not waiting for the promotion of that replica"
         )
     done = replace(vm.recovery, copy_at_ms=body.copy_at_ms)
-    state = _with_volumes(state, [disk.volume for disk in vm.spec.disks], vm.node)
-    new = replace(standbys.without(vm, vm.node), recovery=done, revision=vm.revision + 1)
+    state = _transfer_volumes(state, [disk.volume for disk in vm.spec.disks], vm.node)
+    new = replace(replica_rules.without_replica(vm, vm.node), recovery=done, revision=vm.revision + 1)
     return vm_table.put(state, new), vm.uuid
 
 
-def awaits_copy(state: ClusterState, node: str, volume: str) -> bool:
+def volume_awaits_replica(state: ClusterState, node: str, volume: str) -> bool:
     """Return whether a volume on the node gets its file from a replica, in a failover."""
     waiting = (vm for vm in state.vms_on(node) if vm.recovering)
     return any(disk.volume == volume for vm in waiting for disk in vm.spec.disks)
 
 
-def details(before: ClusterState, command: c.Command, body: RecoverVm) -> tuple[str, ...]:
+def audit_fields(before: ClusterState, command: c.Command, body: RecoverVm) -> tuple[str, ...]:
     """Return the audit fields: both nodes, the kind of confirmation and the replica's time."""
     vm = before.vms.get(body.uuid)
     if vm is None:
@@ -251,15 +251,15 @@ def details(before: ClusterState, command: c.Command, body: RecoverVm) -> tuple[
         f"from={vm.node}",
         f"to={body.node}",
         f"host_is_off={vm.node}" if body.host_is_off else "disk_lost",
-        *(() if replica is None else (_copy_of(replica.taken_at_ms),)),
+        *(() if replica is None else (_replica_time_field(replica.taken_at_ms),)),
         *(("forced",) if body.forced else ()),
     )
 
 
-def finished(before: ClusterState, command: c.Command, body: FinishRecovery) -> tuple[str, ...]:
+def finish_audit_fields(before: ClusterState, command: c.Command, body: FinishRecovery) -> tuple[str, ...]:
     """Return the audit fields: the time of the replica that was actually promoted."""
-    return (_copy_of(body.copy_at_ms),)
+    return (_replica_time_field(body.copy_at_ms),)
 
 
-def _copy_of(at_ms: int) -> str:
+def _replica_time_field(at_ms: int) -> str:
     return f"copy_of={datetime.fromtimestamp(at_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"

@@ -11,14 +11,14 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
 
-_BROUGHT = {
+_LEVEL_DESCRIPTIONS = {
     c.TENANTS_LEVEL: "support tenants, quotas and policies",
     c.PLACING_LEVEL: "support image replicas",
 }
 """Message fragments that describe what each level adds."""
 
 
-def known_to(state: ClusterState, name: str) -> int:
+def node_level(state: ClusterState, name: str) -> int:
     """Return the newest level that a node supports, or 0 if the node has not reported it."""
     node = state.nodes.get(name)
     if node is None:
@@ -26,17 +26,17 @@ def known_to(state: ClusterState, name: str) -> int:
     return 0 if node.level is UNSET else node.level
 
 
-def known_to_all(state: ClusterState) -> int:
+def common_level(state: ClusterState) -> int:
     """Return the newest level that all nodes support, or 0 if any node has not reported it."""
     names = state.members or state.nodes
-    return min((known_to(state, name) for name in names), default=0)
+    return min((node_level(state, name) for name in names), default=0)
 
 
-def why_not_yet(state: ClusterState, level: int) -> str:
+def level_blocker(state: ClusterState, level: int) -> str:
     """Return why commands of a feature level cannot be proposed yet, or '' if it is active."""
     if state.level >= level:
         return ""
-    lacking = _BROUGHT.get(level, f"support feature level {level}")
+    lacking = _LEVEL_DESCRIPTIONS.get(level, f"support feature level {level}")
     return f"not all nodes {lacking}: install this version on each node first"
 
 
@@ -46,8 +46,8 @@ def activate(
     """Activate a newer feature level. Activating a level that is already active has no effect."""
     if body.level <= state.level:
         return state, str(state.level)
-    if body.level > known_to_all(state):
-        behind = [name for name in state.members if known_to(state, name) < body.level]
+    if body.level > common_level(state):
+        behind = [name for name in state.members if node_level(state, name) < body.level]
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"feature level {body.level} is not supported by "
@@ -55,5 +55,5 @@ def activate(
             field="level",
         )
     if state.level < c.PLACEMENT_LEVEL <= body.level:
-        state = replace(state, placement_rules=capacity.fitting(state))
+        state = replace(state, placement_rules=capacity.initial_rules(state))
     return replace(state, level=body.level), str(body.level)

@@ -13,7 +13,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
 
-def note(state: ClusterState, command: c.Command, body: c.NoteSilence) -> tuple[ClusterState, str]:
+def record_liveness(state: ClusterState, command: c.Command, body: c.NoteSilence) -> tuple[ClusterState, str]:
     """Record that a node became unreachable or reachable. A `PutNode` also clears the mark."""
     node = state.nodes.get(body.node)
     if node is None:
@@ -24,15 +24,15 @@ def note(state: ClusterState, command: c.Command, body: c.NoteSilence) -> tuple[
     return state, node.name
 
 
-def silent_since(state: ClusterState, node: str) -> int:
+def unreachable_since(state: ClusterState, node: str) -> int:
     """Return when the node was marked unreachable (Unix ms), or 0 if it is reachable."""
     record = state.nodes.get(node)
     return 0 if record is None or record.silent_since_ms is UNSET else record.silent_since_ms
 
 
-def why_unknown(state: ClusterState, node: str) -> str:
+def unreachable_reason(state: ClusterState, node: str) -> str:
     """Return a message that says since when the node is unreachable, or '' if it is reachable."""
-    if not (since := silent_since(state, node)):
+    if not (since := unreachable_since(state, node)):
         return ""
     moment = datetime.fromtimestamp(since / 1000, UTC)
     return f"node {node} has been unreachable since {moment:%Y-%m-%d %H:%M:%S} UTC"

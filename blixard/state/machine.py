@@ -10,28 +10,28 @@ from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 
-Applied = Callable[[int, ClusterState, Command, ClusterState, Outcome], None]
+AppliedCallback = Callable[[int, ClusterState, Command, ClusterState, Outcome], None]
 """Callback per entry, with its index, the state before, command, state after and outcome."""
 
 
-def _unseen(*_: object) -> None:
+def _noop(*_: object) -> None:
     """Do nothing. This is the default callback."""
 
 
 class StateMachine:
     """Holds the newest state. `state` may be read at any time and is never changed in place.
 
-    :param applied: called for each applied entry, including during replay.
-    :param restored: called with the index of a snapshot that replaced the state.
+    :param on_applied: called for each applied entry, including during replay.
+    :param on_restored: called with the index of a snapshot that replaced the state.
     """
 
     def __init__(
-        self, *, applied: Applied = _unseen, restored: Callable[[int], None] = _unseen
+        self, *, on_applied: AppliedCallback = _noop, on_restored: Callable[[int], None] = _noop
     ) -> None:
         self.state = ClusterState()
         self.applied_index = 0
-        self._applied = applied
-        self._restored = restored
+        self._on_applied = on_applied
+        self._on_restored = on_restored
 
     def apply(self, index: int, payload: bytes) -> Outcome:
         """Apply the log entry at `index`.
@@ -41,12 +41,12 @@ class StateMachine:
         before, command = self.state, decode(payload)
         self.state, outcome = apply(before, command)
         self.applied_index = index
-        self._applied(index, before, command, self.state, outcome)
+        self._on_applied(index, before, command, self.state, outcome)
         return outcome
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the current state's snapshot in pieces. Later entries do not affect the pieces."""
-        return codec.pieces(self.state)
+        return codec.encode_parts(self.state)
 
     def decode(self, data: bytes) -> ClusterState:
         """Decode a snapshot. Blocking.
@@ -59,4 +59,4 @@ class StateMachine:
         """Replace the state with a snapshot's."""
         self.state = state
         self.applied_index = index
-        self._restored(index)
+        self._on_restored(index)

@@ -23,13 +23,13 @@ from blixard.state.legacy_messages import stored_outcome
 
 EVICTIONS_FROM_LEVEL = 2
 """The feature level from which the state records the time up to which results were evicted."""
-FORGOTTEN_FROM_LEVEL = 3
+REFUSE_EVICTED_FROM_LEVEL = 3
 """The feature level from which a request is refused if its result may have been evicted."""
 FUTURE_SLACK_MS = CLOCKS_DIFFER_MS
 """The allowed clock skew: how far a request ID's timestamp may be ahead of a node's clock."""
 
 
-def recorded(state: ClusterState, request_id: str, digest: str) -> Outcome | None:
+def find_outcome(state: ClusterState, request_id: str, digest: str) -> Outcome | None:
     """Return the stored outcome of a request that was already applied, or None.
 
     Reusing an ID for a different request is an error, so that a client never receives the result of
@@ -56,7 +56,7 @@ def with_result(state: ClusterState, command: c.Command, outcome: Outcome) -> Cl
         digest=command.digest,
         at_ms=state.clock_ms,
         outcome=stored_outcome(command.level, outcome),
-        age_ms=state.age_ms if _ages(state, command) else UNSET,
+        age_ms=state.age_ms if _uses_state_age(state, command) else UNSET,
     )
     return replace(
         state,
@@ -65,16 +65,16 @@ def with_result(state: ClusterState, command: c.Command, outcome: Outcome) -> Cl
     )
 
 
-def advanced(state: ClusterState, command: c.Command) -> ClusterState:
+def advance_clock(state: ClusterState, command: c.Command) -> ClusterState:
     """Return the state advanced to the command's time, without the results that have expired."""
-    if _ages(state, command):
-        return _aged(state, command)
+    if _uses_state_age(state, command):
+        return _advance_by_age(state, command)
     clock_ms = max(state.clock_ms, command.at_ms)
     results, order, evicted_ms = state.results, state.result_order, state.evicted_ms
     if evicted_ms is UNSET and command.level >= EVICTIONS_FROM_LEVEL:
-        evicted_ms = max(0, _horizon(state, state.clock_ms))
-    horizon = _horizon(state, clock_ms)
-    while (oldest := _head(order)) is not None and results[oldest].at_ms < horizon:
+        evicted_ms = max(0, _eviction_horizon_ms(state, state.clock_ms))
+    horizon = _eviction_horizon_ms(state, clock_ms)
+    while (oldest := _peek(order)) is not None and results[oldest].at_ms < horizon:
         if evicted_ms is not UNSET:
             evicted_ms = max(evicted_ms, results[oldest].at_ms)
         results = results.remove(oldest)
@@ -86,7 +86,7 @@ def advanced(state: ClusterState, command: c.Command) -> ClusterState:
     )
 
 
-def _ages(state: ClusterState, command: c.Command) -> bool:
+def _uses_state_age(state: ClusterState, command: c.Command) -> bool:
     """Return whether the rules of CLOCKS_LEVEL apply.
 
     The rules also apply to commands that were proposed before the level was activated and are
@@ -95,8 +95,8 @@ def _ages(state: ClusterState, command: c.Command) -> bool:
     return max(state.level, command.level) >= c.CLOCKS_LEVEL
 
 
-def _aged(state: ClusterState, command: c.Command) -> ClusterState:
-    """Like `advanced`, from CLOCKS_LEVEL on.
+def _advance_by_age(state: ClusterState, command: c.Command) -> ClusterState:
+    """Like `advance_clock`, from CLOCKS_LEVEL on.
 
     The state's clock follows the proposers' clocks forwards. It goes backwards only if a proposer
     is far behind, which means that the state had followed a wrong clock.
@@ -107,11 +107,11 @@ def _aged(state: ClusterState, command: c.Command) -> ClusterState:
     age_ms = state.age_ms if command.age_ms is UNSET else max(state.age_ms, command.age_ms)
     evicted_ms = state.evicted_ms
     if evicted_ms is UNSET:  # Initialised as before CLOCKS_LEVEL, and constant from then on.
-        evicted_ms = max(0, _horizon(state, state.clock_ms))
+        evicted_ms = max(0, _eviction_horizon_ms(state, state.clock_ms))
     results, order, forgotten_ms = state.results, state.result_order, state.forgotten_age_ms
-    horizon = _horizon(state, age_ms)
-    while (oldest := _head(order)) is not None and _age(results[oldest]) < horizon:
-        forgotten_ms = max(forgotten_ms, _age(results[oldest]))
+    horizon = _eviction_horizon_ms(state, age_ms)
+    while (oldest := _peek(order)) is not None and _result_age_ms(results[oldest]) < horizon:
+        forgotten_ms = max(forgotten_ms, _result_age_ms(results[oldest]))
         results = results.remove(oldest)
         order = order.dequeue()  # type: ignore[call-arg]  # the stub mistakes it for enqueue
     if (clock_ms, age_ms, evicted_ms) == (state.clock_ms, state.age_ms, state.evicted_ms):
@@ -127,17 +127,17 @@ def _aged(state: ClusterState, command: c.Command) -> ClusterState:
     )
 
 
-def _age(result: ResultRecord) -> int:
+def _result_age_ms(result: ResultRecord) -> int:
     """Return the state's age when the result was recorded; 0 before the age was tracked."""
     return 0 if result.age_ms is UNSET else result.age_ms
 
 
-def _horizon(state: ClusterState, now_ms: int) -> int:
+def _eviction_horizon_ms(state: ClusterState, now_ms: int) -> int:
     """Return the time before which results are evicted."""
     return now_ms - state.result_window_ms - FUTURE_SLACK_MS
 
 
-def taken_from_ms(state: ClusterState, now_ms: int) -> int:
+def earliest_accepted_ms(state: ClusterState, now_ms: int) -> int:
     """Return the earliest request ID timestamp whose result cannot have been evicted too early.
 
     An ID's timestamp may be slightly later than the time at which its result was recorded.
@@ -152,20 +152,20 @@ def taken_from_ms(state: ClusterState, now_ms: int) -> int:
     return min(from_ms, now_ms - state.age_ms) if state.level >= c.CLOCKS_LEVEL else from_ms
 
 
-def may_be_forgotten(state: ClusterState, command: c.Command) -> bool:
+def may_be_evicted(state: ClusterState, command: c.Command) -> bool:
     """Return whether the request may have been applied before and its result evicted since.
 
     The proposer makes the same check, but on the state that it knows. The log can contain the same
     request twice, with enough entries in between to evict the first result.
     """
-    if command.level < FORGOTTEN_FROM_LEVEL:
+    if command.level < REFUSE_EVICTED_FROM_LEVEL:
         return False
     if command.seen_age_ms is not UNSET and state.forgotten_age_ms > command.seen_age_ms:
         return True  # A result that the proposer had not seen was evicted.
-    from_ms = taken_from_ms(state, command.at_ms)
+    from_ms = earliest_accepted_ms(state, command.at_ms)
     return from_ms > 0 and issued_at_ms(command.request_id) < from_ms
 
 
-def _head(order: Queue[str]) -> str | None:
+def _peek(order: Queue[str]) -> str | None:
     untyped: Any = order  # the stub declares these methods as properties
     return None if untyped.is_empty() else untyped.peek()

@@ -35,7 +35,7 @@ class ScopedState(ClusterState, frozen=True, kw_only=True):
         found = super().vm(name)
         return found if found is not None and found.owner in self.tenants else None
 
-    def vms_seen(self) -> Iterable[VmRecord]:
+    def visible_vms(self) -> Iterable[VmRecord]:
         """Return the VMs of the view's tenants."""
         return [vm for vm in self.vms.values() if vm.owner in self.tenants]
 
@@ -43,18 +43,18 @@ class ScopedState(ClusterState, frozen=True, kw_only=True):
         """Return the visible VMs of a node."""
         return [vm for vm in super().vms_on(node) if vm.owner in self.tenants]
 
-    def vm_of_mac(self, mac: str) -> VmRecord | None:
+    def vm_by_mac(self, mac: str) -> VmRecord | None:
         """Return the VM with this MAC address. Another tenant's VM has its name blanked."""
-        return self._perhaps_named(super().vm_of_mac(mac))
+        return self._redact_name(super().vm_by_mac(mac))
 
-    def vm_of_address(self, address: str) -> VmRecord | None:
+    def vm_by_address(self, address: str) -> VmRecord | None:
         """Return the VM with this address. Another tenant's VM has its name blanked."""
-        return self._perhaps_named(super().vm_of_address(address))
+        return self._redact_name(super().vm_by_address(address))
 
-    def _perhaps_named(self, found: VmRecord | None) -> VmRecord | None:
-        if found is None or found.owner in self.tenants:
-            return found
-        return replace(found, name="")
+    def _redact_name(self, record: VmRecord | None) -> VmRecord | None:
+        if record is None or record.owner in self.tenants:
+            return record
+        return replace(record, name="")
 
 
 class Scope:
@@ -70,14 +70,14 @@ class Scope:
         self._operations: tuple[Any, Any] = (None, None)
         self._schedules: tuple[Any, HashTrieMap[str, ScheduleRecord]] = (None, HashTrieMap())
 
-    def of(self, state: ClusterState) -> ScopedState:
+    def view(self, state: ClusterState) -> ScopedState:
         """Return the state as the tenants see it."""
         if self._images[0] is not state.images:
-            self._images = (state.images, self._own_images(state.images))
+            self._images = (state.images, self._visible_images(state.images))
         if self._volumes[0] is not state.volumes:
-            self._volumes = (state.volumes, self._own_volumes(state.volumes))
+            self._volumes = (state.volumes, self._visible_volumes(state.volumes))
         if self._operations[0] is not state.operations:
-            self._operations = (state.operations, self._own_operations(state.operations))
+            self._operations = (state.operations, self._visible_operations(state.operations))
         fields = {name: getattr(state, name) for name in _FIELDS}
         fields["operations"] = self._operations[1]
         fields["images"], fields["volumes"] = self._images[1], self._volumes[1]
@@ -86,21 +86,21 @@ class Scope:
                 key: disk for key, disk in state.old_disks.items() if disk.owner in self._tenants
             }
             fields["old_disks"] = HashTrieMap(own)
-        fields["schedules"] = self._own_schedules(state.schedules)
+        fields["schedules"] = self._visible_schedules(state.schedules)
         return ScopedState(**fields, tenants=self._tenants)
 
-    def _own_images(self, images: HashTrieMap[str, ImageRecord]) -> HashTrieMap[str, ImageRecord]:
+    def _visible_images(self, images: HashTrieMap[str, ImageRecord]) -> HashTrieMap[str, ImageRecord]:
         seen = self._tenants | {SHARED}
         return HashTrieMap({key: image for key, image in images.items() if image.owner in seen})
 
-    def _own_volumes(
+    def _visible_volumes(
         self, volumes: HashTrieMap[str, VolumeRecord]
     ) -> HashTrieMap[str, VolumeRecord]:
         return HashTrieMap(
             {key: volume for key, volume in volumes.items() if volume.owner in self._tenants}
         )
 
-    def _own_schedules(
+    def _visible_schedules(
         self, schedules: HashTrieMap[str, ScheduleRecord]
     ) -> HashTrieMap[str, ScheduleRecord]:
         if self._schedules[0] is not schedules:
@@ -112,7 +112,7 @@ class Scope:
             self._schedules = (schedules, HashTrieMap(own))
         return self._schedules[1]
 
-    def _own_operations(
+    def _visible_operations(
         self, operations: HashTrieMap[str, OperationRecord]
     ) -> HashTrieMap[str, OperationRecord]:
         """Return the tenants' operations, without batch operations, which name all tenants' VMs."""

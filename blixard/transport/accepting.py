@@ -12,15 +12,15 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 
-ARRIVING_MAX = 4096
+PENDING_MAX = 4096
 """Maximum number of connections in setup per acceptor. Beyond that, the oldest is dropped."""
 
 _BACKLOG = 1024
 _RETRY_SECONDS = 1.0
-_STEPS = 3
+_LOOP_ITERATIONS = 3
 _PAUSE_SECONDS_MAX = 0.01
-_SECONDS_EACH = 0.02
-_AT_ONCE_MAX = 32
+_SECONDS_PER_HANDSHAKE = 0.02
+_BATCH_MAX = 32
 
 _log = structlog.get_logger(__name__)
 
@@ -43,25 +43,25 @@ class Acceptor:
     ) -> None:
         self._protocol = protocol
         self._handshake_seconds = handshake_seconds
-        self._accepting: list[asyncio.Task[None]] = []
-        self._arriving: dict[asyncio.Task[None], None] = {}
+        self._accept_tasks: list[asyncio.Task[None]] = []
+        self._setup_tasks: dict[asyncio.Task[None], None] = {}
         self._queue = deque[asyncio.Event]()
-        self._has_queue = asyncio.Event()
+        self._queue_not_empty = asyncio.Event()
 
     def listen(self, listener: socket.socket, context: ssl.SSLContext | None = None) -> None:
         """Start accepting connections on a bound socket."""
         listener.setblocking(False)
         listener.listen(_BACKLOG)
-        if not self._accepting:
-            self._accepting.append(spawn(self._let_in(), name="accept", on_failure=_failed))
-        self._accepting.append(
-            spawn(self._accept(listener, context), name="accept", on_failure=_failed)
+        if not self._accept_tasks:
+            self._accept_tasks.append(spawn(self._release_handshakes(), name="accept", on_failure=_log_failure))
+        self._accept_tasks.append(
+            spawn(self._accept(listener, context), name="accept", on_failure=_log_failure)
         )
 
     async def close(self) -> None:
         """Stop accepting, and drop the connections that are still being set up."""
-        ending = [*self._accepting, *self._arriving]
-        self._accepting.clear()
+        ending = [*self._accept_tasks, *self._setup_tasks]
+        self._accept_tasks.clear()
         for task in ending:
             task.cancel()
         await asyncio.gather(*ending, return_exceptions=True)
@@ -79,20 +79,20 @@ class Acceptor:
                     await asyncio.sleep(_RETRY_SECONDS)
                     continue
                 task = spawn(
-                    self._arrive(sock, address[0] if address else "", context),
+                    self._set_up(sock, address[0] if address else "", context),
                     name="arrival",
-                    on_failure=_left,
+                    on_failure=_on_setup_failure,
                 )
-                self._arriving[task] = None
-                task.add_done_callback(self._arriving.pop)
-                if len(self._arriving) > ARRIVING_MAX:
-                    next(iter(self._arriving)).cancel()
+                self._setup_tasks[task] = None
+                task.add_done_callback(self._setup_tasks.pop)
+                if len(self._setup_tasks) > PENDING_MAX:
+                    next(iter(self._setup_tasks)).cancel()
                 await asyncio.sleep(0)
 
-    async def _arrive(self, sock: socket.socket, host: str, context: ssl.SSLContext | None) -> None:
+    async def _set_up(self, sock: socket.socket, host: str, context: ssl.SSLContext | None) -> None:
         if context is not None:
             try:
-                await self._speaks(sock)
+                await self._wait_for_handshake_slot(sock)
             except BaseException:
                 sock.close()
                 raise
@@ -103,7 +103,7 @@ class Acceptor:
             ssl_handshake_timeout=self._handshake_seconds if context else None,
         )
 
-    async def _speaks(self, sock: socket.socket) -> None:
+    async def _wait_for_handshake_slot(self, sock: socket.socket) -> None:
         """Wait for a client's first bytes, then for a handshake slot.
 
         :raises TimeoutError: if the client sends nothing.
@@ -117,31 +117,31 @@ class Acceptor:
         finally:
             loop.remove_reader(sock)
         self._queue.append(turn := asyncio.Event())
-        self._has_queue.set()
+        self._queue_not_empty.set()
         await turn.wait()
 
-    async def _let_in(self) -> None:
-        """Release queued handshakes: one per `_SECONDS_EACH` of the last round, at least one."""
+    async def _release_handshakes(self) -> None:
+        """Release queued handshakes: one per `_SECONDS_PER_HANDSHAKE` of the last round, at least one."""
         loop, at_once = asyncio.get_running_loop(), 1
         while True:
             if not self._queue:
                 at_once = 1
-                self._has_queue.clear()
-                await self._has_queue.wait()
+                self._queue_not_empty.clear()
+                await self._queue_not_empty.wait()
             for _ in range(min(at_once, len(self._queue))):
                 self._queue.popleft().set()
             begun = loop.time()
-            for _ in range(_STEPS):  # let the released handshakes run
+            for _ in range(_LOOP_ITERATIONS):  # let the released handshakes run
                 await asyncio.sleep(0)
             await asyncio.sleep(min(loop.time() - begun, _PAUSE_SECONDS_MAX))
-            at_once = min(max(1, int((loop.time() - begun) / _SECONDS_EACH)), _AT_ONCE_MAX)
+            at_once = min(max(1, int((loop.time() - begun) / _SECONDS_PER_HANDSHAKE)), _BATCH_MAX)
 
 
-def _left(error: BaseException) -> None:
+def _on_setup_failure(error: BaseException) -> None:
     # Silent, non-TLS and disconnecting clients are not logged: there can be any number.
     if not isinstance(error, OSError):  # includes ssl.SSLError and TimeoutError
-        _failed(error)
+        _log_failure(error)
 
 
-def _failed(error: BaseException) -> None:
+def _log_failure(error: BaseException) -> None:
     _log.error("unexpected error while accepting connections", exc_info=error)

@@ -14,67 +14,67 @@ class AddressBook:
     """Addresses (``HOST:PORT``) by node number.
 
     The newer of the listed and the announced address is tried first, and the other after a failure.
-    `on_stray` is called when a node was reached at an address that the table does not list.
+    `on_unregistered` is called when a node was reached at an address that the table does not list.
 
-    :param listed: returns a node's address in the replicated table, or '' if there is none.
+    :param registered: returns a node's address in the replicated table, or '' if there is none.
     """
 
-    def __init__(self, listed: Callable[[int], str]) -> None:
-        self.on_stray: Callable[[], None] = lambda: None
-        self._met: dict[int, str] = {}
-        self._listed = listed
-        self._seen: dict[int, str] = {}
-        self._said: dict[int, str] = {}
-        self._as_said: set[int] = set()
+    def __init__(self, registered: Callable[[int], str]) -> None:
+        self.on_unregistered: Callable[[], None] = lambda: None
+        self._confirmed: dict[int, str] = {}
+        self._registered = registered
+        self._last_registered: dict[int, str] = {}
+        self._announced: dict[int, str] = {}
+        self._prefer_announced: set[int] = set()
         """The nodes for which the announced address is currently preferred."""
 
     def find(self, member: int) -> str:
         """Return the address at which to try a node now, or '' if none is known."""
-        listed = self._newest(member)
-        announced = self._said.get(member, "")
-        return announced if announced and (member in self._as_said or not listed) else listed
+        listed = self._refresh_registered(member)
+        announced = self._announced.get(member, "")
+        return announced if announced and (member in self._prefer_announced or not listed) else listed
 
-    def heard(self, member: int, address: str) -> None:
+    def record_announced(self, member: int, address: str) -> None:
         """Record an address announced by the authenticated node or by an administrator."""
         if address:
-            self._newest(member)  # mark the table's current entry as older than this address
-            self._said[member] = address
-            self._as_said.add(member)
+            self._refresh_registered(member)  # mark the table's current entry as older than this address
+            self._announced[member] = address
+            self._prefer_announced.add(member)
 
-    def absent(self, member: int, address: str) -> None:
+    def record_unreachable(self, member: int, address: str) -> None:
         """Record that the node was not found at `address`, and switch to the other address."""
-        if member in self._said and self.find(member) == address:
-            self._as_said ^= {member}
+        if member in self._announced and self.find(member) == address:
+            self._prefer_announced ^= {member}
 
-    def met(self, member: int, address: str) -> None:
+    def record_reached(self, member: int, address: str) -> None:
         """Record that the node was reached and authenticated at `address`."""
-        self._met[member] = address
-        if member in self.strays():
-            self.on_stray()
+        self._confirmed[member] = address
+        if member in self.unregistered_addresses():
+            self.on_unregistered()
 
-    def strays(self) -> dict[int, str]:
+    def unregistered_addresses(self) -> dict[int, str]:
         """Return the nodes that were reached at an announced address that the table lacks.
 
         Other nodes may be unable to reach these nodes, or to learn their addresses in another way.
         """
         return {
             member: address
-            for member, address in self._met.items()
-            if address != self._newest(member)
-            and member in self._as_said
-            and address == self._said[member]
+            for member, address in self._confirmed.items()
+            if address != self._refresh_registered(member)
+            and member in self._prefer_announced
+            and address == self._announced[member]
         }
 
     def forget(self, member: int) -> None:
         """Discard the addresses of a removed node."""
-        self._met.pop(member, None)
-        self._seen.pop(member, None)
-        self._said.pop(member, None)
-        self._as_said.discard(member)
+        self._confirmed.pop(member, None)
+        self._last_registered.pop(member, None)
+        self._announced.pop(member, None)
+        self._prefer_announced.discard(member)
 
-    def _newest(self, member: int) -> str:
-        listed = self._listed(member)
-        if self._seen.get(member, listed) != listed:
-            self._as_said.discard(member)  # the table has been updated since the announcement
-        self._seen[member] = listed
+    def _refresh_registered(self, member: int) -> str:
+        listed = self._registered(member)
+        if self._last_registered.get(member, listed) != listed:
+            self._prefer_announced.discard(member)  # the table has been updated since the announcement
+        self._last_registered[member] = listed
         return listed

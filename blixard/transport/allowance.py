@@ -6,26 +6,26 @@ from blixard.model.errors import BlixardError, Code
 from blixard.transport.limits import MIB
 
 
-class Allowance:
+class MemoryBudget:
     """One caller's memory budget, shared by all of the caller's connections and streams."""
 
-    def __init__(self, count: int) -> None:
-        self._count = self._left = count
+    def __init__(self, limit: int) -> None:
+        self._limit = self._remaining = limit
 
-    def spend(self, count: int) -> None:
+    def charge(self, count: int) -> None:
         """Charge `count` bytes. A charge may exceed the remaining budget if any budget is left.
 
         :raises BlixardError: RESOURCE_EXHAUSTED if no budget is left.
         """
-        if self._left <= 0:
+        if self._remaining <= 0:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 "this caller's calls in progress have reached the memory limit of "
-                f"{self._count // MIB} MiB on this node",
+                f"{self._limit // MIB} MiB on this node",
                 retry_after=1.0,
             )
-        self._left -= count
+        self._remaining -= count
 
-    def regain(self, count: int) -> None:
+    def release(self, count: int) -> None:
         """Return `count` bytes to the budget."""
-        self._left += count
+        self._remaining += count

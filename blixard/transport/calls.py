@@ -17,7 +17,7 @@ from blixard.services.base.call import Call, Dispatcher
 Observer = Callable[[str, str, str, float], None]
 """Called for each finished call with (transport, ``Service/Method``, code, seconds).
 
-The code is ``ok``, ``cancelled`` or a value of Code. A nonexistent method is ``unknown``.
+The code is ``ok``, ``cancelled`` or a value of Code. A nonexistent method is ``unknown_key_message``.
 """
 
 OK = "ok"
@@ -33,7 +33,7 @@ class Origin:
     """The caller, the caller's address and, for a forwarded call, the forwarding node."""
 
     principal: Principal
-    asked: str = ""
+    forwarded_by: str = ""
     address: str = ""
 
 
@@ -55,7 +55,7 @@ def find_method(key: str) -> Method:
 
 
 def authenticate(
-    dispatcher: Dispatcher, authorization: str | None, *, counted: bool = True
+    dispatcher: Dispatcher, authorization: str | None, *, rate_limited: bool = True
 ) -> Principal:
     """Authenticate an ``Authorization`` value.
     :raises BlixardError: UNAUTHENTICATED.
@@ -68,10 +68,10 @@ def authenticate(
         raise BlixardError(
             Code.UNAUTHENTICATED, "the Authorization header must have the format: Bearer blx_..."
         )
-    return dispatcher.authenticate(authorization[len(_BEARER) :].strip(), counted=counted)
+    return dispatcher.authenticate(authorization[len(_BEARER) :].strip(), rate_limited=rate_limited)
 
 
-def check_reader(principal: Principal) -> None:
+def check_has_role(principal: Principal) -> None:
     """Authorize access to endpoints outside the method table: pages, health and reflection.
 
     :raises BlixardError: PERMISSION_DENIED for a host that may only join the cluster.
@@ -132,7 +132,7 @@ async def run_unary(dispatcher: Dispatcher, call: Call) -> Value:
     :raises BlixardError: the handler's error, DEADLINE_EXCEEDED, or INTERNAL for an unexpected
         exception.
     """
-    async with _guarded(call):
+    async with _guard_call(call):
         return await dispatcher.unary(call)
 
 
@@ -146,7 +146,7 @@ async def run_stream(dispatcher: Dispatcher, call: Call) -> AsyncGenerator[Value
     items = dispatcher.stream(call)
     try:
         while True:
-            async with _guarded(call):
+            async with _guard_call(call):
                 item = await anext(items, _END)
             if not isinstance(item, Value):
                 return
@@ -157,7 +157,7 @@ async def run_stream(dispatcher: Dispatcher, call: Call) -> AsyncGenerator[Value
 
 
 @asynccontextmanager
-async def _guarded(call: Call) -> AsyncIterator[None]:
+async def _guard_call(call: Call) -> AsyncIterator[None]:
     limit = asyncio.timeout_at(call.deadline)
     try:
         async with limit:
@@ -186,7 +186,7 @@ class Outcome:
 
 
 @contextmanager
-def observed(observer: Observer, wire: str, key: str) -> Iterator[Outcome]:
+def observe_call(observer: Observer, transport: str, key: str) -> Iterator[Outcome]:
     """Time a call and report its outcome to `observer`, also if the caller disconnects."""
     outcome = Outcome()
     started = time.perf_counter()
@@ -202,8 +202,8 @@ def observed(observer: Observer, wire: str, key: str) -> Iterator[Outcome]:
         outcome.code = Code.INTERNAL.value
         raise
     finally:
-        observer(wire, key, outcome.code, time.perf_counter() - started)
+        observer(transport, key, outcome.code, time.perf_counter() - started)
 
 
-def unobserved(wire: str, method_key: str, code: str, seconds: float) -> None:
+def null_observer(transport: str, method_key: str, code: str, seconds: float) -> None:
     """Ignore a finished call. This is the default observer."""

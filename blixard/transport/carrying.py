@@ -17,7 +17,7 @@ async def unary(endpoint: Endpoint, call: Call) -> Value:
         call.method,
         call.request,
         request_id=call.request_id,
-        timeout=_left(call),
+        timeout=_seconds_left(call),
         body=call.body,
     )
 
@@ -28,7 +28,7 @@ async def stream(endpoint: Endpoint, call: Call) -> AsyncGenerator[Value, None]:
         call.method,
         call.request,
         request_id=call.request_id,
-        timeout=_left(call),
+        timeout=_seconds_left(call),
         inputs=call.inputs,
     )
     async with aclosing(items):
@@ -36,7 +36,7 @@ async def stream(endpoint: Endpoint, call: Call) -> AsyncGenerator[Value, None]:
             yield item
 
 
-def _left(call: Call) -> float | None:
+def _seconds_left(call: Call) -> float | None:
     """Return the seconds until the deadline."""
     if call.deadline is None:
         return None

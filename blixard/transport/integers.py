@@ -28,13 +28,13 @@ def check_integers(value: Value, path: str = "") -> None:
 
     :raises BlixardError: INVALID_ARGUMENT with the field's dotted path.
     """
-    for name, field in _with_integers(type(value).__name__):
+    for name, field in _integer_fields(type(value).__name__):
         if item := getattr(value, name):  # most are empty, or 0
             _check(item, field, f"{path}.{name}" if path else name)
 
 
 @cache
-def _with_integers(message: str) -> tuple[tuple[str, FieldDescriptor], ...]:
+def _integer_fields(message: str) -> tuple[tuple[str, FieldDescriptor], ...]:
     """Return the fields of a message that are integers or may contain integers."""
     kinds = {*_RANGES, FieldDescriptor.CPPTYPE_MESSAGE}
     fields = descriptor(message).fields_by_name.items()

@@ -17,7 +17,7 @@ class Limits:
     max_target_bytes: int = 64 * 1024
     """Longest HTTP request line; it carries an upload's request."""
 
-    max_held_bytes: int = 256 * MIB
+    max_caller_memory_bytes: int = 256 * MIB
     """How much of this node's memory one caller's calls over QUIC or gRPC may hold."""
 
     idle_seconds: float = 60.0
@@ -35,10 +35,10 @@ class Limits:
     keepalive_seconds: float = 30.0
     """Keepalive interval for idle bidirectional calls and for all gRPC connections."""
 
-    quiet_seconds: float = 15.0
+    stream_keepalive_seconds: float = 15.0
     """Longest silence on a stream: half of the shortest idle timeout expected of proxies."""
 
-    head_seconds: float = 1.0
+    header_delay_seconds: float = 1.0
     """How long an accepted stream's headers wait for the first item. An immediate error, such as an
     unknown name, can then still be reported in the status.
     """

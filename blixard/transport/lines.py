@@ -1,4 +1,4 @@
-"""Defines peer streams (`Line`): long-lived, bidirectional frame streams between nodes.
+"""Defines peer streams (`PeerStream`): long-lived, bidirectional frame streams between nodes.
 
 Raft, image transfers and replication use this interface, which gRPC and QUIC implement.
 """
@@ -14,8 +14,8 @@ SNAPSHOT = "Snapshot"
 FOLLOW = "Follow"
 READ_INDEX = "ReadIndex"
 IMAGE = "Image"
-STANDBY = "Standby"
-PURPOSES = (MESSAGES, PROPOSE, SNAPSHOT, FOLLOW, READ_INDEX, IMAGE, STANDBY)
+REPLICATION = "Standby"
+PURPOSES = (MESSAGES, PROPOSE, SNAPSHOT, FOLLOW, READ_INDEX, IMAGE, REPLICATION)
 """The purposes of a peer stream. A node has one stream per purpose to each other node, except for
 images and replication, which can have any number.
 """
@@ -26,7 +26,7 @@ been processed. On a MESSAGES stream also the last frame: all messages were deli
 """
 
 
-class Line(Protocol):
+class PeerStream(Protocol):
     """A peer stream. The owner must always close the stream."""
 
     @property
@@ -35,11 +35,11 @@ class Line(Protocol):
         ...
 
     @property
-    def old(self) -> bool:
+    def is_superseded(self) -> bool:
         """Whether a better connection now exists. If so, finish and open a new stream."""
         ...
 
-    async def accepted(self) -> None:
+    async def wait_accepted(self) -> None:
         """Wait until the peer admits this node.
         :raises BlixardError: if the peer does not.
         """
@@ -70,10 +70,10 @@ class Line(Protocol):
         ...
 
 
-class Lines(Protocol):
+class PeerStreams(Protocol):
     """Opens peer streams to other nodes, by node number."""
 
-    def open(self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None) -> Line:
+    def open(self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None) -> PeerStream:
         """Open a peer stream without sending any frame.
 
         :param on_end: called when either side ends the stream.
@@ -81,16 +81,16 @@ class Lines(Protocol):
         """
         ...
 
-    def revive(self, member: int, purpose: str) -> None:
+    def reset_backoff(self, member: int, purpose: str) -> None:
         """Reset the backoff of a failed connection, so that the next use reconnects."""
         ...
 
 
-Answers = Callable[[int, AsyncIterator[bytes]], AsyncGenerator[bytes, None]]
+StreamHandler = Callable[[int, AsyncIterator[bytes]], AsyncGenerator[bytes, None]]
 """Maps a node's number and its incoming frames to the response frames."""
 
-Write = Callable[[bytes], Awaitable[None]]
-Answer = Callable[[int, str, str, AsyncIterator[bytes], Write], Awaitable[None]]
+WriteFrame = Callable[[bytes], Awaitable[None]]
+ServeStream = Callable[[int, str, str, AsyncIterator[bytes], WriteFrame], Awaitable[None]]
 """Serves the receiving end of a peer stream until the stream ends.
 
 The arguments are the peer's node number, the purpose, the peer's address, the incoming frames, and

@@ -19,7 +19,7 @@ def tcp_listener(host: str, port: int) -> socket.socket:
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )[0]
     except OSError as error:
-        raise _cannot_listen(where, error) from error
+        raise _listen_error(where, error) from error
     listener = socket.socket(family, kind, protocol)
     try:
         # Restarting must not wait for the old connections' TIME_WAIT; a live listener still
@@ -32,13 +32,13 @@ def tcp_listener(host: str, port: int) -> socket.socket:
     return listener
 
 
-def bind(listener: socket.socket, address: Any, where: object) -> None:
-    """Bind a socket. Errors name the address as `where`. Raises as `tcp_listener` does."""
+def bind(listener: socket.socket, address: Any, label: object) -> None:
+    """Bind a socket. Errors name the address as `label`. Raises as `tcp_listener` does."""
     try:
         listener.bind(address)
     except OSError as error:
-        raise _cannot_listen(where, error) from error
+        raise _listen_error(label, error) from error
 
 
-def _cannot_listen(where: object, error: OSError) -> BlixardError:
-    return BlixardError(Code.FAILED_PRECONDITION, f"cannot listen on {where}: {error}")
+def _listen_error(label: object, error: OSError) -> BlixardError:
+    return BlixardError(Code.FAILED_PRECONDITION, f"cannot listen on {label}: {error}")

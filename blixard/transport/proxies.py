@@ -8,7 +8,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 FORWARDED_FOR = "x-forwarded-for"
 
 
-class Proxies:
+class TrustedProxies:
     """The trusted proxies. The object is false if there are none.
 
     :param networks: the proxies' addresses, such as ``10.0.0.0/24`` or ``10.0.0.5``.
@@ -20,7 +20,7 @@ class Proxies:
     def __bool__(self) -> bool:
         return bool(self._networks)
 
-    def caller(self, peer: str, forwarded_for: Iterable[str]) -> str:
+    def caller_address(self, peer: str, forwarded_for: Iterable[str]) -> str:
         """Return the caller's address: the nearest hop that is not a trusted proxy.
 
         Each proxy appends the address of its client. Entries before the first untrusted hop were
@@ -30,17 +30,17 @@ class Proxies:
         :param forwarded_for: the values of the X-Forwarded-For headers, in order.
         """
         hops = [hop for value in forwarded_for for hop in value.split(",")]
-        nearest = _address(peer)
+        nearest = _parse_address(peer)
         if nearest is None:
             return peer
         while hops and any(nearest in network for network in self._networks):
-            if (before := _address(hops.pop())) is None:
+            if (before := _parse_address(hops.pop())) is None:
                 break
             nearest = before
         return str(nearest)
 
 
-def _address(text: str) -> IPv4Address | IPv6Address | None:
+def _parse_address(text: str) -> IPv4Address | IPv6Address | None:
     """Parse a hop's address. Drops the port that some proxies add, and the free-form zone."""
     text = text.strip()
     if text.startswith("["):

@@ -16,28 +16,28 @@ from blixard.model.base import Value
 from blixard.schema.methods import Method
 from blixard.transport.limits import Limits
 
-_PRINTED = (r.ConsoleChunk, r.ExecInVmReply)
-_STANDINGS = (r.OperationReply, r.ImageTransfersReply)
+_OUTPUT_ITEMS = (r.ConsoleChunk, r.ExecInVmReply)
+_STATUS_ITEMS = (r.OperationReply, r.ImageTransfersReply)
 
 
-def nothing_new(method: Method, last: Value | None) -> Value | None:
+def keepalive_item(method: Method, last: Value | None) -> Value | None:
     """Return an item that is a no-op after `last`, or None if the stream has no such item.
 
     Streams of file data or records have no such item, but they are never idle.
     """
-    if method.reply in _PRINTED:
+    if method.reply in _OUTPUT_ITEMS:
         return method.reply()
     if getattr(last, "warnings", ()):
         return None  # repeating the item would show its warnings twice
     if "done_bytes" in (fields := method.reply.__struct_fields__) and "data" not in fields:
         return last or method.reply()
-    return last if method.reply in _STANDINGS else None
+    return last if method.reply in _STATUS_ITEMS else None
 
 
-class Pulse:
+class StreamKeepalive:
     """Sends one stream's items, with keepalives in between. Must be closed.
 
-    :param begin: sends the headers unless already sent.
+    :param send_headers: sends the headers unless already sent.
     :param write: sends an item. Both functions raise ConnectionError if the caller is gone.
     """
 
@@ -45,44 +45,44 @@ class Pulse:
         self,
         method: Method,
         limits: Limits,
-        begin: Callable[[], Awaitable[object]],
+        send_headers: Callable[[], Awaitable[object]],
         write: Callable[[Value], Awaitable[None]],
     ) -> None:
         self._method = method
         self._limits = limits
-        self._begin = begin
+        self._send_headers = send_headers
         self._write = write
         self._now = asyncio.get_running_loop().time
-        self._writing = asyncio.Lock()
-        self._last: Value | None = None
-        self._said_at = self._now()
-        self._beating: asyncio.Task[None] | None = None
+        self._write_lock = asyncio.Lock()
+        self._last_item: Value | None = None
+        self._last_sent_at = self._now()
+        self._task: asyncio.Task[None] | None = None
 
-    def accepted(self) -> None:
+    def start(self) -> None:
         """Start the keepalives, once the call has passed the common checks (Call.accepted)."""
-        if self._beating is None:
-            self._beating = asyncio.get_running_loop().create_task(self._beat())
+        if self._task is None:
+            self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def send(self, item: Value) -> None:
         """Send the next item. :raises ConnectionError: as `write`."""
-        async with self._writing:
+        async with self._write_lock:
             await self._write(item)
-            self._last, self._said_at = item, self._now()
+            self._last_item, self._last_sent_at = item, self._now()
 
     async def aclose(self) -> None:
         """Stop the keepalives."""
-        await cancel_and_wait(self._beating)
+        await cancel_and_wait(self._task)
 
-    async def _beat(self) -> None:
-        quiet = self._limits.quiet_seconds
-        await asyncio.sleep(self._limits.head_seconds)
+    async def _run(self) -> None:
+        quiet = self._limits.stream_keepalive_seconds
+        await asyncio.sleep(self._limits.header_delay_seconds)
         with suppress(ConnectionError):  # a lost connection cancels the call anyway
-            async with self._writing:
-                await self._begin()
+            async with self._write_lock:
+                await self._send_headers()
             while True:
-                await asyncio.sleep(self._said_at + quiet - self._now())
-                async with self._writing:
-                    if self._now() >= self._said_at + quiet:
-                        if (item := nothing_new(self._method, self._last)) is not None:
+                await asyncio.sleep(self._last_sent_at + quiet - self._now())
+                async with self._write_lock:
+                    if self._now() >= self._last_sent_at + quiet:
+                        if (item := keepalive_item(self._method, self._last_item)) is not None:
                             await self._write(item)
-                        self._said_at = self._now()
+                        self._last_sent_at = self._now()

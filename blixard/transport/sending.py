@@ -13,7 +13,7 @@ class CallEnded(Exception):
     """The call accepts no more input. The reader of the replies gets the reason."""
 
 
-class Sender(Generic[T]):
+class InputSender(Generic[T]):
     """Sends items in a separate task until `close` is called.
 
     :param write: sends one item and waits for buffer space. May raise CallEnded.

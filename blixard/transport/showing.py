@@ -8,12 +8,12 @@ from typing import Any
 
 from blixard.model.errors import BlixardError, Code
 
-SECONDS = 20.0
+TIMEOUT_SECONDS = 20.0
 _PROTOCOLS = ["h2", "http/1.1"]
 
 
-async def certificates_shown(
-    host: str, port: int, seconds: float = SECONDS
+async def fetch_certificates(
+    host: str, port: int, timeout_seconds: float = TIMEOUT_SECONDS
 ) -> tuple[list[bytes], str]:
     """Return a listener's certificates (DER, leaf first) and the protocol that ALPN selected.
 
@@ -24,7 +24,7 @@ async def certificates_shown(
     context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols(_PROTOCOLS)
     try:
-        async with asyncio.timeout(seconds):
+        async with asyncio.timeout(timeout_seconds):
             _, writer = await asyncio.open_connection(host, port, ssl=context)
     except (OSError, TimeoutError) as error:
         where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
@@ -33,12 +33,12 @@ async def certificates_shown(
         ) from error
     connection = writer.get_extra_info("ssl_object")
     try:
-        return _chain(connection), connection.selected_alpn_protocol() or ""
+        return _unverified_chain(connection), connection.selected_alpn_protocol() or ""
     finally:
         writer.transport.abort()
 
 
-def _chain(connection: Any) -> list[bytes]:
+def _unverified_chain(connection: Any) -> list[bytes]:
     if hasattr(connection, "get_unverified_chain"):
         return list(connection.get_unverified_chain())
     # The method is private before Python 3.13, but those versions no longer change.

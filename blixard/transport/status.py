@@ -22,7 +22,7 @@ HTTP_STATUS: dict[Code, int] = {
     Code.INTERNAL: 500,
 }
 
-TOO_LONG, TOO_OFTEN = 413, 429
+CONTENT_TOO_LARGE, TOO_MANY_REQUESTS = 413, 429
 
 
 class TooLongError(BlixardError):
@@ -35,9 +35,9 @@ class TooLongError(BlixardError):
 def http_status(error: BlixardError) -> int:
     """Return an error's HTTP status. Size and rate limits get 413 and 429 instead of 507."""
     if isinstance(error, TooLongError):
-        return TOO_LONG
+        return CONTENT_TOO_LARGE
     if error.code is Code.RESOURCE_EXHAUSTED and error.retry_after is not None:
-        return TOO_OFTEN
+        return TOO_MANY_REQUESTS
     return HTTP_STATUS[error.code]
 
 

@@ -35,7 +35,7 @@ class PublishedSocket:
     def __init__(self, path: str | Path, *, group: str | None = None) -> None:
         self.path = Path(path)
         self._group = group
-        self._private = self.path.parent / f".{self.path.name}.new"
+        self._staging_directory = self.path.parent / f".{self.path.name}.new"
         self._lock_path = self.path.parent / f".{self.path.name}.lock"
         self._lock: int | None = None
         self._inode: int | None = None
@@ -43,7 +43,7 @@ class PublishedSocket:
     @property
     def staging(self) -> Path:
         """Where to bind between `claim` and `publish`."""
-        return self._private / "s"
+        return self._staging_directory / "s"
 
     def claim(self) -> None:
         """Take ownership of the path and remove what a dead owner left behind.
@@ -63,10 +63,10 @@ class PublishedSocket:
         try:
             self._make_directory(gid)
             self._take_lock()
-            self._clear()
+            self._remove_stale()
         except OSError as error:
             self.release()
-            raise _refused(self.path, error) from error
+            raise _socket_error(self.path, error) from error
         except BlixardError:
             self.release()
             raise
@@ -81,16 +81,16 @@ class PublishedSocket:
             os.chown(self.staging, -1, self._gid())
             self._inode = self.staging.stat().st_ino
             self.staging.rename(self.path)
-            self._private.rmdir()
+            self._staging_directory.rmdir()
         except OSError as error:
             self.release()
-            raise _refused(self.path, error) from error
+            raise _socket_error(self.path, error) from error
 
     def release(self) -> None:
         """Remove the socket and release the path. Idempotent."""
         if self._lock is None:
             return
-        shutil.rmtree(self._private, ignore_errors=True)
+        shutil.rmtree(self._staging_directory, ignore_errors=True)
         with suppress(FileNotFoundError):
             if self.path.lstat().st_ino == self._inode:
                 self.path.unlink()
@@ -135,12 +135,12 @@ class PublishedSocket:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             os.close(lock)
-            raise _taken(self.path) from None
+            raise _in_use_error(self.path) from None
         self._lock = lock
 
-    def _clear(self) -> None:
-        shutil.rmtree(self._private, ignore_errors=True)
-        self._private.mkdir(mode=0o700)
+    def _remove_stale(self) -> None:
+        shutil.rmtree(self._staging_directory, ignore_errors=True)
+        self._staging_directory.mkdir(mode=0o700)
         with suppress(FileNotFoundError):
             if not stat.S_ISSOCK(self.path.lstat().st_mode):
                 raise BlixardError(
@@ -150,18 +150,18 @@ class PublishedSocket:
             # Do not replace a listener that runs without the lock. Only a refused connection proves
             # that the listener is dead; a slow listener times out.
             if not isinstance(probe(str(self.path)), ConnectionRefusedError | FileNotFoundError):
-                raise _taken(self.path)
+                raise _in_use_error(self.path)
         # A dead daemon's socket stays until the rename replaces it.
 
 
-def _taken(path: Path) -> BlixardError:
+def _in_use_error(path: Path) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"another daemon is listening on {path}: stop it, or use another path",
     )
 
 
-def _refused(path: Path, error: OSError) -> BlixardError:
+def _socket_error(path: Path, error: OSError) -> BlixardError:
     code = (
         Code.PERMISSION_DENIED if isinstance(error, PermissionError) else Code.FAILED_PRECONDITION
     )

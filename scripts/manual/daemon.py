@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from blixard.daemon.main import EXIT_CONFIG, EXIT_FAILED, parser
+from blixard.daemon.main import EXIT_CONFIG, EXIT_FAILED, build_parser
 from manual.roff import Page
 
 FILES = {
@@ -16,7 +16,7 @@ FILES = {
 
 def page() -> str:
     """Return the page as roff."""
-    options = parser()
+    options = build_parser()
     out = Page("blixardd", 8, "run one node of a Blixard cluster")
     out.section("SYNOPSIS")
     options.prog = "blixardd"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from itertools import groupby
 
-from blixard.config.checks import NOT_YET
-from blixard.config.keys import KEYS, Key, show
+from blixard.config.checks import UNIMPLEMENTED
+from blixard.config.keys import KEYS, Key, format_value
 from blixard.config.layers import PREFIX, SHORT_VARIABLES
 from manual.roff import Page
 
@@ -27,7 +27,7 @@ def page() -> str:
     for path, keys in groupby(KEYS.values(), key=lambda key: key.path[:-1]):
         out.section(f"[{'.'.join(path)}]")
         for key in keys:
-            out.entry(f"{key.path[-1]} = {show(key.default)}", _meaning(key))
+            out.entry(f"{key.path[-1]} = {format_value(key.default)}", _meaning(key))
     out.section("ENVIRONMENT")
     for variable, name in SHORT_VARIABLES.items():
         out.entry(variable, f"Short for the variable of {name}.")
@@ -39,6 +39,6 @@ def page() -> str:
 
 def _meaning(key: Key) -> str:
     parts = [key.description, f"Accepts {key.expected}."]
-    if key.name in NOT_YET:
-        parts.append(f"Not yet: {NOT_YET[key.name].text}.")
+    if key.name in UNIMPLEMENTED:
+        parts.append(f"Not yet: {UNIMPLEMENTED[key.name].warning}.")
     return " ".join(parts)

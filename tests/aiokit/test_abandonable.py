@@ -7,16 +7,16 @@ import threading
 
 import pytest
 
-from blixard.aiokit.abandonable import abandonable
+from blixard.aiokit.abandonable import run_abandonable
 
 
 async def test_results_and_errors_come_back() -> None:
     def fail() -> int:
         raise ValueError("no")
 
-    assert await abandonable(lambda: 7, undo=print, name="test") == 7
+    assert await run_abandonable(lambda: 7, undo=print, name="test") == 7
     with pytest.raises(ValueError, match="no"):
-        await abandonable(fail, undo=print, name="test")
+        await run_abandonable(fail, undo=print, name="test")
 
 
 async def test_a_cancelled_caller_does_not_wait_and_the_result_is_undone() -> None:
@@ -31,7 +31,7 @@ async def test_a_cancelled_caller_does_not_wait_and_the_result_is_undone() -> No
         assert result == "result"
         undone.set()
 
-    task = asyncio.get_running_loop().create_task(abandonable(call, undo=undo, name="test"))
+    task = asyncio.get_running_loop().create_task(run_abandonable(call, undo=undo, name="test"))
     assert await asyncio.to_thread(started.wait, 60)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):

@@ -5,11 +5,11 @@ import threading
 
 import pytest
 
-from blixard.aiokit.own_thread import OwnThread
+from blixard.aiokit.own_thread import DedicatedThread
 
 
 async def test_calls_run_in_one_thread_that_is_not_the_loops() -> None:
-    thread = OwnThread("own", lambda: None)
+    thread = DedicatedThread("own", lambda: None)
     first = await thread.run(threading.get_ident)
     assert first != threading.get_ident()
     assert await thread.run(threading.get_ident) == first
@@ -29,7 +29,7 @@ async def test_a_cancelled_caller_interrupts_the_call_and_sees_its_end(times: in
         interrupted.wait()
         ended = True
 
-    thread = OwnThread("own", interrupted.set)
+    thread = DedicatedThread("own", interrupted.set)
     task = asyncio.get_running_loop().create_task(thread.run(call))
     await asyncio.to_thread(begun.wait)
     for _ in range(times):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from blixard.aiokit.watermark import Watermark
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 
 async def test_it_only_grows() -> None:
@@ -18,20 +18,20 @@ async def test_it_only_grows() -> None:
 
 async def test_waiters_wake_at_their_value_and_not_before() -> None:
     mark = Watermark()
-    waiting = {value: begin(mark.reach(value)) for value in (1, 2, 3)}
+    waiting = {value: start_task(mark.wait_for(value)) for value in (1, 2, 3)}
     mark.advance(2)
     assert await waiting[1]
     assert await waiting[2]
     assert not waiting[3].done()
     mark.close()
     assert await waiting[3] is False
-    assert await mark.reach(2) is True
-    assert await mark.reach(3) is False
+    assert await mark.wait_for(2) is True
+    assert await mark.wait_for(3) is False
 
 
 async def test_cancelling_one_waiter_leaves_the_others() -> None:
     mark = Watermark()
-    first, second = (begin(mark.reach(1)) for _ in range(2))
+    first, second = (start_task(mark.wait_for(1)) for _ in range(2))
     await asyncio.sleep(0)
     first.cancel()
     await asyncio.sleep(0)
@@ -59,7 +59,7 @@ async def test_who_minds_something_sleeps_through_other_changes() -> None:
     mark, table = Watermark(), ["old"]
     changes = mark.watch(lambda: (table,))
     assert await anext(changes) == 0
-    waiting = begin(anext(changes))
+    waiting = start_task(anext(changes))
     await asyncio.sleep(0)
     mark.advance(1)
     await asyncio.sleep(0)
@@ -77,7 +77,7 @@ async def test_what_is_minded_is_not_missed_by_who_is_busy_or_at_the_end() -> No
     mark.advance(1)
     mark.advance(2)
     assert await anext(changes) == 2
-    waiting = begin(anext(changes, None))
+    waiting = start_task(anext(changes, None))
     await asyncio.sleep(0)
     mark.close()
     assert await waiting is None
@@ -92,7 +92,7 @@ async def test_a_cancelled_watcher_is_asked_no_more() -> None:
 
     changes = mark.watch(minded)
     await anext(changes)
-    waiting = begin(anext(changes))
+    waiting = start_task(anext(changes))
     await asyncio.sleep(0)
     waiting.cancel()
     await asyncio.wait({waiting})

@@ -10,9 +10,9 @@ import pytest
 from blixard.hypervisor.fake import content
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, WaitCondition
 from tests.support.node import InProcessNode
-from tests.support.vm_backups import BLOCK, disk, init, noise, volume
+from tests.support.vm_backups import BLOCK, disk, init, seeded_bytes, volume
 
-IMAGE = noise("image", 2 * BLOCK + 512)
+IMAGE = seeded_bytes("image", 2 * BLOCK + 512)
 SECRET = "#cloud-config\npassword: correct-horse\n"
 FAR = 40 << 20
 """In another list than the disk's start."""
@@ -21,7 +21,7 @@ FAR = 40 << 20
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.01, 0.02))
-    monkeypatch.setattr("blixard.reconcile.backup.create.AGAIN_SECONDS", 0)
+    monkeypatch.setattr("blixard.reconcile.backup.create.RETRY_SECONDS", 0)
 
 
 @pytest.fixture
@@ -40,10 +40,10 @@ async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
         state=DesiredState.STARTED,
     )
     await node.wait("web1", WaitCondition.RUNNING)
-    content.write(disk(node), BLOCK + 100, noise("root", 3 * BLOCK))
+    content.write(disk(node), BLOCK + 100, seeded_bytes("root", 3 * BLOCK))
     content.write(disk(node), FAR, b"far away")
     content.zero(disk(node), 0, BLOCK)
-    content.write(volume(node, "data"), 5 * BLOCK, noise("data", 2 * BLOCK))
+    content.write(volume(node, "data"), 5 * BLOCK, seeded_bytes("data", 2 * BLOCK))
     yield node
     await node.stop()
 
@@ -52,7 +52,7 @@ async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
 async def other(node: InProcessNode, tmp_path: Path) -> AsyncIterator[InProcessNode]:
     """A new cluster with the same store."""
     made = InProcessNode(tmp_path / "second")
-    made.with_backups(node.settings.backup.stores["nas"], old_keys=(str(tmp_path / "old.key"),))
+    made.use_backup_store(node.settings.backup.stores["nas"], old_keys=(str(tmp_path / "old.key"),))
     await made.start()
     yield made
     await made.stop()

@@ -26,9 +26,9 @@ from tests.backups.test_taking import Stuck
 from tests.conftest import Daemons
 from tests.daemon.test_moves import settings
 from tests.support.daemon import scratch_directory
-from tests.support.founder import Founder
-from tests.support.tasks import begin
-from tests.support.vm_backups import BLOCK, files_of, noise
+from tests.support.founder import SeedNode
+from tests.support.tasks import start_task
+from tests.support.vm_backups import BLOCK, store_files, seeded_bytes
 
 pytestmark = pytest.mark.slow
 
@@ -42,14 +42,14 @@ async def root() -> AsyncIterator[Path]:
             stores = {"nas": str(root / "nas"), "local": str(root / name / "local")}
             return replace(settings(root, name, **cluster), backup=s.Backup(stores=stores))
 
-        first = Founder(root, settings=with_stores("node1"))
+        first = SeedNode(root, settings=with_stores("node1"))
         await first.start()
         token = root / "token"
         token.write_text(await first.token())
         token.chmod(0o600)
         second = Daemon(with_stores("node2", join=(first.address(),), join_token_file=str(token)))
         await second.start()
-        (root / "disk.img").write_bytes(noise("image"))
+        (root / "disk.img").write_bytes(seeded_bytes("image"))
         async with AsyncClient(f"unix://{root}/node1/api.sock") as client:
             await client.upload_image(root / "disk.img", "tiny", "1")
             spec = VmSpec(name="web1", image="tiny", memory_mib=64, labels={"team": "shop"})
@@ -65,11 +65,11 @@ async def test_a_backup_follows_its_vm(root: Path, monkeypatch: pytest.MonkeyPat
         await client.init_vm_backup_store("nas")
         uuid = (await client.backup_vm("web1", store="nas")).uuid
         here, there = (Layout(root / name / "data").vm(uuid).disk for name in ("node1", "node2"))
-        content.write(here, BLOCK, noise("before the move"))
+        content.write(here, BLOCK, seeded_bytes("before the move"))
         # Or a quick move leaves it time to end where it began.
-        monkeypatch.setattr("blixard.reconcile.backup.create.GIVE_WAY_SECONDS", 0)
+        monkeypatch.setattr("blixard.reconcile.backup.create.PREEMPT_GRACE_SECONDS", 0)
         stuck = Stuck(monkeypatch)
-        taking = begin(client.backup_vm("web1", store="nas"))
+        taking = start_task(client.backup_vm("web1", store="nas"))
         await stuck.reached.wait()
         drain = await client.drain_node("node1")
         assert drain.operation is not None
@@ -79,8 +79,8 @@ async def test_a_backup_follows_its_vm(root: Path, monkeypatch: pytest.MonkeyPat
         assert (backup.node, backup.incremental, backup.read_bytes) == ("node2", True, BLOCK)
         copy = await client.restore_vm("web1", store="nas", new_name="copy")
         await client.wait_vm("copy", [WaitCondition.DEFINED])
-        restored = content.Content(there.parent.with_name(copy.uuid) / there.name)
-        assert restored.blocks() == content.Content(there).blocks()
+        restored = content.DiskContent(there.parent.with_name(copy.uuid) / there.name)
+        assert restored.blocks() == content.DiskContent(there).blocks()
 
 
 async def test_the_command(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -112,7 +112,7 @@ async def test_the_command(root: Path, capsys: pytest.CaptureFixture[str]) -> No
     assert done.endswith("web1 is running on node1\n")
     assert "freed" in await run(f"vm backup delete web1 {first['id']} --store local --yes")
     assert f"{last['id']} of web1 is whole" in await run("vm backup verify web1 --store local")
-    for pack in files_of(root / "node1" / "local", "packs"):
+    for pack in store_files(root / "node1" / "local", "packs"):
         pack.unlink()
     assert "its image are missing or damaged" in await run("vm backup verify web1 --store local", 1)
     assert "its image are missing or damaged" in await run("vm backup list web1 --store local")
@@ -152,7 +152,7 @@ def test_kill_9_at_each_step(daemons: Daemons, tmp_path: Path, work: str) -> Non
         settings={"backup.stores": f"nas={store}"}, prelude=KILLED_AT.format(path=str(left))
     )
     daemon.start()
-    (tmp_path / "image").write_bytes(noise("image"))
+    (tmp_path / "image").write_bytes(seeded_bytes("image"))
     files = Layout(daemon.data_dir)
     with Client(daemon.endpoint, retry=RetryPolicy(attempts=1)) as client:
         client.upload_image(tmp_path / "image", "tiny", "1")
@@ -166,8 +166,8 @@ def test_kill_9_at_each_step(daemons: Daemons, tmp_path: Path, work: str) -> Non
 
         def written(seed: object, blocks: int = 4) -> list[object]:
             for number, path in enumerate(paths()):
-                content.write(path, 0, noise((seed, number), blocks * BLOCK))
-            return [content.Content(path).blocks() for path in paths()]
+                content.write(path, 0, seeded_bytes((seed, number), blocks * BLOCK))
+            return [content.DiskContent(path).blocks() for path in paths()]
 
         for step in range(100):
             then, old = written(step), client.backup_vm("web1")
@@ -187,9 +187,9 @@ def test_kill_9_at_each_step(daemons: Daemons, tmp_path: Path, work: str) -> Non
             except BlixardError:
                 assert daemon.wait() == -9
             daemon.start()
-            assert [content.Content(path).blocks() for path in paths()] in (then, now)
+            assert [content.DiskContent(path).blocks() for path in paths()] in (then, now)
             assert not any(item.problem for item in client.verify_vm_backups())
             client.delete_vm_backups([one.id for one in client.vm_backups()])
-            assert [path.name for path in files_of(store, "")] == ["blixard-store.json"]
+            assert [path.name for path in store_files(store, "")] == ["blixard-store.json"]
             assert (len(list(files.vms.iterdir())), len(list(files.volumes.iterdir()))) == (1, 1)
     assert 3 < step < 99

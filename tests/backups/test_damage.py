@@ -12,15 +12,15 @@ import pytest
 
 from blixard.backups import scrub
 from blixard.backups.health import ScrubState
-from blixard.backups.lease import Purpose
+from blixard.backups.lease import LeasePurpose
 from blixard.backups.pack_reader import PackReader
-from blixard.backups.scrub import Scrubber, scrub_is_due
+from blixard.backups.scrub import Scrubber, is_scrub_due
 from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.hypervisor.fake import content
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.vm_backup import VmBackupStore
-from blixard.reconcile.backup.scheduled_runs import _wholeness
+from blixard.reconcile.backup.scheduled_runs import _restorable_by_id
 from tests.backups.conftest import IMAGE
 from tests.support.node import ROLES, InProcessNode
 from tests.support.vm_backups import (
@@ -29,26 +29,26 @@ from tests.support.vm_backups import (
     delete,
     disk,
     disks,
-    files_of,
-    listed,
-    noise,
-    refusal,
+    store_files,
+    list_backups,
+    seeded_bytes,
+    expect_error,
     restore,
-    store_of,
-    verdicts,
+    store_path,
+    verify_backups,
     volume,
 )
 
 WEEK_MS = 7 * 24 * 3_600_000
-IN_ROOT_DISK = noise("root", 3 * BLOCK)[BLOCK : BLOCK + 32]
-IN_VOLUME = noise("data", 2 * BLOCK)[:32]
+IN_ROOT_DISK = seeded_bytes("root", 3 * BLOCK)[BLOCK : BLOCK + 32]
+IN_VOLUME = seeded_bytes("data", 2 * BLOCK)[:32]
 IN_IMAGE = IMAGE[:32]
 ROOT_DISK_DAMAGED = "pieces of its root disk are missing or damaged"
 
 
 def flip_bit(node: InProcessNode, data: bytes) -> Path:
     """Damage the piece that contains this data; its pack."""
-    (pack,) = (path for path in files_of(store_of(node), "packs") if data in path.read_bytes())
+    (pack,) = (path for path in store_files(store_path(node), "packs") if data in path.read_bytes())
     stored = bytearray(pack.read_bytes())
     stored[stored.index(data)] ^= 1
     pack.write_bytes(stored)
@@ -56,7 +56,7 @@ def flip_bit(node: InProcessNode, data: bytes) -> Path:
 
 
 async def damage(node: InProcessNode) -> list[str]:
-    return [backup.damage or "" for backup in (await listed(node)).backups]
+    return [backup.damage or "" for backup in (await list_backups(node)).backups]
 
 
 async def described(node: InProcessNode) -> VmBackupStore:
@@ -72,9 +72,9 @@ async def status_count(node: InProcessNode, **outer: Any) -> int:
 
 
 def scrubber(node: InProcessNode, *, interval_ms: int = WEEK_MS, rate: int = 1 << 40) -> Scrubber:
-    core = node.pipeline.core
+    node_ctx = node.pipeline.node_ctx
     return Scrubber(
-        core.backups, "nas", interval_ms=interval_ms, bytes_per_second=rate, now_ms=core.now_ms
+        node_ctx.backups, "nas", interval_ms=interval_ms, bytes_per_second=rate, now_ms=node_ctx.now_ms
     )
 
 
@@ -87,17 +87,17 @@ async def test_a_full_backup_does_not_inherit_unknown_damage(
     full = await back_up(node, full=True)
     assert (await described(node)).damaged_packs == 1
     pack.unlink()  # the new backup needs nothing from it, and has repaired the first
-    assert await verdicts(node) == {first.id: "", full.id: ""}
+    assert await verify_backups(node) == {first.id: "", full.id: ""}
 
 
 async def test_a_pack_marked_during_a_backup_is_not_relied_on(node: InProcessNode) -> None:
     await back_up(node)
     pack = flip_bit(node, IN_ROOT_DISK)
-    content.write(disk(node), 0, noise("new"))
+    content.write(disk(node), 0, seeded_bytes("new"))
 
     def mark(operation: str, uuid: str) -> None:
         if operation == "checkpoint:read":  # as another node's scrub would
-            (store_of(node) / "work" / f"damaged-{pack.name}").touch()
+            (store_path(node) / "work" / f"damaged-{pack.name}").touch()
 
     node.fail = mark
     assert not (await back_up(node)).incremental, "the damaged piece had to be read again"
@@ -110,28 +110,28 @@ async def test_known_damage_is_shown_until_it_is_repaired(node: InProcessNode) -
     await back_up(node)
     flip_bit(node, IN_ROOT_DISK)
     assert await damage(node) == [""]
-    await verdicts(node)
+    await verify_backups(node)
 
     assert await damage(node) == [ROOT_DISK_DAMAGED]
-    assert "1 backup of web1 is damaged" in (await listed(node)).warnings[0]
+    assert "1 backup of web1 is damaged" in (await list_backups(node)).warnings[0]
     assert (await status_count(node), await status_count(node, tenants=("acme",))) == (1, 0)
     metrics = (await node.pipeline.metrics_text(ROLES[Role.ADMIN])).decode()
     assert 'blixard_backup_store_damaged_backups{store="nas"} 1.0' in metrics
     store = await described(node)
     assert (store.damaged_backups, store.damaged_packs, store.problem) == (1, 1, "")
-    error = await refusal(restore(node, new_name="copy", dry_run=True))
+    error = await expect_error(restore(node, new_name="copy", dry_run=True))
     assert "cannot be restored: it has pieces that are missing or damaged" in error.message
 
     await back_up(node)
     assert (await damage(node), await status_count(node)) == (["", ""], 0)
     await restore(node, new_name="copy", dry_run=True)
     await delete(node)
-    assert not list((store_of(node) / "work").iterdir())
+    assert not list((store_path(node) / "work").iterdir())
 
 
 async def test_only_backups_that_need_the_damaged_piece_are_marked(node: InProcessNode) -> None:
     old = await back_up(node)
-    content.write(volume(node, "data"), 5 * BLOCK, noise("overwritten"))
+    content.write(volume(node, "data"), 5 * BLOCK, seeded_bytes("overwritten"))
     kept = await back_up(node)
     flip_bit(node, IN_VOLUME)
     await scrubber(node).step()
@@ -142,7 +142,7 @@ async def test_only_backups_that_need_the_damaged_piece_are_marked(node: InProce
     assert "1 backup of web1 is damaged" in [item async for item in items][-1].warnings[0]
     await delete(node, old)
     assert await status_count(node) == 0
-    assert [path.name for path in (store_of(node) / "work").iterdir()] == ["scrub.json"]
+    assert [path.name for path in (store_path(node) / "work").iterdir()] == ["scrub.json"]
 
 
 async def test_a_dry_run_reports_a_damaged_image_only_if_it_is_needed(
@@ -150,22 +150,22 @@ async def test_a_dry_run_reports_a_damaged_image_only_if_it_is_needed(
 ) -> None:
     await back_up(node)
     flip_bit(node, IN_IMAGE)
-    await verdicts(node)
+    await verify_backups(node)
     await restore(node, new_name="copy", dry_run=True)
-    error = await refusal(restore(other, without_user_data=True, dry_run=True))
+    error = await expect_error(restore(other, without_user_data=True, dry_run=True))
     assert "has pieces that are missing or damaged" in error.message
 
 
 async def test_manifests_get_no_field_that_older_versions_refuse(node: InProcessNode) -> None:
     await back_up(node)
-    (manifest,) = files_of(store_of(node), "backups")
+    (manifest,) = store_files(store_path(node), "backups")
     assert "damage" not in json.loads(manifest.read_bytes().splitlines()[1])["backup"]
 
 
 @pytest.mark.parametrize("fault", ["pack gone", "table", "manifest"])
 async def test_a_scrub_finds_other_kinds_of_damage(node: InProcessNode, fault: str) -> None:
     await back_up(node)
-    (path,) = files_of(store_of(node), "backups" if fault == "manifest" else "packs")
+    (path,) = store_files(store_path(node), "backups" if fault == "manifest" else "packs")
     if fault == "pack gone":
         path.unlink()
     else:
@@ -198,7 +198,7 @@ async def test_nodes_share_a_scrub_and_only_one_works_at_a_time(
     monkeypatch.setattr("blixard.backups.packs.PACK_BYTES", 2 * BLOCK)
     monkeypatch.setattr(scrub, "SLICE_SECONDS", 0)
     await back_up(node)
-    packs = [path.name for path in files_of(store_of(node), "packs")]
+    packs = [path.name for path in store_files(store_path(node), "packs")]
     verified: list[str] = []
     verify = PackReader.verify
 
@@ -208,8 +208,8 @@ async def test_nodes_share_a_scrub_and_only_one_works_at_a_time(
 
     monkeypatch.setattr(PackReader, "verify", recording)
     assert await scrubber(node).step()
-    async with node.pipeline.core.backups.visit("nas") as visit:
-        await visit.run(lambda store: store.take_lease(Purpose.SCRUB))
+    async with node.pipeline.node_ctx.backups.open_store("nas") as visit:
+        await visit.run(lambda store: store.take_lease(LeasePurpose.SCRUB))
         assert not await scrubber(other).step()
     assert verified == packs[:1]
     while await scrubber(other).step():
@@ -218,7 +218,7 @@ async def test_nodes_share_a_scrub_and_only_one_works_at_a_time(
 
     await scrubber(node).step()
     assert verified == packs, "the next scrub is not due"
-    node.ahead_ms = WEEK_MS
+    node.clock_offset_ms = WEEK_MS
     await scrubber(node, interval_ms=0).step()
     assert verified == packs, "scrubs are off"
     await scrubber(node).step()
@@ -235,7 +235,7 @@ async def test_a_scrub_keeps_to_its_rate(node: InProcessNode) -> None:
 async def test_damage_found_elsewhere_is_assessed_without_a_scrub(node: InProcessNode) -> None:
     await back_up(node)
     flip_bit(node, IN_ROOT_DISK)
-    await refusal(restore(node, new_name="copy"))
+    await expect_error(restore(node, new_name="copy"))
     await scrubber(node, interval_ms=0).step()
     assert await damage(node) == [ROOT_DISK_DAMAGED]
 
@@ -247,18 +247,18 @@ async def test_damage_found_elsewhere_is_assessed_without_a_scrub(node: InProces
 def test_when_a_scrub_is_due(finished_ago_ms: int, cursor: str, due: bool) -> None:
     now_ms = unix_ms()
     state = ScrubState(finished_at_ms=now_ms - finished_ago_ms, cursor=cursor)
-    assert scrub_is_due(state, now_ms, WEEK_MS) is due
+    assert is_scrub_due(state, now_ms, WEEK_MS) is due
 
 
 async def test_retention_counts_a_backup_as_whole_if_its_part_of_a_marked_pack_is(
     node: InProcessNode,
 ) -> None:
     first = await back_up(node)
-    content.write(disk(node), 0, noise("later", 16 * BLOCK))
+    content.write(disk(node), 0, seeded_bytes("later", 16 * BLOCK))
     second = await back_up(node)
     flip_bit(node, IN_ROOT_DISK)
-    problems = await verdicts(node)
+    problems = await verify_backups(node)
     assert (bool(problems[first.id]), problems[second.id]) == (True, "")
-    async with node.pipeline.core.backups.visit("nas") as visit:
-        whole = await visit.run(lambda store: _wholeness(store, [first, second]))
+    async with node.pipeline.node_ctx.backups.open_store("nas") as visit:
+        whole = await visit.run(lambda store: _restorable_by_id(store, [first, second]))
     assert whole == {first.id: False, second.id: True}

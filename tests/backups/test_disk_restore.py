@@ -16,14 +16,14 @@ from blixard.model.volume import VolumeState
 from tests.backups.conftest import FAR
 from tests.backups.test_restoring import ACME, OTHER, own_files
 from tests.permissions.test_actions import set_policy
-from tests.support.node import OUTER, InProcessNode
-from tests.support.vm_backups import BLOCK, back_up, disk, disks, refusal, volume
+from tests.support.node import CALL_KEYWORDS, InProcessNode
+from tests.support.vm_backups import BLOCK, back_up, disk, disks, expect_error, volume
 
 
 async def restore_disk(
     node: InProcessNode, name: str = "web1", to: str = "rescue", **fields: Any
 ) -> r.RestoreVmDiskProgress:
-    outer = {key: fields.pop(key) for key in OUTER if key in fields}
+    outer = {key: fields.pop(key) for key in CALL_KEYWORDS if key in fields}
     request = r.RestoreVmDiskRequest(name=name, volume=to, **fields)
     items = node.stream("VmService/RestoreVmDisk", request, **outer)
     last: r.RestoreVmDiskProgress = [item async for item in items][-1]
@@ -33,7 +33,7 @@ async def restore_disk(
     return last
 
 
-def seen_by_guest(found: content.Content) -> tuple[int, bytes, bytes]:
+def seen_by_guest(found: content.DiskContent) -> tuple[int, bytes, bytes]:
     """The size, and the parts of a disk that the fixture writes to."""
     return found.size_bytes, found.read(0, 8 * BLOCK), found.read(FAR, BLOCK)
 
@@ -62,8 +62,8 @@ async def test_a_root_disk_includes_its_image_even_on_a_new_cluster(
     await back_up(node)
     for cluster in (node, other):
         await restore_disk(cluster)
-        restored = content.Content(volume(cluster, "rescue"))
-        assert seen_by_guest(restored) == seen_by_guest(content.Content(disk(node)))
+        restored = content.DiskContent(volume(cluster, "rescue"))
+        assert seen_by_guest(restored) == seen_by_guest(content.DiskContent(disk(node)))
     assert not other.state.images and not await other.images.list()
     assert len(await node.images.list()) == 1
 
@@ -71,21 +71,21 @@ async def test_a_root_disk_includes_its_image_even_on_a_new_cluster(
 async def test_refusals_and_failures_leave_nothing(node: InProcessNode) -> None:
     await back_up(node)
     before = own_files(node)
-    assert "(volumes: data)" in (await refusal(restore_disk(node, disk="log"))).message
-    taken = await refusal(restore_disk(node, to="data"))
+    assert "(volumes: data)" in (await expect_error(restore_disk(node, disk="log"))).message
+    taken = await expect_error(restore_disk(node, to="data"))
     assert (taken.code, taken.field) == (Code.ALREADY_EXISTS, "volume")
     full = BlixardError(Code.RESOURCE_EXHAUSTED, "the disk is full")
     node.fail = lambda operation, path: full if operation == "write_disk:write" else None
     for name in ("", "data"):
-        assert await refusal(restore_disk(node, disk=name)) is full
+        assert await expect_error(restore_disk(node, disk=name)) is full
     assert (own_files(node), set(node.state.volumes)) == (before, {"data"})
 
 
 async def test_the_volume_belongs_to_the_backups_tenant(node: InProcessNode) -> None:
     await node.apply("theirs", image="tiny:1", tenant="acme")
     await back_up(node, "theirs")
-    assert (await refusal(restore_disk(node, "theirs", **OTHER))).code is Code.NOT_FOUND
-    given_away = await refusal(restore_disk(node, "theirs", tenant="other", **ACME))
+    assert (await expect_error(restore_disk(node, "theirs", **OTHER))).code is Code.NOT_FOUND
+    given_away = await expect_error(restore_disk(node, "theirs", tenant="other", **ACME))
     assert given_away.code is Code.PERMISSION_DENIED
     await restore_disk(node, "theirs")
     assert node.state.volumes["rescue"].owner == "acme"
@@ -102,5 +102,5 @@ async def test_policies_and_quotas_apply(node: InProcessNode) -> None:
             await restore_disk(node)
     quota = g.SetTenantQuotaRequest(tenant="default", limits=Amounts(disk_mib=100))
     await node.call("QuotaService/SetTenantQuota", quota)
-    assert "quota disk_mib" in (await refusal(restore_disk(node, disk="data"))).message
+    assert "quota disk_mib" in (await expect_error(restore_disk(node, disk="data"))).message
     assert not node.calls["write_disk"]

@@ -10,7 +10,7 @@ import pytest
 from blixard.backups import visit
 from tests.support.fuse_mount import FuseMount, fuse_mount, needs_fuse
 from tests.support.node import InProcessNode
-from tests.support.vm_backups import back_up, init, listed, refusal, verdicts
+from tests.support.vm_backups import back_up, init, list_backups, expect_error, verify_backups
 
 pytestmark = needs_fuse
 
@@ -25,7 +25,7 @@ def mount(tmp_path: Path) -> Iterator[FuseMount]:
 
 async def use(node: InProcessNode, mount: FuseMount) -> None:
     await node.stop()
-    node.with_backups(str(mount.path))
+    node.use_backup_store(str(mount.path))
     await node.start()
 
 
@@ -39,17 +39,17 @@ async def test_only_a_lasting_eio_is_damage(mount: FuseMount, node: InProcessNod
     backup = await back_up(node)
 
     mount.fail_reads("/packs/", 1)  # a table
-    assert await verdicts(node) == {backup.id: ""}
+    assert await verify_backups(node) == {backup.id: ""}
     mount.fail_reads("/packs/", 1)  # a piece: this node's index has the table
     assert (await back_up(node)).incremental
     assert marks(mount) == []
 
     mount.fail_reads("/packs/", -1, then_all=True)
-    assert "Input/output error" in (await refusal(back_up(node))).message
+    assert "Input/output error" in (await expect_error(back_up(node))).message
     assert marks(mount) == [], "the whole store was unreachable"
 
     mount.fail_reads("/packs/", -1)
-    assert all((await verdicts(node)).values())
+    assert all((await verify_backups(node)).values())
     assert marks(mount) == ["damaged", "unrestorable", "unrestorable"]
 
 
@@ -57,7 +57,7 @@ async def test_denied_access_names_the_remedies(node: InProcessNode, tmp_path: P
     with fuse_mount(tmp_path / "fuse", group=NOBODY) as mount:
         await use(node, mount)
         for call in (init, back_up):
-            message = (await refusal(call(node))).message
+            message = (await expect_error(call(node))).message
             assert "Permission denied" in message
             assert "--allow-other" in message
             assert "no_root_squash" in message
@@ -70,11 +70,11 @@ async def test_a_hung_mount_can_be_replaced_without_a_restart(
     await init(node)
     mount.hang_at_next("read")
     with monkeypatch.context() as patched:
-        patched.setattr(visit, "FIRST_SECONDS", 0.5)
-        assert "does not answer" in (await refusal(listed(node))).message
+        patched.setattr(visit, "FIRST_RESPONSE_SECONDS", 0.5)
+        assert "does not answer" in (await expect_error(list_backups(node))).message
     mount.wait_until("hung")
-    assert "does not answer" in (await refusal(init(node))).message
+    assert "does not answer" in (await expect_error(init(node))).message
     mount.detach()
     await init(node)
     backup = await back_up(node)
-    assert (await listed(node)).backups == (backup,)
+    assert (await list_backups(node)).backups == (backup,)

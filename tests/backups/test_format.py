@@ -11,16 +11,16 @@ from pathlib import Path
 import pytest
 
 from blixard.backups import directory
-from blixard.hypervisor.fake.content import Content
+from blixard.hypervisor.fake.content import DiskContent
 from tests.support.node import InProcessNode
 from tests.support.vm_backups import (
     back_up,
     disk,
     disks,
-    listed,
+    list_backups,
     restore,
-    store_of,
-    verdicts,
+    store_path,
+    verify_backups,
     volume,
 )
 
@@ -30,21 +30,21 @@ TEXT = b"what the guest wrote\n" * 5000
 
 async def test_format_1(tmp_path: Path) -> None:
     node = InProcessNode(tmp_path)
-    node.with_backups(str(tmp_path / "backups"), old_keys=(str(tmp_path / "old.key"),))
-    shutil.copytree(KEPT, store_of(node))
+    node.use_backup_store(str(tmp_path / "backups"), old_keys=(str(tmp_path / "old.key"),))
+    shutil.copytree(KEPT, store_path(node))
     (tmp_path / "old.key").touch(0o600)
     (tmp_path / "old.key").write_text(f"blixard-secrets-key-1 {'A' * 43}=\n")
     await node.start()
     try:
-        first, second = (await listed(node)).backups
-        assert await verdicts(node) == {first.id: "", second.id: ""}
+        first, second = (await list_backups(node)).backups
+        assert await verify_backups(node) == {first.id: "", second.id: ""}
         await restore(node, keep_identity=True)
         vm = node.vm("web1")
         assert (vm.uuid, vm.spec.labels, vm.spec.vcpus) == (first.uuid, {"team": "shop"}, 2)
-        secrets = node.pipeline.core.secrets
+        secrets = node.pipeline.node_ctx.secrets
         assert vm.user_data_fingerprint == secrets.fingerprint("#cloud-config\n")
         assert vm.image_sha256 == hashlib.sha256(b"boot" * 40_000).hexdigest()
-        root, data = Content(disk(node)), Content(volume(node, "data"))
+        root, data = DiskContent(disk(node)), DiskContent(volume(node, "data"))
         assert root.read(65_532, 8) == b"\0\0\0\0boot"
         assert root.read(20 << 20, len(TEXT)) == TEXT
         assert data.read(512, 32) == hashlib.sha256(b"second").digest()
@@ -72,17 +72,17 @@ async def test_a_copy_of_a_store_is_a_store(node: InProcessNode, tmp_path: Path,
     backup = await back_up(node)
     await asyncio.to_thread(
         subprocess.run,
-        ["sh", "-ec", COPIES[tool], store_of(node)],
+        ["sh", "-ec", COPIES[tool], store_path(node)],
         cwd=tmp_path,
         env={"PATH": "/usr/bin:/bin", "HOME": str(tmp_path), "RESTIC_PASSWORD": "test"},
         check=True,
     )
-    assert {path.name for path in store_of(node).iterdir()} == {
+    assert {path.name for path in store_path(node).iterdir()} == {
         "backups",
         "packs",
         directory.MARKER,
     }
-    assert await verdicts(node) == {backup.id: ""}
+    assert await verify_backups(node) == {backup.id: ""}
     await restore(node, new_name="copy")
     assert disks(node, "copy") == disks(node)
     assert (await back_up(node)).incremental

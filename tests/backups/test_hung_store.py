@@ -20,7 +20,7 @@ from tests.conftest import Daemons
 from tests.support.daemon import DaemonProcess
 from tests.support.fuse_mount import FuseMount, fuse_mount, needs_fuse
 from tests.support.leftovers import remove_domains
-from tests.support.vm_backups import noise
+from tests.support.vm_backups import seeded_bytes
 
 pytestmark = [needs_fuse, pytest.mark.slow]
 
@@ -55,7 +55,7 @@ def node(
     daemon = daemons(settings=settings)
     try:
         daemon.start()
-        (tmp_path / "image").write_bytes(noise("image"))
+        (tmp_path / "image").write_bytes(seeded_bytes("image"))
         with connect(daemon) as client:
             client.upload_image(tmp_path / "image", "tiny", "1")
             for name in (HUNG, HEALTHY):

@@ -14,11 +14,11 @@ from tests.support.vm_backups import (
     back_up,
     disk,
     disks,
-    listed,
-    refusal,
+    list_backups,
+    expect_error,
     restore,
-    store_of,
-    verdicts,
+    store_path,
+    verify_backups,
 )
 
 
@@ -43,11 +43,11 @@ async def test_a_deleted_vms_backup_replaces_its_namesake_only_by_id(node: InPro
     await recreate(node)
     before = node.vm("web1")
     for call in (restore(node, replace=True), restore(node, replace=True, dry_run=True)):
-        error = await refusal(call)
+        error = await expect_error(call)
         assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "backup")
         assert f"{old.id} (VM {old.uuid})" in error.message
     assert node.vm("web1") == before
-    assert (await listed(node, "web1")).default_backup == ""
+    assert (await list_backups(node, "web1")).default_backup == ""
     last = await restore(node, replace=True, backup=old.id)
     assert any(f"was taken of VM {old.uuid}, not of" in text for text in last.warnings)
     assert (node.vm("web1").uuid, node.vm("web1").spec.description) == (before.uuid, "")
@@ -56,11 +56,11 @@ async def test_a_deleted_vms_backup_replaces_its_namesake_only_by_id(node: InPro
 async def test_verifying_a_vm_does_not_pass_on_its_namesakes_backups(node: InProcessNode) -> None:
     old = await back_up(node)
     await recreate(node)
-    assert old.id in (await refusal(verdicts(node, "web1"))).message
-    assert await verdicts(node, "web1", backups=(old.id,)) == {old.id: ""}
+    assert old.id in (await expect_error(verify_backups(node, "web1"))).message
+    assert await verify_backups(node, "web1", backups=(old.id,)) == {old.id: ""}
     own = await back_up(node)
     assert not own.incremental
-    assert await verdicts(node, "web1") == {own.id: ""}
+    assert await verify_backups(node, "web1") == {own.id: ""}
 
 
 async def test_another_clusters_newer_backup_is_passed_over(
@@ -69,7 +69,7 @@ async def test_another_clusters_newer_backup_is_passed_over(
     own, then = await back_up(node), disks(node)
     foreign = await drill(other)
     await stop(node)
-    reply = await listed(node, "web1")
+    reply = await list_backups(node, "web1")
     assert (reply.backups, reply.default_backup) == ((own, foreign), own.id)
     for last in (await restore(node, new_name="copy"), await restore(node, replace=True)):
         assert last.backup == own.id
@@ -82,7 +82,7 @@ async def test_another_clusters_backup_replaces_a_vm_only_by_id(
 ) -> None:
     foreign = await back_up(node)
     await restore(other, keep_identity=True, without_user_data=True)
-    error = await refusal(restore(other, replace=True, without_user_data=True))
+    error = await expect_error(restore(other, replace=True, without_user_data=True))
     assert f"{foreign.id} (VM {foreign.uuid} of cluster {foreign.cluster_id})" in error.message
     await restore(other, replace=True, without_user_data=True, backup=foreign.id)
 
@@ -116,7 +116,7 @@ async def test_one_vm_replaces_another_when_both_are_named(node: InProcessNode) 
     second = await back_up(node)
     await node.apply(state=DesiredState.ABSENT)
     await node.wait("web1", WaitCondition.ABSENT)
-    error = await refusal(restore(node, new_name="staging", replace=True))
+    error = await expect_error(restore(node, new_name="staging", replace=True))
     assert first.id in error.message and second.id in error.message
 
 
@@ -124,10 +124,10 @@ async def test_an_unreadable_newest_backup_of_a_namesake_is_not_skipped(
     node: InProcessNode,
 ) -> None:
     backups = sorted([await back_up(node), await back_up(node)], key=lambda backup: backup.id)
-    (manifest,) = store_of(node).rglob(f"*{backups[-1].id}*")
+    (manifest,) = store_path(node).rglob(f"*{backups[-1].id}*")
     manifest.write_bytes(b"damaged")
     await recreate(node)
-    assert backups[-1].id in (await refusal(restore(node, new_name="rescue"))).message
+    assert backups[-1].id in (await expect_error(restore(node, new_name="rescue"))).message
 
 
 async def test_a_permit_for_one_vm_does_not_allow_overwriting_another(node: InProcessNode) -> None:
@@ -140,6 +140,6 @@ async def test_a_permit_for_one_vm_does_not_allow_overwriting_another(node: InPr
         'when { resource.name == "web1" };'
     )
     await set_policy(node, text)
-    denied = await refusal(restore(node, new_name="other", replace=True, role=Role.VIEWER))
+    denied = await expect_error(restore(node, new_name="other", replace=True, role=Role.VIEWER))
     assert denied.code is Code.PERMISSION_DENIED
     await restore(node, replace=True, role=Role.VIEWER)

@@ -14,9 +14,9 @@ from blixard.model.errors import BlixardError
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.schema.methods import BY_KEY
 from blixard.services.base.call import Call
-from blixard.services.registry import check_known
+from blixard.services.registry import check_feature_levels
 from tests.support.node import ROLES, InProcessNode
-from tests.support.vm_backups import init, limit_backups, refusal
+from tests.support.vm_backups import init, limit_backups, expect_error
 
 
 async def test_new_features_wait_for_all_members(
@@ -33,16 +33,16 @@ async def test_new_features_wait_for_all_members(
         assert node.state.schedules["nightly"].uuid is UNSET
         await limit_backups(node)
         assert node.state.quotas["default"].backup_limits is UNSET
-        reason = (await refusal(limit_backups(node, backups=1))).message
+        reason = (await expect_error(limit_backups(node, backups=1))).message
         for name, request in (
             ("RestoreVm", r.RestoreVmRequest(name="web1", drop_labels=("*",))),
             ("RestoreVm", r.RestoreVmRequest(name="web1", new_labels={"a": "b"})),
             ("RestoreVmDisk", r.RestoreVmDiskRequest(name="web1", volume="rescue")),
         ):
             method, principal = BY_KEY[f"VmService/{name}"], next(iter(ROLES.values()))
-            call = Call(method=method, request=request, principal=principal, wire="test")
+            call = Call(method=method, request=request, principal=principal, transport="test")
             with pytest.raises(BlixardError) as caught:
-                check_known(node.state, call)
+                check_feature_levels(node.state, call)
             assert caught.value.message == reason
     finally:
         await node.stop()

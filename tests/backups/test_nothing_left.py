@@ -18,7 +18,7 @@ from tests.conftest import Daemons
 from tests.daemon.test_cluster import blixard, free_address, join, until
 from tests.support.command import run_command
 from tests.support.daemon import ROOT, DaemonProcess
-from tests.support.vm_backups import BLOCK, noise
+from tests.support.vm_backups import BLOCK, seeded_bytes
 
 pytestmark = pytest.mark.slow
 
@@ -44,15 +44,15 @@ def test_the_cluster_and_its_vms_come_back(daemons: Daemons, tmp_path: Path) -> 
     old = {name: installed(name) for name in VMS.values()}
     first, had = old["n1"], {}
     asyncio.run(join(first, old["n2"], MemberRole.VOTER))
-    (tmp_path / "image").write_bytes(noise("image"))
+    (tmp_path / "image").write_bytes(seeded_bytes("image"))
     say(first, f"image import {tmp_path}/image --name tiny --version 1")
     say(first, "vm backup init nas")
     for name, node in VMS.items():
         say(old[node], f"volume create {name}-data --size 1MiB")
         say(first, f"vm create {name} --image tiny:1 --node {node} --volume {name}-data --start")
         path = disk(old[node], name)
-        content.write(path, BLOCK, noise(name))
-        had[name] = path.parent.name, content.Content(path).blocks()
+        content.write(path, BLOCK, seeded_bytes(name))
+        had[name] = path.parent.name, content.DiskContent(path).blocks()
     say(first, "vm backup create --all")
     say(first, f"cluster backup {tmp_path}/state")
     shutil.copytree(first.data_dir / "pki", tmp_path / "pki")
@@ -80,6 +80,6 @@ def test_the_cluster_and_its_vms_come_back(daemons: Daemons, tmp_path: Path) -> 
     for name in VMS:
         say(new, f"vm backup restore {name} --keep-identity --start")
         path = disk(new, name)
-        assert (path.parent.name, content.Content(path).blocks()) == had[name]
+        assert (path.parent.name, content.DiskContent(path).blocks()) == had[name]
     volumes = blixard(new, "volume", "list")
     assert [one["name"] for one in volumes] == ["web1-data", "web2-data"]

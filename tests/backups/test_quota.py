@@ -14,7 +14,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, BackupAmounts, TenantQuota
 from blixard.model.vm import DesiredState, WaitCondition
 from tests.support.node import InProcessNode
-from tests.support.vm_backups import back_up, delete, limit_backups, listed, refusal, store_of
+from tests.support.vm_backups import back_up, delete, limit_backups, list_backups, expect_error, store_path
 
 DISKS_MIB = 64 + 32
 
@@ -33,7 +33,7 @@ async def test_backups_are_limited_by_number_and_size(
     await limit_backups(node, **limit)
     request_id = node.new_id()
     second = await back_up(node, request_id=request_id)
-    error = await refusal(back_up(node))
+    error = await expect_error(back_up(node))
     ((name, most),) = limit.items()
     assert error.code is Code.RESOURCE_EXHAUSTED
     assert f"quota {name} of tenant default is {most}: {most} used in store nas" in error.message
@@ -55,8 +55,8 @@ async def test_which_backups_count(node: InProcessNode, other: InProcessNode) ->
     await limit_backups(node, backups=5)
     assert (await quota(node)).backup_used == BackupAmounts(backups=1, backup_mib=DISKS_MIB)
     await limit_backups(node, "*", backups=1)
-    assert "of tenant acme is 1" in (await refusal(back_up(node, "theirs"))).message
-    store_of(node).rename(node.root / "unmounted")
+    assert "of tenant acme is 1" in (await expect_error(back_up(node, "theirs"))).message
+    store_path(node).rename(node.root / "unmounted")
     assert (await quota(node)).backup_used is None
 
 
@@ -64,7 +64,7 @@ async def test_concurrent_backups_of_a_node_do_not_exceed_the_limit(node: InProc
     await limit_backups(node, backups=2)
     results = await asyncio.gather(*(back_up(node) for _ in range(5)), return_exceptions=True)
     assert sum(isinstance(result, BlixardError) for result in results) == 3
-    assert len((await listed(node)).backups) == 2
+    assert len((await list_backups(node)).backups) == 2
 
 
 async def test_a_client_that_knows_no_backup_limits_leaves_them_as_they_are(

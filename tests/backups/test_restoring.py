@@ -31,11 +31,11 @@ from tests.support.vm_backups import (
     delete,
     disk,
     disks,
-    listed,
-    noise,
-    refusal,
+    list_backups,
+    seeded_bytes,
+    expect_error,
     restore,
-    verdicts,
+    verify_backups,
     volume,
 )
 
@@ -52,7 +52,7 @@ async def stop(node: InProcessNode) -> None:
 def user_data(node: InProcessNode, name: str = "web1") -> str:
     vm = node.vm(name)
     assert vm.sealed_user_data is not UNSET
-    return node.pipeline.core.secrets.open(vm.sealed_user_data, user_data_of(vm.uuid))
+    return node.pipeline.node_ctx.secrets.open(vm.sealed_user_data, user_data_of(vm.uuid))
 
 
 def own_files(node: InProcessNode) -> set[str]:
@@ -61,8 +61,8 @@ def own_files(node: InProcessNode) -> set[str]:
 
 async def test_a_copy_beside_the_vm(node: InProcessNode) -> None:
     await back_up(node)
-    assert (await refusal(restore(node))).code is Code.ALREADY_EXISTS
-    twin = await refusal(restore(node, new_name="web2", keep_identity=True))
+    assert (await expect_error(restore(node))).code is Code.ALREADY_EXISTS
+    twin = await expect_error(restore(node, new_name="web2", keep_identity=True))
     assert "VM web1 has that identity" in twin.message
     before = node.digest(), own_files(node)
     dry = await restore(node, new_name="web2", dry_run=True)
@@ -84,7 +84,7 @@ async def test_in_place(node: InProcessNode) -> None:
     await back_up(node)
     then, was, old_file = disks(node), node.vm("web1"), volume(node, "data")
     content.write(disk(node), 0, b"ransomware")
-    assert "has to be stopped" in (await refusal(restore(node, replace=True))).message
+    assert "has to be stopped" in (await expect_error(restore(node, replace=True))).message
     await stop(node)
     more = (DiskSpec(volume="data", size_mib=40), DiskSpec(volume="later", size_mib=1))
     await node.apply(vcpus=3, disk_mib=100, disks=more, user_data="#cloud-config\n")
@@ -118,7 +118,7 @@ async def test_labels_are_set_dropped_or_kept_with_a_warning(node: InProcessNode
         warned = [text.partition(" labels ")[2].partition(":")[0] for text in last.warnings]
         assert "".join(warned) == kept
     for field, value in (("new_labels", {"a b": ""}), ("drop_labels", ("set=web",))):
-        error = await refusal(restore(node, new_name="bad", **{field: value}))
+        error = await expect_error(restore(node, new_name="bad", **{field: value}))
         assert (error.code, error.field.partition(".")[0]) == (Code.INVALID_ARGUMENT, field)
 
 
@@ -126,7 +126,7 @@ async def test_snapshots_are_not_lost_unasked(node: InProcessNode) -> None:
     await back_up(node)
     await stop(node)
     await node.call("VmService/CreateVmSnapshot", r.CreateVmSnapshotRequest("web1", "kept"))
-    assert "has the snapshots kept" in (await refusal(restore(node, replace=True))).message
+    assert "has the snapshots kept" in (await expect_error(restore(node, replace=True))).message
 
 
 @pytest.mark.parametrize("step", ["write_disk", "write_disk:write", "write_disk:close"])
@@ -137,7 +137,7 @@ async def test_one_that_fails_leaves_the_vm_as_it_was(node: InProcessNode, step:
     before = node.vm("web1"), disks(node), own_files(node)
     full = BlixardError(Code.RESOURCE_EXHAUSTED, "the disk is full")
     node.fail = lambda operation, path: full if operation == step and "volume" in path else None
-    assert await refusal(restore(node, replace=True)) is full
+    assert await expect_error(restore(node, replace=True)) is full
     assert (node.vm("web1"), disks(node), own_files(node)) == before
 
 
@@ -152,16 +152,16 @@ async def test_the_exchange_is_finished_after_a_restart(
     node.fail = lambda operation, uuid: away if operation == "undefine" else None
     request = r.RestoreVmRequest(name="web1", replace=True)
     assert [item async for item in node.stream("VmService/RestoreVm", request)][-1].vm
-    await node.called("undefine")
-    assert "getting the disks of a backup" in (await refusal(node.apply(disk_mib=99))).message
+    await node.wait_called("undefine")
+    assert "getting the disks of a backup" in (await expect_error(node.apply(disk_mib=99))).message
     lost = staging.Staging(node.root / "vms", "cut-off")
-    lost.make()
+    lost.create()
     lost.add_volume("of-nobody").touch()
     lost.finish()
-    await remove_leftovers(node.pipeline.core)
-    assert lost.is_waiting(), "its command may still be on its way"
+    await remove_leftovers(node.pipeline.node_ctx)
+    assert lost.is_awaiting_handover(), "its command may still be on its way"
     monkeypatch.setattr(staging, "STALE_SECONDS", 0)
-    await remove_leftovers(node.pipeline.core)
+    await remove_leftovers(node.pipeline.node_ctx)
     await node.stop()
     node.fail = lambda operation, uuid: None
     await node.start()
@@ -176,10 +176,10 @@ async def test_on_a_new_cluster_with_its_identity(
     await stop(node)
     await node.apply("uefi", image="tiny", firmware=Firmware.UEFI, tpm=True, cdrom="tiny")
     await node.wait("uefi", W.DEFINED)
-    state = BootState(variables=noise("variables", 540_672), tpm=TPM_STATE)
+    state = BootState(variables=seeded_bytes("variables", 540_672), tpm=TPM_STATE)
     nvram_tpm.write(Layout(node.root).vm(node.vm("uefi").uuid), state, secure_boot=False)
     await asyncio.gather(back_up(node), back_up(node, "uefi"))
-    error = await refusal(restore(other, keep_identity=True))
+    error = await expect_error(restore(other, keep_identity=True))
     assert "pki/secrets.key of that cluster" in error.message
     assert not other.state.images
     await restore(other, new_name="bare", without_user_data=True, dry_run=True)
@@ -198,10 +198,10 @@ async def test_on_a_new_cluster_with_its_identity(
 async def test_an_images_name_may_be_anothers_there(
     node: InProcessNode, other: InProcessNode
 ) -> None:
-    await node.upload(noise("disc", 2048), name="disc")
+    await node.upload(seeded_bytes("disc", 2048), name="disc")
     await node.apply(cdrom="disc")
     await back_up(node)
-    await other.upload(noise("another image", 1024))
+    await other.upload(seeded_bytes("another image", 1024))
     last = await restore(other, without_user_data=True, networks=("lan",))
     assert last.warnings == ("its drive is empty: the cluster has no image disc:1",)
     assert other.vm("web1").image.startswith("web1:vm-")
@@ -210,26 +210,26 @@ async def test_an_images_name_may_be_anothers_there(
 
 
 async def test_backups_are_their_tenants_alone(node: InProcessNode) -> None:
-    await node.upload(noise("own", 1024), name="own", **ACME)
+    await node.upload(seeded_bytes("own", 1024), name="own", **ACME)
     await node.apply("mine", image="own", disks=(DiskSpec("mine", 1),), **ACME)
     mine, plain = await back_up(node, "mine", **ACME), await back_up(node)
-    assert (await listed(node, **ACME)).backups == (mine,)
-    assert (await listed(node, tenant="default")).backups == (plain,)
-    assert await verdicts(node, **ACME) == {mine.id: ""}
+    assert (await list_backups(node, **ACME)).backups == (mine,)
+    assert (await list_backups(node, tenant="default")).backups == (plain,)
+    assert await verify_backups(node, **ACME) == {mine.id: ""}
     await node.apply("mine", state=DesiredState.ABSENT, **ACME)
     await node.wait("mine", W.ABSENT)
-    assert not (await listed(node, "mine", **OTHER)).backups
+    assert not (await list_backups(node, "mine", **OTHER)).backups
     assert not (await delete(node, mine, plain, **OTHER)).deleted
     for name in ("mine", "web1", "absent"):
-        for call in (restore(node, name, new_name="loot", **OTHER), verdicts(node, name, **OTHER)):
+        for call in (restore(node, name, new_name="loot", **OTHER), verify_backups(node, name, **OTHER)):
             assert (
-                await refusal(call)
+                await expect_error(call)
             ).message == f"there is no backup of {name} in store nas on n1"
-    given = await refusal(restore(node, "mine", tenant="other", **ACME))
+    given = await expect_error(restore(node, "mine", tenant="other", **ACME))
     assert given.code is Code.PERMISSION_DENIED
-    over = await refusal(restore(node, "mine", new_name="web1", replace=True, **ACME))
+    over = await expect_error(restore(node, "mine", new_name="web1", replace=True, **ACME))
     assert "the name web1 is taken" in over.message
-    mixed = await refusal(restore(node, "mine", new_name="web1", replace=True))
+    mixed = await expect_error(restore(node, "mine", new_name="web1", replace=True))
     assert "belongs to tenant default" in mixed.message
     await restore(node, "mine")
     assert node.vm("mine").owner == node.state.volumes["mine-2"].owner == "acme"
@@ -240,7 +240,7 @@ async def test_quotas_count_what_is_new(node: InProcessNode) -> None:
     await stop(node)
     quota = g.SetTenantQuotaRequest(tenant="default", limits=Amounts(vms=1, disk_mib=96, vcpus=2))
     await node.call("QuotaService/SetTenantQuota", quota)
-    assert "quota vms of tenant" in (await refusal(restore(node, new_name="web2"))).message
+    assert "quota vms of tenant" in (await expect_error(restore(node, new_name="web2"))).message
     assert not node.calls["write_disk"], "before anything is written"
     await restore(node, replace=True)
     await node.apply(vcpus=2)
@@ -248,7 +248,7 @@ async def test_quotas_count_what_is_new(node: InProcessNode) -> None:
     await node.apply(vcpus=1)
     lower = g.SetTenantQuotaRequest(tenant="default", limits=Amounts(vcpus=1))
     await node.call("QuotaService/SetTenantQuota", lower)
-    assert "quota vcpus of tenant" in (await refusal(restore(node, replace=True))).message
+    assert "quota vcpus of tenant" in (await expect_error(restore(node, replace=True))).message
 
 
 @pytest.mark.parametrize(
@@ -268,7 +268,7 @@ async def test_what_a_policy_forbids_is_not_had_by_a_restore(
     await stop(node)
     text = f'forbid (principal, action == Action::"{action}", resource);'
     await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
-    assert "by policy night" in (await refusal(restore(node, **how))).message
+    assert "by policy night" in (await expect_error(restore(node, **how))).message
 
 
 async def test_policies_see_the_labels_in_a_backup(node: InProcessNode) -> None:
@@ -277,5 +277,5 @@ async def test_policies_see_the_labels_in_a_backup(node: InProcessNode) -> None:
     await node.wait("web1", W.ABSENT)
     text = 'forbid (principal, action, resource) when { resource.labels.contains("team=shop") };'
     await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
-    for call in (listed(node), delete(node, backup)):
-        assert "by policy night" in (await refusal(call)).message
+    for call in (list_backups(node), delete(node, backup)):
+        assert "by policy night" in (await expect_error(call)).message

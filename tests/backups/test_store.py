@@ -16,19 +16,19 @@ import zstandard
 from msgspec.structs import replace
 
 from blixard.backups import contents, directory, lease, manifest, packs
-from blixard.backups.lease import Purpose
-from blixard.backups.manifest import Body, Content, Manifest
-from blixard.backups.packs import Damaged
-from blixard.backups.pruning import Freed
+from blixard.backups.lease import LeasePurpose
+from blixard.backups.manifest import ManifestBody, StoredContent, Manifest
+from blixard.backups.packs import CorruptDataError
+from blixard.backups.pruning import PruneResult
 from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.server import serve
-from blixard.backups.stores import _pruned
+from blixard.backups.stores import _try_prune
 from blixard.backups.verifying import Verifier
-from blixard.backups.visit import Store
+from blixard.backups.visit import OpenStore
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.vm_backup import VmBackup, backup_id
-from tests.support.vm_backups import files_of, noise
+from tests.support.vm_backups import store_files, seeded_bytes
 
 PIECE = 2048
 UUID = "0b5e7a52-1c6f-4d0e-9a3b-7f1d2c4e8a90"
@@ -39,67 +39,67 @@ class Shared:
 
     def __init__(self, root: Path) -> None:
         self.root, self.path = root, root / "store"
-        self.opened: list[Store] = []
+        self.opened: list[OpenStore] = []
         self._held: dict[int, set[str]] = {}
         directory.initialise(self.visit().path)
 
-    def visit(self, node: int = 0, *, indexed: bool = True) -> Store:
+    def visit(self, node: int = 0, *, indexed: bool = True) -> OpenStore:
         index = self.root / f"{node}.db" if indexed else None
         held = self._held.setdefault(node, set())
         ours, theirs = socket.socketpair()
         threading.Thread(target=serve, args=[theirs], daemon=True).start()
         root = StorePath(self.path, Connection(ours))
-        self.opened.append(Store("nas", root, index, f"{node:08x}", held))
+        self.opened.append(OpenStore("nas", root, index, f"{node:08x}", held))
         return self.opened[-1]
 
     def begin(self, seeds: range | list[int], node: int = 0) -> Callable[[], Manifest]:
         """A backup up to its last step, which is returned."""
         store = self.visit(node)
-        held = store.take_lease(Purpose.WRITE)
-        root = contents.patched(store.pieces, "", {n: noise(s, PIECE) for n, s in enumerate(seeds)})
-        store.pieces.flush()
-        made = a_manifest(Content(1 << 20, {0: root}), held.token)
+        held = store.take_lease(LeasePurpose.WRITE)
+        root = contents.update_block_list(store.chunks, "", {n: seeded_bytes(s, PIECE) for n, s in enumerate(seeds)})
+        store.chunks.flush()
+        made = a_manifest(StoredContent(1 << 20, {0: root}), held.token)
 
         def end() -> Manifest:
             path = store.directory.manifest_path(manifest.label_of(made.backup))
-            held.publish(path, [manifest.written(made)])
+            held.publish(path, [manifest.encode_manifest(made)])
             store.close()
             return made
 
         return end
 
     def file(self, one: Manifest) -> Path:
-        return self.path / "backups" / manifest.label_of(one.backup).file
+        return self.path / "backups" / manifest.label_of(one.backup).file_name
 
-    def prune(self, *gone: Manifest, node: int = 9) -> Freed:
+    def prune(self, *gone: Manifest, node: int = 9) -> PruneResult:
         for one in gone:
             self.file(one).unlink()
         store = self.visit(node)
-        freed = _pruned(store)
+        freed = _try_prune(store)
         store.close()
         assert freed is not None
         return freed
 
     def problems(self) -> list[str]:
         store = self.visit(indexed=False)
-        verifier = Verifier(store.pieces, lambda read: None)
-        found = map(store.directory.manifest, store.directory.labels())
-        problems = [verifier.problem(one.body) for one in found]
+        verifier = Verifier(store.chunks, lambda read: None)
+        found = map(store.directory.read_manifest, store.directory.labels())
+        problems = [verifier.find_damage(one.body) for one in found]
         store.close()
         return list(filter(None, problems))
 
     def pieces(self) -> int:
         """How many the packs hold, lists aside."""
         files = self.visit().directory
-        return sum(not one.compressed for pack in files.packs() for one in files.entries(pack))
+        return sum(not one.compressed for pack in files.packs() for one in files.read_pack_table(pack))
 
 
-def a_manifest(root: Content, unique: str = "") -> Manifest:
+def a_manifest(root: StoredContent, unique: str = "") -> Manifest:
     backup = VmBackup(
         backup_id(0, unique), name="web1", uuid=UUID, tenant="default", node="n1", image="tiny:1"
     )
-    image = manifest.Image("tiny", "1", "ab" * 32, ImageFormat.RAW, 0, {}, Content())
-    return Manifest(backup, Body({}, None, {}, "", image, root, (), Content(), Content()))
+    image = manifest.Image("tiny", "1", "ab" * 32, ImageFormat.RAW, 0, {}, StoredContent())
+    return Manifest(backup, ManifestBody({}, None, {}, "", image, root, (), StoredContent(), StoredContent()))
 
 
 @pytest.fixture
@@ -113,20 +113,20 @@ def shared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shared]:
 
 def test_what_nobody_needs_is_freed(shared: Shared) -> None:
     first, second = shared.begin(range(20))(), shared.begin(range(15, 25))()
-    assert (shared.prune(), shared.pieces()) == (Freed(), 25)
+    assert (shared.prune(), shared.pieces()) == (PruneResult(), 25)
     assert shared.prune(first).freed_bytes > 15 * PIECE
     assert (shared.pieces(), shared.problems()) == (10, [])
     shared.prune(second)
-    assert [path.name for path in files_of(shared.path, "")] == [directory.MARKER]
+    assert [path.name for path in store_files(shared.path, "")] == [directory.MARKER]
 
 
 def test_what_two_wrote_at_once_is_kept_once(shared: Shared) -> None:
     late = shared.visit(2)
-    late.take_lease(Purpose.WRITE)
-    assert not late.pieces.sizes
+    late.take_lease(LeasePurpose.WRITE)
+    assert not late.chunks.pack_sizes
     shared.begin(range(10), 1)()
-    contents.patched(late.pieces, "", {n: noise(n, PIECE) for n in range(10)})
-    late.pieces.flush()
+    contents.update_block_list(late.chunks, "", {n: seeded_bytes(n, PIECE) for n in range(10)})
+    late.chunks.flush()
     late.close()
     assert shared.pieces() == 20
     shared.prune()
@@ -149,16 +149,16 @@ def test_who_was_taken_for_dead_adds_nothing(shared: Shared) -> None:
     old = shared.begin(range(5))()
     end = shared.begin(range(5), 1)
     (alive,) = (shared.path / "work").glob("write-*/alive")
-    os.utime(alive, (0, alive.stat().st_mtime - lease.EXPIRES_SECONDS - 1))
+    os.utime(alive, (0, alive.stat().st_mtime - lease.EXPIRY_SECONDS - 1))
     shared.prune(old)
     with pytest.raises(BlixardError, match="took this work for dead"):
         end()
-    assert not files_of(shared.path, "backups")
+    assert not store_files(shared.path, "backups")
 
 
 def test_one_prunes_at_a_time(shared: Shared) -> None:
-    shared.visit(1).take_lease(Purpose.PRUNE)
-    assert _pruned(shared.visit(2)) is None
+    shared.visit(1).take_lease(LeasePurpose.PRUNE)
+    assert _try_prune(shared.visit(2)) is None
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -188,9 +188,9 @@ def test_any_order_with_prunings_that_break_off(
             if draw.random() < 0.01:
                 raise InterruptedError
 
-        store.directory.tick = tick
+        store.directory.heartbeat = tick
         try:
-            _pruned(store)
+            _try_prune(store)
         except InterruptedError:
             continue
         finally:
@@ -200,7 +200,7 @@ def test_any_order_with_prunings_that_break_off(
     shared.prune()
     assert not shared.problems()
     shared.prune(*whole)
-    assert not files_of(shared.path, "packs")
+    assert not store_files(shared.path, "packs")
 
 
 def flip(path: Path, at: int) -> None:
@@ -224,7 +224,7 @@ def test_damage_is_found_and_the_next_backup_mends_it(
     shared: Shared, hurt: Callable[[Path], object]
 ) -> None:
     shared.begin(range(10))()
-    hurt(*files_of(shared.path, "packs"))
+    hurt(*store_files(shared.path, "packs"))
     assert shared.problems() == ["pieces of its root disk are missing or damaged"]
     shared.prune()
     shared.begin(range(10))()
@@ -236,76 +236,76 @@ def test_damage_is_found_and_the_next_backup_mends_it(
 def test_nothing_is_freed_while_a_manifest_cannot_be_read(shared: Shared) -> None:
     one = shared.begin(range(10))()
     flip(shared.file(one), -5)
-    assert f"while backup {one.backup.id} of web1 cannot be read" in shared.prune().hindrance
+    assert f"while backup {one.backup.id} of web1 cannot be read" in shared.prune().blocker
     assert shared.pieces() == 10
 
 
 def test_a_damaged_index_is_made_anew(shared: Shared) -> None:
     shared.begin(range(10))()
-    (shared.root / "0.db").write_bytes(noise("no database"))
+    (shared.root / "0.db").write_bytes(seeded_bytes("no database"))
     shared.begin(range(10))()
     assert (shared.pieces(), shared.problems()) == (10, [])
 
 
 def test_who_reads_follows_pieces_that_are_moved(shared: Shared) -> None:
     old, kept = shared.begin(range(20))(), shared.begin([3])()
-    reader = Verifier(shared.visit(1).pieces, lambda read: None)
+    reader = Verifier(shared.visit(1).chunks, lambda read: None)
     shared.prune(old)
-    assert reader.problem(kept.body) == ""
+    assert reader.find_damage(kept.body) == ""
 
 
 def test_no_change_to_a_manifest_goes_unseen(shared: Shared) -> None:
     one = shared.begin([1])()
     store, path = shared.visit().directory, shared.file(one)
     label, whole = manifest.label_of(one.backup), path.read_bytes()
-    assert store.manifest(label) == one
+    assert store.read_manifest(label) == one
     for at in range(0, len(whole), 7):
         path.write_bytes(whole[:at])
-        with pytest.raises(Damaged):
-            store.head(label)
+        with pytest.raises(CorruptDataError):
+            store.read_head(label)
         path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
-        with pytest.raises(Damaged):
-            store.manifest(label)
+        with pytest.raises(CorruptDataError):
+            store.read_manifest(label)
     elsewhere = shared.root / "elsewhere"
     elsewhere.write_bytes(whole)
     path.unlink()
     path.symlink_to(elsewhere)
-    with pytest.raises(Damaged, match="no plain file"):
-        store.head(label)
+    with pytest.raises(CorruptDataError, match="no plain file"):
+        store.read_head(label)
 
 
 @pytest.mark.parametrize(
     ("of_backup", "root"),
     [
-        ({"tenant": "\x1b[2J"}, Content()),
-        ({"labels": {"a": "\n"}}, Content()),
-        ({"created_at_ms": 10**30}, Content()),
-        ({"size_bytes": -1}, Content()),
-        ({"volumes": ("data",)}, Content()),
-        ({}, Content(1 << 20, {1: "ab" * 32})),
-        ({}, Content(1 << 20, {-1: "ab" * 32})),
-        ({}, Content(1 << 20, {0: "../../x"})),
-        ({}, Content(1 << 60)),
+        ({"tenant": "\x1b[2J"}, StoredContent()),
+        ({"labels": {"a": "\n"}}, StoredContent()),
+        ({"created_at_ms": 10**30}, StoredContent()),
+        ({"size_bytes": -1}, StoredContent()),
+        ({"volumes": ("data",)}, StoredContent()),
+        ({}, StoredContent(1 << 20, {1: "ab" * 32})),
+        ({}, StoredContent(1 << 20, {-1: "ab" * 32})),
+        ({}, StoredContent(1 << 20, {0: "../../x"})),
+        ({}, StoredContent(1 << 60)),
     ],
 )
 def test_what_no_daemon_writes_is_refused(
-    shared: Shared, of_backup: dict[str, object], root: Content
+    shared: Shared, of_backup: dict[str, object], root: StoredContent
 ) -> None:
     one = a_manifest(root)
     (shared.path / "backups").mkdir()
     shared.file(one).write_bytes(
-        manifest.written(Manifest(replace(one.backup, **of_backup), one.body))
+        manifest.encode_manifest(Manifest(replace(one.backup, **of_backup), one.body))
     )
-    with pytest.raises(Damaged):
-        shared.visit().directory.manifest(manifest.label_of(one.backup))
+    with pytest.raises(CorruptDataError):
+        shared.visit().directory.read_manifest(manifest.label_of(one.backup))
 
 
 def test_a_piece_that_would_swell_is_not_unpacked() -> None:
     large = bytes(1 << 20)
     frame = zstandard.compress(large)
-    with pytest.raises(Damaged):
-        packs.unpacked(packs.Entry(packs.digest_of(large), 0, len(frame), True), frame)
-    with pytest.raises(Damaged):
+    with pytest.raises(CorruptDataError):
+        packs.decode_chunk(packs.PackEntry(packs.digest_of(large), 0, len(frame), True), frame)
+    with pytest.raises(CorruptDataError):
         packs.table_bytes(struct.pack("<I32s", 1 << 31, b""), 1 << 40)
 
 

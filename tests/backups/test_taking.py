@@ -21,20 +21,20 @@ from blixard.model.quiesce import Quiesce
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from tests.backups.conftest import FAR, IMAGE
 from tests.support.node import InProcessNode
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 from tests.support.vm_backups import (
     BLOCK,
     back_up,
     delete,
     disk,
     disks,
-    files_of,
-    listed,
-    noise,
-    refusal,
+    store_files,
+    list_backups,
+    seeded_bytes,
+    expect_error,
     restore,
-    store_of,
-    verdicts,
+    store_path,
+    verify_backups,
     volume,
 )
 
@@ -57,7 +57,7 @@ async def test_a_failed_freeze_is_a_warning_and_quiescing_can_be_turned_off(
 async def test_only_changes_are_read_and_each_backup_is_whole(node: InProcessNode) -> None:
     first, then = await back_up(node), disks(node)
     assert (first.incremental, first.quiesced, first.volumes) == (False, True, ("data",))
-    content.write(disk(node), FAR + BLOCK, noise("new"))
+    content.write(disk(node), FAR + BLOCK, seeded_bytes("new"))
     content.zero(volume(node, "data"), 5 * BLOCK, BLOCK)
     second, now = await back_up(node), disks(node)
     assert (second.incremental, second.read_bytes) == (True, BLOCK)
@@ -65,14 +65,14 @@ async def test_only_changes_are_read_and_each_backup_is_whole(node: InProcessNod
     full = await back_up(node, full=True)
     assert (full.incremental, full.read_bytes) == (False, first.read_bytes)
     assert full.written_bytes < 4096, "it has all of the pieces"
-    assert (await listed(node, "web1")).backups == (first, second, full)
+    assert (await list_backups(node, "web1")).backups == (first, second, full)
     await restore(node, backup=first.id, new_name="then")
     await delete(node, first, full)
     await restore(node, new_name="now")
     assert (disks(node, "then"), disks(node, "now")) == (then, now)
-    everything = b"".join(path.read_bytes() for path in files_of(store_of(node), ""))
+    everything = b"".join(path.read_bytes() for path in store_files(store_path(node), ""))
     assert b"correct-horse" not in everything
-    assert not list((store_of(node) / "work").iterdir())
+    assert not list((store_path(node) / "work").iterdir())
 
 
 async def test_an_image_is_kept_once_and_text_is_compressed(node: InProcessNode) -> None:
@@ -89,7 +89,7 @@ async def test_disks_that_grow_come_and_go(node: InProcessNode) -> None:
     await node.apply(disk_mib=80, disks=(DiskSpec(volume="logs", size_mib=2),))
     await node.until(lambda: not node.vm("web1").detaching)
     content.write(disk(node), 79 << 20, b"beyond the old end")
-    content.write(volume(node, "logs"), 0, noise("logs"))
+    content.write(volume(node, "logs"), 0, seeded_bytes("logs"))
     assert (await back_up(node)).volumes == ("logs",)
     await restore(node, new_name="copy")
     assert disks(node, "copy") == disks(node)
@@ -109,7 +109,7 @@ async def test_it_goes_on_with_what_is_owed(node: InProcessNode, ends_at: int) -
     def fail(operation: str, uuid: str) -> BlixardError | None:
         if operation != "checkpoint:read" or node.calls[operation] != ends_at:
             return None
-        content.write(disk(node), BLOCK, noise("meanwhile"))
+        content.write(disk(node), BLOCK, seeded_bytes("meanwhile"))
         content.zero(disk(node), FAR, BLOCK)
         content.write(volume(node, "data"), 0, b"meanwhile")
         return GAVE_WAY
@@ -123,8 +123,8 @@ async def test_it_goes_on_with_what_is_owed(node: InProcessNode, ends_at: int) -
 
 async def test_one_that_never_gets_on_says_so(node: InProcessNode) -> None:
     node.fail = lambda operation, uuid: GAVE_WAY if operation == "checkpoint:read" else None
-    assert "had to give way too often" in (await refusal(back_up(node))).message
-    assert not (await listed(node)).backups
+    assert "had to give way too often" in (await expect_error(back_up(node))).message
+    assert not (await list_backups(node)).backups
 
 
 class Stuck:
@@ -133,28 +133,28 @@ class Stuck:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.reached, self.free = asyncio.Event(), threading.Event()
         loop = asyncio.get_running_loop()
-        patched = contents.patched
+        patched = contents.update_block_list
 
         def hanging(*arguments: Any) -> str:
             loop.call_soon_threadsafe(self.reached.set)
             self.free.wait(60)
             return patched(*arguments)
 
-        monkeypatch.setattr(contents, "patched", hanging)
+        monkeypatch.setattr(contents, "update_block_list", hanging)
 
 
 async def test_a_store_that_hangs_holds_up_nobody(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await back_up(node)
-    content.write(disk(node), 0, noise("new"))
-    monkeypatch.setattr("blixard.reconcile.backup.create.GIVE_WAY_SECONDS", 0)
+    content.write(disk(node), 0, seeded_bytes("new"))
+    monkeypatch.setattr("blixard.reconcile.backup.create.PREEMPT_GRACE_SECONDS", 0)
     stuck = Stuck(monkeypatch)
-    taking = begin(back_up(node))
+    taking = start_task(back_up(node))
     await stuck.reached.wait()
-    node.backend.turns.share_seconds, node.backend.turns.grace_seconds = 0, 600
+    node.backend.reader_lock.time_slice_seconds, node.backend.reader_lock.grace_seconds = 0, 600
     async with asyncio.timeout(30), node.backend.checkpoint(node.vm("web1").uuid, chain="copy"):
-        content.write(disk(node), BLOCK, noise("newer"))
+        content.write(disk(node), BLOCK, seeded_bytes("newer"))
     await node.apply(state=DesiredState.STOPPED)
     await node.wait("web1", WaitCondition.STOPPED)
     assert not taking.done()
@@ -167,24 +167,24 @@ async def test_a_store_that_hangs_holds_up_nobody(
 async def test_a_store_that_stays_silent_is_given_up(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(visit, "PATIENCE_SECONDS", 0.5)
-    monkeypatch.setattr(visit, "FIRST_SECONDS", 0.5)
+    monkeypatch.setattr(visit, "STEP_TIMEOUT_SECONDS", 0.5)
+    monkeypatch.setattr(visit, "FIRST_RESPONSE_SECONDS", 0.5)
     stuck = Stuck(monkeypatch)
-    assert "does not answer" in (await refusal(back_up(node))).message
+    assert "does not answer" in (await expect_error(back_up(node))).message
     threads = threading.active_count()
-    assert "does not answer" in (await refusal(listed(node))).message
+    assert "does not answer" in (await expect_error(list_backups(node))).message
     assert threading.active_count() <= threads, "no more threads are sent after it"
     stuck.free.set()
-    await asyncio.wait([one.ended for one in node.pipeline.core.backups._visits["nas"]])
+    await asyncio.wait([one.ended for one in node.pipeline.node_ctx.backups._handles["nas"]])
     monkeypatch.undo()
-    assert not (await listed(node)).backups, "what was given up is not finished later"
+    assert not (await list_backups(node)).backups, "what was given up is not finished later"
 
 
 async def test_a_store_that_is_not_mounted_is_not_made_anew(node: InProcessNode) -> None:
-    store = store_of(node)
+    store = store_path(node)
     shutil.rmtree(store)
     for there in (False, True):
-        error = await refusal(back_up(node))
+        error = await expect_error(back_up(node))
         assert "mount it or, if it is new, say 'blixard vm backup init nas'" in error.message
         assert store.exists() is there
         store.mkdir(exist_ok=True)
@@ -192,7 +192,7 @@ async def test_a_store_that_is_not_mounted_is_not_made_anew(node: InProcessNode)
     stores = await node.call("VmService/ListVmBackupStores", r.ListVmBackupStoresRequest())
     assert stores.stores[0].problem == error.message
     for name in ("other", str(store), "../backups"):
-        assert (await refusal(back_up(node, store=name))).code is Code.NOT_FOUND
+        assert (await expect_error(back_up(node, store=name))).code is Code.NOT_FOUND
 
 
 async def test_a_full_disk_at_any_write_leaves_no_backup(
@@ -218,25 +218,25 @@ async def test_a_full_disk_at_any_write_leaves_no_backup(
         except BlixardError as error:
             assert (error.code, "is full" in error.message) == (Code.RESOURCE_EXHAUSTED, True)
         left = 100
-        assert await listed(node) == r.ListVmBackupsReply(cluster_id=node.state.cluster_id)
+        assert await list_backups(node) == r.ListVmBackupsReply(cluster_id=node.state.cluster_id)
         await delete(node)
-        assert [path.name for path in files_of(store_of(node), "")] == [directory.MARKER]
+        assert [path.name for path in store_files(store_path(node), "")] == [directory.MARKER]
     assert allowed > 4
-    assert list((await verdicts(node)).values()) == [""]
+    assert list((await verify_backups(node)).values()) == [""]
 
 
 async def test_a_damaged_image_is_not_passed_on(node: InProcessNode) -> None:
     image = node.images.path(node.vm("web1").image_sha256)
     image.chmod(0o644)
-    image.write_bytes(noise("rot", len(IMAGE)))
-    assert "image tiny:1 is damaged" in (await refusal(back_up(node))).message
+    image.write_bytes(seeded_bytes("rot", len(IMAGE)))
+    assert "image tiny:1 is damaged" in (await expect_error(back_up(node))).message
 
 
 async def test_a_repeated_call_and_the_audit_log(node: InProcessNode) -> None:
     request_id = node.new_id()
     one, two = await asyncio.gather(*(back_up(node, request_id=request_id) for _ in range(2)))
     assert one == two == await back_up(node, request_id=request_id)
-    assert (await listed(node)).backups == (one,)
+    assert (await list_backups(node)).backups == (one,)
     await restore(node, new_name="copy")
     await delete(node, one)
     items = node.stream("AuditService/ListAuditEvents", r.ListAuditEventsRequest())

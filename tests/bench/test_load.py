@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from bench.load import Load, drive, middle
+from bench.load import Load, run_load, median_load
 
 
 @pytest.mark.parametrize("outstanding", [1, 7])
@@ -23,7 +23,7 @@ async def test_each_call_is_made_once_and_so_many_are_under_way(outstanding: int
         await asyncio.sleep(0)
         under_way -= 1
 
-    load = await drive(call, calls=100, outstanding=outstanding)
+    load = await run_load(call, calls=100, outstanding=outstanding)
     assert made == Counter(range(100))
     assert most == outstanding
     assert load.per_second > 0
@@ -35,9 +35,9 @@ async def test_p99_is_that_of_the_slowest_hundredth() -> None:
         if number % 50 == 0:
             await asyncio.sleep(0.05)
 
-    load = await drive(call, calls=200, outstanding=1)
+    load = await run_load(call, calls=200, outstanding=1)
     assert load.p50_ms < 50 <= load.p99_ms
 
 
 def test_the_middle_is_taken_figure_by_figure() -> None:
-    assert middle([Load(1, 9, 5), Load(2, 8, 6), Load(3, 7, 4)]) == Load(2, 8, 5)
+    assert median_load([Load(1, 9, 5), Load(2, 8, 6), Load(3, 7, 4)]) == Load(2, 8, 5)

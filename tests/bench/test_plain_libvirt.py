@@ -43,12 +43,12 @@ def test_closing_removes_what_is_left_and_nothing_else(root: Path) -> None:
     bystander = PlainLibvirt(root / "other", base, f"{prefix}other-", memory_mib=64)
     peer = PlainLibvirt(root / "plain", base, f"{prefix}a-", memory_mib=64)
     try:
-        bystander.up(f"{prefix}other-1")
-        peer.each(peer.up, [f"{prefix}a-1", f"{prefix}a-2"])
+        bystander.create_and_start(f"{prefix}other-1")
+        peer.run_concurrently(peer.create_and_start, [f"{prefix}a-1", f"{prefix}a-2"])
         assert domains(prefix) == dict.fromkeys(
             (f"{prefix}other-1", f"{prefix}a-1", f"{prefix}a-2"), True
         )
-        peer.down(f"{prefix}a-1")
+        peer.destroy_and_remove(f"{prefix}a-1")
         assert domains(f"{prefix}a-") == {f"{prefix}a-2": True}
         assert not (root / "plain" / f"{prefix}a-1").exists()
         peer.close()

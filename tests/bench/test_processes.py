@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.processes import forget_peak, peak_rss_mib, thread_seconds, tree, usage
+from bench.processes import reset_peak_rss, peak_rss_mib, thread_seconds, tree, usage
 
 MIB = 2**20
 # A parent with a child; each says when it is up, and lives until its input ends.
@@ -63,7 +63,7 @@ def test_a_peak_is_kept_until_it_is_forgotten() -> None:
         assert process.stdout.readline() == b"up\n"
         peak = peak_rss_mib(process.pid)
         assert peak > 64
-        forget_peak(process.pid)
+        reset_peak_rss(process.pid)
         assert peak_rss_mib(process.pid) < peak - 48
         process.kill()
 

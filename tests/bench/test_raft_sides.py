@@ -7,14 +7,14 @@ import shutil
 import grpc
 import pytest
 
-from bench.raft_sides import BATCHES, both_sides
+from bench.raft_sides import BATCHES, both_clusters
 
 
 @pytest.mark.slow
 async def test_values_are_written_through_the_leader_of_either_side() -> None:
     if shutil.which("etcd") is None or shutil.which("etcdctl") is None:
         pytest.skip("etcd-server and etcd-client are not installed")
-    with both_sides() as (sides, version):
+    with both_clusters() as (sides, version):
         assert version[0].isdigit()
         for side in sides.values():
             address = side.address(await side.leader())

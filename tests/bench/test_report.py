@@ -24,7 +24,7 @@ def target(value: float, op: str, wanted: float) -> Target:
     ],
 )
 def test_a_target_holds_by_its_comparison(op: str, below: bool, equal: bool, above: bool) -> None:
-    assert [target(value, op, 2).holds for value in (1, 2, 3)] == [below, equal, above]
+    assert [target(value, op, 2).is_met for value in (1, 2, 3)] == [below, equal, above]
 
 
 def test_what_is_no_comparison_is_refused() -> None:
@@ -34,7 +34,7 @@ def test_what_is_no_comparison_is_refused() -> None:
 
 def test_a_figure_that_is_no_number_never_holds_and_is_null() -> None:
     for op in ("<=", "<", ">=", ">"):
-        assert not target(math.nan, op, 1).holds
+        assert not target(math.nan, op, 1).is_met
     report = Report(name="x", runs=1, results={"a": math.nan, "b": [math.inf, 1.0]})
     said = json.loads(json.dumps(report.as_dict(), allow_nan=False))
     assert said["results"] == {"a": None, "b": [None, 1.0]}

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.cli.base.completion import ANSWER_SECONDS
+from blixard.cli.base.completion import TIMEOUT_SECONDS
 from blixard.model import requests as r
 from blixard.model.operation import Operation
 from blixard.model.operation import OperationState as S
@@ -136,5 +136,5 @@ async def test_a_daemon_that_does_not_answer_is_not_waited_for(
 
     path = tmp_path / "mute.sock"
     async with await asyncio.start_unix_server(hold, path):
-        async with asyncio.timeout(60 * ANSWER_SECONDS):
+        async with asyncio.timeout(60 * TIMEOUT_SECONDS):
             assert await complete("blixard", "vm", "show", "", endpoint=f"unix://{path}") == []

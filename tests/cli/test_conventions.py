@@ -61,7 +61,7 @@ def flags(command: Any) -> dict[str, Any]:
 def performed(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     """Record the arguments of each command instead of running it."""
     calls: list[Any] = []
-    monkeypatch.setattr(options, "perform", lambda _settings, _body, given: calls.append(given))
+    monkeypatch.setattr(options, "run_command", lambda _settings, _body, given: calls.append(given))
     monkeypatch.setenv("COLUMNS", str(COLUMNS))
     return calls
 

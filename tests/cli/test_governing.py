@@ -12,7 +12,7 @@ import pytest
 from blixard.transport.http.server import HttpServer
 from tests.cli.conftest import Run
 from tests.support.node import InProcessNode
-from tests.support.unix import short_folder
+from tests.support.unix import short_directory
 
 pytestmark = pytest.mark.usefixtures("silent_node")
 
@@ -24,7 +24,7 @@ async def endpoint(tmp_path: Path) -> AsyncIterator[str]:
     await node.start()
     await node.upload(b"boot" * 1024)
     server = HttpServer(node.pipeline)
-    with short_folder() as folder:
+    with short_directory() as folder:
         await server.listen_unix(folder / "api.sock")
         yield f"unix://{folder}/api.sock"
         await server.close(grace_seconds=0.0)

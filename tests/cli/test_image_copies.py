@@ -7,7 +7,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from blixard.cli.views.transfers import picture
+from blixard.cli.views.transfers import format_progress
 from blixard.model import requests as r
 from blixard.model.image import ImageRules, Placing
 from blixard.model.transfer import Priority, TransferPhase
@@ -154,7 +154,7 @@ async def test_rules(run: Run, cluster: ApiNode) -> None:
 
 
 def test_the_picture_says_who_sends_what_to_whom() -> None:
-    assert picture([UNDER_WAY]).splitlines() == [
+    assert format_progress([UNDER_WAY]).splitlines() == [
         f"{TINY} → n2  {'█' * 6}{'░' * 18}  25 % 1.0 MiB/s, 3 s left",
         "    n1 ──▶ n2  1.0 MiB, 1.0 MiB/s",
     ]

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator
 import pytest
 from msgspec.structs import replace
 
-from blixard.cli.views.operations import picture
+from blixard.cli.views.operations import format_progress
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import Operation, OperationState, Progress
@@ -245,7 +245,7 @@ async def test_resolve_asks_what_nobody_else_can_know(run: Run, cluster: ApiNode
 
 
 def test_the_picture_has_phase_bytes_rate_and_time() -> None:
-    assert picture([UPDATES[1].operation]) == (
+    assert format_progress([UPDATES[1].operation]) == (
         "web1 → demo2  ██████░░░░░░░░░░░░░░░░░░  25 %  "
         "copies disks, 300.0 MiB of 1.2 GiB, 90.0 MiB/s, 10 s left"
     )

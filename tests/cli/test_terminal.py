@@ -53,10 +53,10 @@ async def test_a_spinner_comes_when_it_takes_long(
     terminal: tuple[int, asyncio.StreamReader], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     inner, reader = terminal
-    monkeypatch.setattr(progress, "PATIENCE_SECONDS", 0.0)
+    monkeypatch.setattr(progress, "SPINNER_DELAY_SECONDS", 0.0)
     with os.fdopen(os.dup(inner), "w") as stderr:
         monkeypatch.setattr(sys, "stderr", stderr)
-        with progress.waiting("starting [web1]", quiet=False):
+        with progress.spinner("starting [web1]", quiet=False):
             seen = await asyncio.wait_for(reader.readuntil(b"starting [web1]"), 60)
     assert seen
 
@@ -68,10 +68,10 @@ async def test_a_spinner_says_what_is_waited_for(
         return "fetching image [debian]"
 
     inner, reader = terminal
-    monkeypatch.setattr(progress, "PATIENCE_SECONDS", 0.01)
+    monkeypatch.setattr(progress, "SPINNER_DELAY_SECONDS", 0.01)
     with os.fdopen(os.dup(inner), "w") as stderr:
         monkeypatch.setattr(sys, "stderr", stderr)
-        with progress.waiting("creating web1", quiet=False, ask=ask):
+        with progress.spinner("creating web1", quiet=False, get_status=ask):
             seen = await asyncio.wait_for(reader.readuntil(b"[debian]"), 30)
     assert b"creating web1: fetching image [debian]" in seen
 
@@ -80,13 +80,13 @@ async def test_a_spinner_says_what_is_waited_for(
 async def test_nothing_is_drawn_where_nobody_watches(
     quiet: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(progress, "PATIENCE_SECONDS", 0.0)
+    monkeypatch.setattr(progress, "SPINNER_DELAY_SECONDS", 0.0)
     path = tmp_path / "stderr"
     with path.open("w") as stderr:
         monkeypatch.setattr(sys, "stderr", stderr)
-        with progress.waiting("starting web1", quiet=quiet):
+        with progress.spinner("starting web1", quiet=quiet):
             await _next_turns()
-        with progress.transferring("disk:1", quiet=quiet) as report:
+        with progress.transfer_bar("disk:1", quiet=quiet) as report:
             report(1, 2)
     assert path.read_text() == ""
 
@@ -98,7 +98,7 @@ async def test_a_bar_shows_bytes_rate_and_time_left(
     monkeypatch.setenv("COLUMNS", "120")
     with os.fdopen(os.dup(inner), "w") as stderr:
         monkeypatch.setattr(sys, "stderr", stderr)
-        with progress.transferring("disk:1", quiet=False) as report:
+        with progress.transfer_bar("disk:1", quiet=False) as report:
             report(3 << 20, 6 << 20)
             seen = await asyncio.wait_for(reader.readuntil(b" B/s"), 60)
     assert b"disk:1" in seen

@@ -27,7 +27,7 @@ async def test_adopt_waits_until_it_is_made(run: Run, cluster: ApiNode) -> None:
     disk = cluster.node.import_dir / "legacy.raw"
     disk.write_bytes(b"legacy" * 1024)
     legacy = ForeignDomain(name="legacy", vcpus=1, memory_mib=512, disk_path=str(disk))
-    cluster.node.backend.foreigners.append(legacy)
+    cluster.node.backend.foreign_domains.append(legacy)
     ran = await run("vm", "adopt", "legacy", "--name", "web1", "--memory", "1GiB")
     assert ran == (0, "web1 is stopped on n1\n", "")
     assert cluster.names() == ["AdoptVm", "WaitVm"]

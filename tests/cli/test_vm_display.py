@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import typer
 
-from blixard.cli.guest.vnc_proxy import TcpAddress, UnixAddress, local_address
+from blixard.cli.guest.vnc_proxy import TcpAddress, UnixAddress, parse_listen_address
 from blixard.model.vm import Graphics
 from tests.cli.conftest import Run, Spawn
 from tests.support.api_node import ApiNode
@@ -56,9 +56,9 @@ async def look(address: str) -> tuple[asyncio.StreamWriter, asyncio.StreamReader
 
     viewer = Viewer(lambda: reader.read(65536), write)
     async with asyncio.timeout(SECONDS):
-        width, height, name = await viewer.begin()
+        width, height, name = await viewer.handshake()
         assert name == "web1"
-        assert await viewer.screen() == 4 * width * height
+        assert await viewer.read_screen() == 4 * width * height
     return writer, reader
 
 
@@ -129,10 +129,10 @@ async def test_an_address_that_is_taken_is_left_alone(run: Run, tmp_path: Path) 
 
 
 def test_addresses() -> None:
-    assert local_address("", "web1") == UnixAddress("", "web1")
-    assert local_address("unix:a b", "web1") == UnixAddress("a b", "web1")
-    assert local_address("127.9.9.9:1", "web1") == TcpAddress("127.9.9.9", 1)
-    assert local_address("[::1]:65535", "web1") == TcpAddress("::1", 65535)
+    assert parse_listen_address("", "web1") == UnixAddress("", "web1")
+    assert parse_listen_address("unix:a b", "web1") == UnixAddress("a b", "web1")
+    assert parse_listen_address("127.9.9.9:1", "web1") == TcpAddress("127.9.9.9", 1)
+    assert parse_listen_address("[::1]:65535", "web1") == TcpAddress("::1", 65535)
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ def test_addresses() -> None:
 )
 def test_what_is_not_of_this_machine_alone_is_refused(text: str) -> None:
     with pytest.raises(typer.BadParameter):
-        local_address(text, "web1")
+        parse_listen_address(text, "web1")
 
 
 def test_others_cannot_connect_even_for_a_moment(tmp_path: Path) -> None:

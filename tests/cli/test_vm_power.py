@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from blixard.cli.base.parallel import AT_ONCE
+from blixard.cli.base.parallel import MAX_CONCURRENCY
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from tests.cli.conftest import Run
@@ -68,9 +68,9 @@ async def test_the_worst_exit_code_and_one_message_for_the_same(run: Run, cluste
 async def test_they_go_side_by_side_but_not_all_at_once(
     run: Run, cluster: ApiNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    names = [f"vm{number}" for number in range(2 * AT_ONCE)]
+    names = [f"vm{number}" for number in range(2 * MAX_CONCURRENCY)]
     await asyncio.gather(*(cluster.add_vm(name, running=False) for name in names))
-    together, unary = asyncio.Barrier(AT_ONCE), cluster.unary
+    together, unary = asyncio.Barrier(MAX_CONCURRENCY), cluster.unary
     under_way: list[int] = [0]
 
     async def met(call: Any) -> object:
@@ -83,7 +83,7 @@ async def test_they_go_side_by_side_but_not_all_at_once(
 
     monkeypatch.setattr(cluster, "unary", met)
     assert (await run("vm", "stop", "--no-wait", *names)).code == 0
-    assert max(under_way) == AT_ONCE
+    assert max(under_way) == MAX_CONCURRENCY
 
 
 async def test_without_the_cluster_only_after_a_warning(run: Run, cluster: ApiNode) -> None:

@@ -36,7 +36,7 @@ async def watch_results(
             raise result
         session.show_list(result, result, lambda: f"{' '.join(result)}\n")
         if note:
-            session.note(note)
+            session.print_note(note)
 
     with pytest.raises(BlixardError) as ended:
         await watch.repeat(list_names, 0, Session(Settings(output=output)))

@@ -103,7 +103,7 @@ async def test_a_client_finds_its_node_by_a_name(
         await client.health()
         await client.health()
         assert [str(address) for address in client.addresses] == [f"https://localhost:{nodes.port}"]
-    assert server.asked == [(NAME, "SRV"), (NAME, "TXT")]
+    assert server.queries == [(NAME, "SRV"), (NAME, "TXT")]
 
 
 def test_nobody_is_searched_for_who_could_not_prove_himself() -> None:

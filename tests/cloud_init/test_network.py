@@ -7,7 +7,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.cloud_init.network import by_dhcp, problems, static_addresses, with_macs
+from blixard.cloud_init.network import dhcp_config, problems, static_addresses, with_macs
 
 V1 = """\
 version: 1
@@ -72,7 +72,7 @@ def test_what_cloud_init_ignores_is_named_by_its_line(text: str, line: int, says
 def test_the_addresses_that_a_guest_gives_itself() -> None:
     assert static_addresses(V1) == {"10.0.0.5"}
     assert static_addresses(V2) == {"10.0.0.5", "2001:db8::5", "10.1.0.5"}
-    for text in ("", "version: 2\nethernets: [\n", by_dhcp(["52:54:00:00:00:01"])):
+    for text in ("", "version: 2\nethernets: [\n", dhcp_config(["52:54:00:00:00:01"])):
         assert static_addresses(text) == frozenset()
 
 
@@ -85,7 +85,7 @@ def test_only_macs_are_replaced_however_they_are_written() -> None:
 
 def test_every_card_asks_for_its_address_and_the_first_has_the_default_route() -> None:
     macs = ["52:54:00:00:00:01", "52:54:00:00:00:02", "52:54:00:00:00:03"]
-    text = by_dhcp(macs)
+    text = dhcp_config(macs)
     assert problems(text) == ()
     cards = list(yaml.safe_load(text)["ethernets"].values())
     assert [card["match"]["macaddress"] for card in cards] == macs

@@ -29,7 +29,7 @@ from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.collection.conftest import TIMEOUT_S, Begin
 from tests.collection.hosts import Hosts
 from tests.support.daemon import scratch_directory
-from tests.support.founder import ANY_PORT, Founder, free_address, settings_of
+from tests.support.founder import ANY_PORT, SeedNode, free_address, node_settings
 
 pytestmark = pytest.mark.slow
 NAMES = ("node1", "node2", "node3")
@@ -46,7 +46,7 @@ with socket.socket(socket.AF_UNIX) as line:
 
 def settings(root: Path, name: str, **cluster: object) -> s.Settings:
     (root / name / "data").mkdir(parents=True)
-    made = settings_of(root / name, name, bind_address=free_address(), **cluster)
+    made = node_settings(root / name, name, bind_address=free_address(), **cluster)
     p2p = replace(made.p2p, bind_address=ANY_PORT)
     backup = s.Backup(stores={"nas": str(root / "nas")})
     return replace(made, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT), backup=backup)
@@ -74,7 +74,7 @@ class Cluster:
         """`role` is what all but the first are."""
         first, *others = NAMES
         self._settings[first] = settings(self.root, first)
-        founder = Founder(self.root, settings=self._settings[first])
+        founder = SeedNode(self.root, settings=self._settings[first])
         await founder.start()
         self._daemons[first] = founder.daemon
         for name in others:
@@ -108,7 +108,7 @@ class Cluster:
         """The hypervisor of a host."""
         runtime = self._daemons[name].runtime
         assert runtime is not None
-        backend = runtime.core.hypervisor()
+        backend = runtime.node_ctx.hypervisor()
         assert isinstance(backend, FakeBackend)
         return backend
 

@@ -34,8 +34,8 @@ from blixard.model.errors import BlixardError
 from blixard.model.requests import CreateVmRequest
 from blixard.model.spelling import SpellingError
 from blixard.model.vm import NicSpec, VmSpec
-from blixard.services.validation.normalize import respelled as by_daemon
-from tests.support.saved import Said, misread
+from blixard.services.validation.normalize import normalize_request as by_daemon
+from tests.support.saved import ParserMessage, misparsed_variants
 
 Reader = Callable[[str], object]
 REFUSALS = (typer.BadParameter, ApiError, BlixardError, SpellingError)
@@ -130,7 +130,7 @@ def mac_of_api(text: str) -> str:
 
 
 def labels_of_command(text: str) -> dict[str, str]:
-    return values.mapping(pairs.with_labels({"label": None, "labels": [text]})["label"], "")
+    return values.mapping(pairs.merge_labels({"label": None, "labels": [text]})["label"], "")
 
 
 TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
@@ -162,7 +162,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
     (
         MACS,
         {
-            "command": lambda text: network.nic(f"network=nat, mac={text}").mac,
+            "command": lambda text: network.parse_nic(f"network=nat, mac={text}").mac,
             "collection": lambda text: sent(nics=[{"mac": text}])["spec"]["nics"][0]["mac"],
             "API": mac_of_api,
         },
@@ -327,14 +327,14 @@ async def test_variables_of_a_playbook_as_they_are_saved(tmp_path: Path) -> None
             request = _vm._request(params, check_mode=False)
             validate.string_map(request["spec"].get("labels", {}), "labels", entries=1)
         except AnsibleError:
-            raise Said(BY_ANSIBLE) from None
+            raise ParserMessage(BY_ANSIBLE) from None
         except (ApiError, BlixardError) as error:
-            raise Said(str(error)) from None
+            raise ParserMessage(str(error)) from None
         if warnings:
-            raise Said(warnings[0])
+            raise ParserMessage(warnings[0])
         return request
 
     option = r"(?i).*\b(memory|description|stop_timeout|labels|lan|nics|mac)\b"
-    wrong = await misread(VARIABLES, read, comment="#", fields=option)
+    wrong = await misparsed_variants(VARIABLES, read, comment="#", fields=option)
     assert [one for one in wrong if not one.endswith(BY_ANSIBLE)] == []
     assert not [one for one in wrong if one.startswith(("UTF-8 with a mark", "CR", "blank"))]

@@ -10,7 +10,7 @@ from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, hang_up, reply
 from tests.collection.conftest import Play
-from tests.support.ssh_home import Home, home, start_sshd
+from tests.support.ssh_home import SshHome, home, start_sshd
 
 __all__ = ["home", "start_sshd"]
 
@@ -23,7 +23,7 @@ def far(api: ApiServer) -> str:
 
 
 def test_calls_share_a_login_and_a_lost_reply_is_asked_for_again(
-    home: Home, api: ApiServer, far: str
+    home: SshHome, api: ApiServer, far: str
 ) -> None:
     client = Client([far], token="blx_x")
     api.script(LIST, reply({"vms": []}), reply({"vms": []}), hang_up, reply({"vms": [1]}))
@@ -35,7 +35,7 @@ def test_calls_share_a_login_and_a_lost_reply_is_asked_for_again(
     client.close()
 
 
-def test_a_file_is_sent(home: Home, api: ApiServer, far: str, tmp_path: Path) -> None:
+def test_a_file_is_sent(home: SshHome, api: ApiServer, far: str, tmp_path: Path) -> None:
     content = bytes(range(256)) * 20_000
     (tmp_path / "disk").write_bytes(content)
     api.script(UPLOAD, reply({"changed": True}, close=True))
@@ -53,7 +53,7 @@ def test_a_file_is_sent(home: Home, api: ApiServer, far: str, tmp_path: Path) ->
         ("IdentityFile /nowhere", "unauthenticated", "Permission denied"),
     ],
 )
-def test_why_there_is_no_way_in(home: Home, far: str, setting: str, code: str, words: str) -> None:
+def test_why_there_is_no_way_in(home: SshHome, far: str, setting: str, code: str, words: str) -> None:
     config, name = home.path / "config", setting.partition(" ")[0]
     kept = [line for line in config.read_text().splitlines() if not line.startswith(name)]
     config.write_text("\n".join([*kept, setting]))
@@ -62,13 +62,13 @@ def test_why_there_is_no_way_in(home: Home, far: str, setting: str, code: str, w
     assert (caught.value.code, caught.value.try_next_endpoint) == (code, True)
 
 
-def test_nobody_listens_there(home: Home, tmp_path: Path) -> None:
+def test_nobody_listens_there(home: SshHome, tmp_path: Path) -> None:
     with pytest.raises(ApiError, match="is blixardd running there") as caught:
         Client([f"ssh://node1{tmp_path}/nothing"], retries=0).call(LIST, {})
     assert caught.value.code == "unavailable"
 
 
-def test_a_play(home: Home, api: ApiServer, far: str, play: Play) -> None:
+def test_a_play(home: SshHome, api: ApiServer, far: str, play: Play) -> None:
     api.script(LIST, reply({"vms": []}))
     done = play([{"blixard.core.blixard_vm_info": {"endpoint": f"grpc://other,{far}"}}])
     assert done.returncode == 0, done.stdout

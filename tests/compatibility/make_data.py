@@ -25,7 +25,7 @@ from tests.compatibility.version import (
 )
 from tests.support.cluster import Cluster
 from tests.support.daemon import ANY_PORT, DaemonProcess, scratch_directory
-from tests.support.history import program_of
+from tests.support.history import extract_version
 
 SETTINGS = {"consensus.snapshot_every_entries": "20"}
 
@@ -34,7 +34,7 @@ def make(release: Release) -> None:
     """Fill a node, stop it, and pack what it leaves."""
     with tempfile.TemporaryDirectory() as name, scratch_directory() as root:
         work = Path(name)
-        earlier = program_of(release.commit, work / "earlier")
+        earlier = extract_version(release.commit, work / "earlier")
         if release is V0_5:
             daemon = _single_node(earlier, root, work)
         else:
@@ -82,8 +82,8 @@ async def _replica_node(earlier: Path, root: Path, work: Path) -> DaemonProcess:
         agents=1,
         program=earlier,
         settings=SETTINGS | dict.fromkeys(("p2p.bind_address", "migration.bind_address"), ANY_PORT),
-        each={"n1": {"backup.stores": f"nas={root}/n1/nas"}},
-        founded=fill,
+        member_settings={"n1": {"backup.stores": f"nas={root}/n1/nas"}},
+        on_bootstrapped=fill,
     )
     async with cluster:
         await asyncio.to_thread(finish, cluster.daemons["n1"], cluster.daemons["a1"])

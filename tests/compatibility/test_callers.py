@@ -19,8 +19,8 @@ from tests.compatibility.test_data import differences
 from tests.compatibility.version import RELEASES, V0_5, V0_10, run_with, worked, worked_0_10
 from tests.conftest import Daemons
 from tests.support.daemon import ROOT, DaemonProcess
-from tests.support.hasty import HASTY
-from tests.support.history import program_of
+from tests.support.hasty import SHORT_INTERVALS
+from tests.support.history import extract_version
 
 pytestmark = pytest.mark.slow
 
@@ -67,7 +67,7 @@ BACKUP_PLAY = """
 def earlier(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The package and the collection of a released version."""
     directory = tmp_path_factory.mktemp("earlier") / request.param.version
-    return program_of(request.param.commit, directory, "blixard", "ansible_collections")
+    return extract_version(request.param.commit, directory, "blixard", "ansible_collections")
 
 
 def play(earlier: Path, daemon: DaemonProcess, directory: Path, book: str) -> str:
@@ -89,7 +89,7 @@ def play(earlier: Path, daemon: DaemonProcess, directory: Path, book: str) -> st
 def test_backups_by_the_client_command_and_collection_of_0_10(
     daemons: Daemons, tmp_path: Path
 ) -> None:
-    earlier = program_of(V0_10.commit, tmp_path / "earlier", "blixard", "ansible_collections")
+    earlier = extract_version(V0_10.commit, tmp_path / "earlier", "blixard", "ansible_collections")
     (tmp_path / "nas").mkdir()
     daemon = daemons(settings={"backup.stores": f"nas={tmp_path}/nas"})
     daemon.start()
@@ -125,9 +125,9 @@ def test_the_python_client(earlier: Path, daemon: DaemonProcess, tmp_path: Path)
 
 def test_quiet_streams_gzip_and_newer_statuses(daemons: Daemons, tmp_path: Path) -> None:
     """Version 0.5.0 predates all three."""
-    earlier = program_of(V0_5.commit, tmp_path / "earlier", "blixard", "ansible_collections")
+    earlier = extract_version(V0_5.commit, tmp_path / "earlier", "blixard", "ansible_collections")
     limits = {"limits.calls_per_second": "5", "limits.calls_at_once": "1"}
-    daemon = daemons(settings={**limits, "transport.http.max_body_size": "8192"}, prelude=HASTY)
+    daemon = daemons(settings={**limits, "transport.http.max_body_size": "8192"}, prelude=SHORT_INTERVALS)
     daemon.start()
     (tmp_path / "disk").write_bytes(b"boot")
     with Client(daemon.endpoint) as client:

@@ -17,7 +17,7 @@ from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.vm import VmSpec, WaitCondition
-from blixard.replication.store import StandbyStore
+from blixard.replication.store import ReplicaStore
 from tests.compatibility import work_0_10
 from tests.compatibility.test_data import differences, started_on
 from tests.compatibility.version import V0_10, worked_0_10
@@ -34,7 +34,7 @@ def kept(daemons: Daemons) -> DaemonProcess:
 
 
 def check_disk(daemon: DaemonProcess, client: Client, name: str) -> None:
-    disk = content.Content(Layout(daemon.data_dir).vm(client.vm(name).uuid).disk)
+    disk = content.DiskContent(Layout(daemon.data_dir).vm(client.vm(name).uuid).disk)
     assert {offset: disk.read(offset, len(data)) for offset, data in BLOCKS.items()} == BLOCKS
 
 
@@ -82,7 +82,7 @@ async def test_a_replica_in_qcow2_files_becomes_the_disk(tmp_path: Path) -> None
     )
     subprocess.run(["tar", "-xJf", V0_10.data, "-C", tmp_path, "qcow2"], check=True)
     layout, image = Layout(tmp_path / "qcow2"), tmp_path / "qcow2" / "image"
-    (file,) = layout.standby.rglob("*.qcow2")
+    (file,) = layout.replicas.rglob("*.qcow2")
     subprocess.run(["qemu-img", "rebase", "-u", "-F", "raw", "-b", image, file], check=True)
     vm = VmRecord(
         name="db",
@@ -94,7 +94,7 @@ async def test_a_replica_in_qcow2_files_becomes_the_disk(tmp_path: Path) -> None
         image_format=ImageFormat.RAW,
         disk_bytes=work_0_10.REPLICA_BYTES,
     )
-    await StandbyStore(layout, backend, lambda _: image).hand_over(vm, ())
+    await ReplicaStore(layout, backend, lambda _: image).promote(vm, ())
     subprocess.run(["qemu-img", "convert", layout.vm(vm.uuid).disk, tmp_path / "raw"], check=True)
     expected = bytearray(work_0_10.REPLICA_IMAGE.ljust(work_0_10.REPLICA_BYTES, b"\0"))
     for offset, data in BLOCKS.items():

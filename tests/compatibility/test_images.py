@@ -10,13 +10,13 @@ import pytest
 
 from blixard.client.aio import AsyncClient
 from blixard.images.blobs.layout import Layout
-from blixard.images.formats.manifest import Kind
+from blixard.images.formats.manifest import HashKind
 from blixard.model.command import FEATURE_LEVEL
 from tests.compatibility.version import COMMIT
 from tests.daemon.test_cluster import until
 from tests.support.cluster import Cluster
 from tests.support.daemon import ROOT, scratch_directory
-from tests.support.history import program_of
+from tests.support.history import extract_version
 
 pytestmark = pytest.mark.long
 
@@ -28,12 +28,12 @@ async def upgrade(cluster: Cluster, name: str) -> None:
     assert await asyncio.to_thread(daemon.stop) == 0
     daemon.program = ROOT
     await asyncio.to_thread(daemon.start)
-    await cluster.settle()
+    await cluster.wait_converged()
 
 
 async def spread(
     cluster: Cluster, file: Path, first: str, *others: str
-) -> tuple[set[Kind], list[bool | None]]:
+) -> tuple[set[HashKind], list[bool | None]]:
     """Import a file on one node, and have the others fetch it in turn, from whoever has it.
 
     The kinds of manifest that they have then, and whether each fetched by a confirmed one.
@@ -53,7 +53,7 @@ async def spread(
         daemon = cluster.daemons[node]
         layout = Layout(daemon.data_dir / "images")
         assert layout.image(sha256).read_bytes() == file.read_bytes()
-        kinds |= {kind for kind in Kind if layout.manifest(sha256, kind).exists()}
+        kinds |= {kind for kind in HashKind if layout.manifest(sha256, kind).exists()}
         confirmed += [
             event.get("confirmed")
             for event in daemon.events
@@ -63,7 +63,7 @@ async def spread(
 
 
 async def test_a_member_that_is_not_upgraded_gets_and_gives_images(tmp_path: Path) -> None:
-    earlier = program_of(COMMIT, tmp_path / "earlier")
+    earlier = extract_version(COMMIT, tmp_path / "earlier")
     got, given, new = (tmp_path / name for name in ("got", "given", "new"))
     for file in (got, given):
         file.write_bytes(os.urandom(3 * MIB) + bytes(MIB))
@@ -72,8 +72,8 @@ async def test_a_member_that_is_not_upgraded_gets_and_gives_images(tmp_path: Pat
         async with Cluster(root, program=earlier) as cluster:
             await upgrade(cluster, "n1")
             await upgrade(cluster, "n2")
-            assert await spread(cluster, got, "n1", "n3", "n2") == ({Kind.SHA256}, [None, False])
-            assert await spread(cluster, given, "n3", "n2") == ({Kind.SHA256}, [False])
+            assert await spread(cluster, got, "n1", "n3", "n2") == ({HashKind.SHA256}, [None, False])
+            assert await spread(cluster, given, "n3", "n2") == ({HashKind.SHA256}, [False])
 
             await upgrade(cluster, "n3")
             async with AsyncClient(cluster.endpoint("n1")) as client:
@@ -83,7 +83,7 @@ async def test_a_member_that_is_not_upgraded_gets_and_gives_images(tmp_path: Pat
 
                 await until(activated)
                 assert await spread(cluster, new, "n1", "n2", "n3") == (
-                    {Kind.BLAKE3}, [False, True],
+                    {HashKind.BLAKE3}, [False, True],
                 )  # fmt: skip
                 # What the new image has in common with an old one did not travel.
                 transfers = (await client.image_transfers("new", node="n3")).transfers

@@ -14,14 +14,14 @@ from tests.compatibility.test_images import MIB, spread, upgrade
 from tests.compatibility.version import V0_10
 from tests.support.cluster import Cluster
 from tests.support.daemon import ANY_PORT, scratch_directory
-from tests.support.history import program_of
+from tests.support.history import extract_version
 
 pytestmark = pytest.mark.long
 
 
 async def test_images_go_both_ways_over_lanes(tmp_path: Path) -> None:
     """Today's node speaks only TLS, so an image that arrives over a lane came over TLS."""
-    earlier = await asyncio.to_thread(program_of, V0_10.commit, tmp_path / "earlier")
+    earlier = await asyncio.to_thread(extract_version, V0_10.commit, tmp_path / "earlier")
     lanes = {"p2p.bind_address": ANY_PORT}
     with scratch_directory() as root:
         async with Cluster(root, size=2, program=earlier, settings=lanes) as cluster:

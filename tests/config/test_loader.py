@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.config.loader import ConfigError, Loaded, load
+from blixard.config.loader import ConfigError, LoadedSettings, load
 from blixard.model.errors import Code
 
 ORIGINAL_EXAMPLE = """\
@@ -40,7 +40,7 @@ def loaded(
     env: Mapping[str, str] | None = None,
     flags: Mapping[str, str] | None = None,
     host_name: str = "Host-7.example.org",
-) -> Loaded:
+) -> LoadedSettings:
     return load(path, env or {}, flags or {}, host_name=lambda: host_name)
 
 

@@ -7,8 +7,8 @@ import tomllib
 from pathlib import Path
 
 from blixard.config import reference
-from blixard.config.checks import NOT_YET
-from blixard.config.keys import KEYS, problem
+from blixard.config.checks import UNIMPLEMENTED
+from blixard.config.keys import KEYS, validation_error
 from blixard.config.layers import SHORT_VARIABLES, VARIABLES
 from blixard.config.loader import load
 
@@ -22,7 +22,7 @@ def test_reference_page_is_current_and_names_every_key() -> None:
     for key in KEYS.values():
         assert f"| `{key.name}` |" in page
         assert key.description
-    for name in NOT_YET:
+    for name in UNIMPLEMENTED:
         assert "*Not yet: " in next(line for line in page.splitlines() if f"`{name}`" in line)
 
 
@@ -49,11 +49,11 @@ def test_sample_lists_every_key_with_its_default(tmp_path: Path) -> None:
 
 
 def test_every_default_is_a_value_that_its_key_accepts() -> None:
-    assert [key.name for key in KEYS.values() if problem(key, key.default)] == []
+    assert [key.name for key in KEYS.values() if validation_error(key, key.default)] == []
 
 
 def test_every_variable_names_one_key() -> None:
     assert len(VARIABLES) == len(KEYS)
     assert set(SHORT_VARIABLES.values()) <= set(KEYS)
     assert not set(SHORT_VARIABLES) & set(VARIABLES)
-    assert set(NOT_YET) <= set(KEYS)
+    assert set(UNIMPLEMENTED) <= set(KEYS)

@@ -26,9 +26,9 @@ def without_legacy_files(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """A host like Debian 13 without the package tzdata-legacy."""
     installed = available_timezones() - {"US/Eastern", "Asia/Calcutta"}
     monkeypatch.setattr(time_zones, "available_timezones", lambda: installed)
-    time_zones._known.cache_clear()
+    time_zones._zone_names.cache_clear()
     yield
-    time_zones._known.cache_clear()
+    time_zones._zone_names.cache_clear()
 
 
 @pytest.mark.usefixtures("without_legacy_files")

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.raft.datadriven import Directive, read, without_log_lines
 from tests.support.raft.interaction import Interaction
-from tests.support.raft.tables import Changes, Quorums
+from tests.support.raft.tables import ConfChangeRunner, QuorumRunner
 
 ROOT = Path(__file__).parents[2]
 TESTDATA = (ROOT / os.environ.get("RAFT_TESTDATA", "../shared/raft-testdata")).resolve()
@@ -59,12 +59,12 @@ def _judge(path: Path, runner: _Runner) -> None:
 
 @pytest.mark.parametrize("path", _files("quorum"))
 def test_quorum(path: Path) -> None:
-    _judge(path, Quorums())
+    _judge(path, QuorumRunner())
 
 
 @pytest.mark.parametrize("path", _files("confchange"))
 def test_confchange(path: Path) -> None:
-    _judge(path, Changes())
+    _judge(path, ConfChangeRunner())
 
 
 @pytest.mark.parametrize("path", _files("interaction"))

@@ -19,7 +19,7 @@ from blixard.model.vm import VmSpec
 from tests.conftest import Daemons
 from tests.support.daemon import DaemonProcess
 from tests.support.durability import WRITES, check, parse
-from tests.support.strace import attached, require_strace
+from tests.support.strace import trace_process, require_strace
 
 LOG = "/raft/entries/"
 MARKER = re.compile(r"mark-\d{4}-x")
@@ -55,7 +55,7 @@ async def trace(daemon: DaemonProcess, tmp_path: Path) -> list[str]:
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint) as client:
         await client.upload_image(disk, "base", "1")
-    with attached(strace, daemon.pid, output):
+    with trace_process(strace, daemon.pid, output):
         await write_all(daemon, "base:1")
         assert await asyncio.to_thread(daemon.stop) == 0
     return output.read_text(errors="replace").splitlines()

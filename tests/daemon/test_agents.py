@@ -42,7 +42,7 @@ async def test_an_agent_runs_vms_and_outlives_each_member(tmp_path: Path) -> Non
                 await cluster.kill(name)
                 await agent.create_token(f"without-{name}", Role.VIEWER)
                 assert await has_token(agent, f"without-{name}")
-                await cluster.mend()
+                await cluster.recover()
 
             await agent.wait_vm("web1", [WaitCondition.RUNNING])
             before = (await agent.vm("web1")).status
@@ -57,7 +57,7 @@ async def test_an_agent_runs_vms_and_outlives_each_member(tmp_path: Path) -> Non
                 return status == 503 and "does not follow the cluster" in str(body)
 
             await until(says_so)
-            await cluster.mend()
+            await cluster.recover()
             after = (await agent.vm("web1")).status
             assert (after.state, after.since_ms) == (VmState.RUNNING, before.since_ms)
 

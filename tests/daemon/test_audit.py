@@ -21,10 +21,10 @@ from blixard.model.vm import VmSpec
 from blixard.security.audit import files
 from blixard.state.machine import StateMachine
 from tests.conftest import Daemons
-from tests.support.cluster import PATIENCE_SECONDS, Cluster
+from tests.support.cluster import TIMEOUT_SECONDS, Cluster
 from tests.support.command import run_command
 from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
-from tests.support.log import replayed
+from tests.support.log import replay_log
 
 KILLS = 6
 WRITES = 20
@@ -106,7 +106,7 @@ def test_the_command_lists_and_verifies(daemon: DaemonProcess) -> None:
     assert cli(daemon, "vm", "list", BLIXARD_CALLER="a\nb")[0] == 2
     copy = daemon.root / "copy"
     shutil.copytree(daemon.data_dir / "audit", copy)
-    (path,) = files.paths_of(copy, CHANGES)
+    (path,) = files.chain_paths(copy, CHANGES)
     # A file that is missing there may be in an archive.
     archive = daemon.root / "archive"
     archive.mkdir()
@@ -128,7 +128,7 @@ def test_a_chain_that_was_cut_is_not_continued(daemon: DaemonProcess) -> None:
     with Client(daemon.endpoint) as client:
         upload(daemon, client)
     daemon.stop()
-    (path,) = files.paths_of(daemon.data_dir / "audit", CHANGES)
+    (path,) = files.chain_paths(daemon.data_dir / "audit", CHANGES)
     path.write_bytes(b"".join(path.read_bytes().splitlines(keepends=True)[:-1]))
     with pytest.raises(DaemonFailed, match="the audit chain changes is broken: it ends with"):
         daemon.start()
@@ -143,7 +143,7 @@ def in_the_log(daemon: DaemonProcess) -> dict[int, str]:
         if command.request_id and outcome.code is None:
             found[index] = command.request_id
 
-    replayed(daemon.data_dir / "raft", StateMachine(applied=note))
+    replay_log(daemon.data_dir / "raft", StateMachine(on_applied=note))
     return found
 
 
@@ -191,7 +191,7 @@ async def test_kill_9_leaves_the_chain_whole_and_complete(
             for number in range(4):
                 tasks.create_task(write_until_cut(daemon.endpoint, number, acknowledged))
             enough = len(acknowledged) + WRITES
-            async with asyncio.timeout(PATIENCE_SECONDS):
+            async with asyncio.timeout(TIMEOUT_SECONDS):
                 while len(acknowledged) < enough:
                     await asyncio.sleep(0.01)
             await asyncio.sleep(rng.uniform(0, 0.3))  # the random instant is the test
@@ -221,6 +221,6 @@ async def test_the_log_of_a_cluster_names_the_node_that_died() -> None:
             before = [event async for event in client.audit_events()]
             assert not [event for event in before if event.method == "unread"]
             await cluster.kill("n3")
-            async with asyncio.timeout(PATIENCE_SECONDS):
+            async with asyncio.timeout(TIMEOUT_SECONDS):
                 after = [event async for event in client.audit_events()]
             assert [event.resource for event in after if event.method == "unread"] == ["node/n3"]

@@ -23,8 +23,8 @@ from blixard.schema.methods import BY_KEY
 from blixard.security.peer_id import ensure_peer_key, id_of
 from tests.support.cluster import Cluster
 from tests.support.daemon import ROOT, scratch_directory
-from tests.support.founder import Founder, founder
-from tests.support.tasks import begin
+from tests.support.founder import SeedNode, seed_node
+from tests.support.tasks import start_task
 
 PATIENCE = 120.0
 PAGE = ROOT / "docs/operations/certificates.md"
@@ -32,9 +32,9 @@ WIRES = ("https", "grpc")
 
 
 @pytest.fixture
-async def first() -> AsyncIterator[Founder]:
+async def first() -> AsyncIterator[SeedNode]:
     with scratch_directory() as root:
-        async with founder(root) as made:
+        async with seed_node(root) as made:
             yield made
 
 
@@ -45,7 +45,7 @@ async def shown(address: str) -> str:
     return x509.load_pem_x509_certificate(pem.encode()).fingerprint(hashes.SHA256()).hex()
 
 
-async def test_a_call_under_way_goes_on_while_the_certificate_is_renewed(first: Founder) -> None:
+async def test_a_call_under_way_goes_on_while_the_certificate_is_renewed(first: SeedNode) -> None:
     local = f"unix://{first.daemon.addresses['http_unix']}"
     ca_file = f"{first.daemon.settings.node.data_dir}/ca.pem"
     async with AsyncClient(local) as client, asyncio.timeout(PATIENCE):
@@ -76,7 +76,7 @@ async def test_a_call_under_way_goes_on_while_the_certificate_is_renewed(first: 
 
         for wire in WIRES:
             assert await shown(first.address(wire)) == before.certificate.sha256
-            uploads.append(begin(upload(wire)))
+            uploads.append(start_task(upload(wire)))
             await begun[wire].wait()
         after = await client.renew_certificate("founder")
         assert await client.member_certificate() == after
@@ -91,7 +91,7 @@ async def test_a_call_under_way_goes_on_while_the_certificate_is_renewed(first: 
             assert reply.image.size_bytes == 8192
 
 
-async def test_only_admins_renew_and_of_members_alone(first: Founder) -> None:
+async def test_only_admins_renew_and_of_members_alone(first: SeedNode) -> None:
     ca_file = f"{first.daemon.settings.node.data_dir}/ca.pem"
     async with AsyncClient(f"unix://{first.daemon.addresses['http_unix']}") as client:
         token = await client.create_token("ci", Role.VIEWER)
@@ -128,7 +128,7 @@ async def test_any_member_is_asked_for_any_other_and_without_a_majority() -> Non
                 assert after.peer_id == ids[name]
                 assert after.certificate.sha256 != before[name].certificate.sha256
                 assert await shown(cluster.daemons[name].ready["grpc"]) == after.certificate.sha256
-            await cluster.settle()  # they still hear each other
+            await cluster.wait_converged()  # they still hear each other
 
             await cluster.kill("n2")
             own = await one.renew_certificate()
@@ -159,7 +159,7 @@ async def test_the_ca_is_replaced_as_the_page_says(tmp_path: Path) -> None:
             for daemon in daemons.values():
                 await asyncio.to_thread(daemon.wait_ready)
             (daemons["a1"].data_dir / "pki" / "ca.key").unlink()
-            await cluster.settle()
+            await cluster.wait_converged()
 
             async with AsyncClient(cluster.endpoint("n2")) as two:
                 token = await two.create_token("ci", Role.VIEWER)

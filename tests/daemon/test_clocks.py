@@ -17,7 +17,7 @@ from tests.conftest import Daemons
 from tests.daemon.test_cluster import free_address, join, until
 from tests.daemon.test_members import leader
 from tests.support.daemon import DaemonProcess
-from tests.support.time_of_day import ClockOfTheDay
+from tests.support.time_of_day import WallClock
 
 pytestmark = pytest.mark.slow  # whole clusters
 
@@ -29,7 +29,7 @@ class Host:
 
     def __init__(self, daemons: Daemons, name: str) -> None:
         self.name = name
-        self.clock = ClockOfTheDay(Path(daemons.root, f"{name}.clock"))
+        self.clock = WallClock(Path(daemons.root, f"{name}.clock"))
         self.daemon: DaemonProcess = daemons(
             name=name,
             settings={"cluster.bind_address": free_address()},

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from blixard.daemon.host.directories import prepare
+from blixard.daemon.host.directories import create_directories
 from tests.support.daemon import ROOT
-from tests.support.founder import settings_of
+from tests.support.founder import node_settings
 
 UNIT = ROOT / "packaging" / "systemd" / "blixardd.service"
 
@@ -22,7 +22,7 @@ def test_new_parents_can_be_passed_whatever_the_umask(tmp_path: Path) -> None:
     tmp_path.chmod(0o755)
     before = os.umask(0o027)
     try:
-        prepare(settings_of(tmp_path / "big" / "disk", "n1"))
+        create_directories(node_settings(tmp_path / "big" / "disk", "n1"))
     finally:
         os.umask(before)
     for made in ("big", "big/disk", "big/disk/data", "big/disk/data/vms", "big/disk/data/images"):
@@ -33,12 +33,12 @@ def test_new_parents_can_be_passed_whatever_the_umask(tmp_path: Path) -> None:
 CONFINED = """
 import sys
 from pathlib import Path
-from blixard.daemon.host.directories import prepare
+from blixard.daemon.host.directories import create_directories
 from blixard.model.errors import BlixardError
-from tests.support.founder import settings_of
+from tests.support.founder import node_settings
 for root in sys.argv[1:]:
     try:
-        prepare(settings_of(Path(root), "n1"))
+        create_directories(node_settings(Path(root), "n1"))
         print("made")
     except BlixardError as error:
         print(error)

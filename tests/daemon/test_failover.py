@@ -30,7 +30,7 @@ from blixard.state.cluster import ClusterState
 from tests.collection.modules.conftest import result_of
 from tests.daemon.test_moves import MIB, settings
 from tests.support.daemon import scratch_directory
-from tests.support.founder import Founder
+from tests.support.founder import SeedNode
 
 pytestmark = pytest.mark.slow
 REPLICATED = Protect(copies=1, every_seconds=3600)
@@ -41,7 +41,7 @@ class Pair:
     """node1 is the only voter, so the cluster keeps its quorum while node2 is down."""
 
     root: Path
-    first: Founder
+    first: SeedNode
     second_settings: s.Settings
     client: AsyncClient
     capsys: pytest.CaptureFixture[str]
@@ -94,10 +94,10 @@ class Pair:
 async def pair(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> AsyncIterator[Pair]:
-    monkeypatch.setattr(liveness_loop, "LOOK_SECONDS", 0.2)
+    monkeypatch.setattr(liveness_loop, "PROBE_SECONDS", 0.2)
     with scratch_directory() as root:
         store = s.Backup(stores={"nas": str(root / "nas")})
-        first = Founder(root, settings=replace(settings(root, "node1"), backup=store))
+        first = SeedNode(root, settings=replace(settings(root, "node1"), backup=store))
         await first.start()
         token = root / "token"
         token.write_text(await first.token(role=MemberRole.LEARNER))
@@ -116,7 +116,7 @@ async def pair(
 
 
 def notice_silence(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(liveness_loop, "SILENT_SECONDS", 0.2)
+    monkeypatch.setattr(liveness_loop, "UNREACHABLE_SECONDS", 0.2)
 
 
 async def test_a_vm_is_restored_with_its_identity_while_its_host_is_down(
@@ -126,7 +126,7 @@ async def test_a_vm_is_restored_with_its_identity_while_its_host_is_down(
     vm = await pair.vm("db", "node2", disks=disks, nics=(NicSpec(network="user"),))
     old_disk = pair.layout("node2").vm(vm.uuid).disk
     content.write(old_disk, 2 * MIB, b"in the backup")
-    backup, saved = await client.backup_vm("db"), content.Content(old_disk).blocks()
+    backup, saved = await client.backup_vm("db"), content.DiskContent(old_disk).blocks()
     content.write(old_disk, 3 * MIB, b"after the backup")
     restore = "vm backup restore db --replace"
     assert "node2 answers" in await pair.run(f"{restore} --host-is-off --yes", 1)
@@ -151,7 +151,7 @@ async def test_a_vm_is_restored_with_its_identity_while_its_host_is_down(
     new = await client.vm("db")
     assert (new.node, new.status.state) == ("node1", VmState.RUNNING)
     assert (new.uuid, new.spec.nics, new.spec.disks) == (vm.uuid, vm.spec.nics, vm.spec.disks)
-    assert content.Content(pair.layout("node1").vm(vm.uuid).disk).blocks() == saved
+    assert content.DiskContent(pair.layout("node1").vm(vm.uuid).disk).blocks() == saved
     assert pair.first.state.vms[vm.uuid].permit_epoch == 1
     assert "host_is_off=node2" in await pair.run("audit list -o json")
 
@@ -164,7 +164,7 @@ async def test_the_old_host_keeps_its_disks_and_reports_the_split_brain(
     await client.backup_vm("db")
     old_disk = pair.layout("node2").vm(vm.uuid).disk
     content.write(old_disk, 3 * MIB, b"after the backup")
-    latest = content.Content(old_disk).blocks()
+    latest = content.DiskContent(old_disk).blocks()
     await pair.stop_second()
     notice_silence(monkeypatch)
     await pair.run("vm backup restore db --replace --host-is-off --start --yes")
@@ -174,7 +174,7 @@ async def test_the_old_host_keeps_its_disks_and_reports_the_split_brain(
     await pair.until(lambda state: not any(old.awaited for old in state.old_disks.values()))
     (old,) = await client.old_disks()
     assert [Path(path).name for path in old.paths] == ["root.qcow2", "data.qcow2"]
-    assert content.Content(Path(old.paths[0])).blocks() == latest
+    assert content.DiskContent(Path(old.paths[0])).blocks() == latest
     for command in ("status", "vm show db", "vm old-disk list"):
         assert "split brain" in await pair.run(command), command
     assert "split brain" in await pair.run("doctor --no-probe", None)
@@ -225,7 +225,7 @@ async def test_a_failover_names_a_newer_backup_and_does_not_wait_for_a_hung_stor
     async def hangs(*_: object, **__: object) -> None:
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(newer_backups, "backups_of", hangs)
+    monkeypatch.setattr(newer_backups, "list_backups", hangs)
     monkeypatch.setattr(newer_backups, "LOOKUP_SECONDS", 0.01)
     assert "web is running on node1" in await pair.run("vm recover web")
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from blixard.config import settings as s
-from blixard.consensus.raft.alone import Alone
+from blixard.consensus.raft.alone import NoNetwork
 from blixard.consensus.storage.snapshot import Snapshot
-from blixard.daemon.cluster.bootstrap import NUMBERS
+from blixard.daemon.cluster.bootstrap import MEMBER_ID_MAX
 from blixard.daemon.node import Node
 from blixard.model.errors import BlixardError, Code
 from blixard.state import codec
@@ -22,7 +22,7 @@ COMMANDS = [base64.b64decode(line.split()[1]) for line in HISTORY.read_text().sp
 
 
 def node(root: Path) -> Node:
-    return Node(s.Settings(node=s.Node(name="n1", data_dir=str(root))), Alone())
+    return Node(s.Settings(node=s.Node(name="n1", data_dir=str(root))), NoNetwork())
 
 
 @pytest.fixture
@@ -64,7 +64,7 @@ async def test_a_new_node_founds_a_cluster_and_has_a_number(tmp_path: Path) -> N
     await now.open()
     await now.wait_for_state()
     assert now.state.cluster_id == now.engine.identity.cluster_id != ""
-    assert 1 <= now.engine.identity.node_id <= NUMBERS
+    assert 1 <= now.engine.identity.node_id <= MEMBER_ID_MAX
     await now.close()
 
 

@@ -54,7 +54,7 @@ async def test_an_image_is_carried_where_there_is_no_lane(carrier: Carrier) -> N
     with scratch_directory() as root, socket.create_server(("127.0.0.1", 0)) as taken:
         each = {"n1": {"p2p.bind_address": f"127.0.0.1:{taken.getsockname()[1]}"}}
         async with Cluster(
-            root, size=2, prelude=orders.PRELUDE, settings=settings, each=each
+            root, size=2, prelude=orders.PRELUDE, settings=settings, member_settings=each
         ) as cluster:
             last = await _fetch(cluster, "n2", await _import(cluster, "n1", root))
             assert [one.carrier for one in last.sources] == [carrier]
@@ -87,7 +87,7 @@ async def test_a_killed_daemons_mover_ends_and_the_next_goes_on() -> None:
             await cluster.kill("n2")
             assert select.select([gone], [], [], 60)[0], "it outlives its daemon"
             os.close(gone)
-            await cluster.begin("n2")
+            await cluster.start_member("n2")
             last = await _fetch(cluster, "n2", order)
             assert last.wire_bytes < len(CONTENT) - (8 << 20), "what had arrived came again"
 
@@ -96,7 +96,7 @@ async def test_a_killed_daemons_mover_ends_and_the_next_goes_on() -> None:
 async def test_a_node_that_shares_none_says_so() -> None:
     each = {"n2": {"p2p.enable_image_sharing": "false"}}
     with scratch_directory() as root:
-        async with Cluster(root, size=2, prelude=orders.PRELUDE, each=each) as cluster:
+        async with Cluster(root, size=2, prelude=orders.PRELUDE, member_settings=each) as cluster:
             order = await _import(cluster, "n1", root)
             with pytest.raises(BlixardError, match="enable_image_sharing is false"):
                 await _fetch(cluster, "n2", order)

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from blixard.daemon.images.transport import ImageAnswers, ImageWays
+from blixard.daemon.images.transport import ImageRequestHandler, PeerImageTransport
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.model.transfer import Carrier
@@ -21,7 +21,7 @@ class Told:
     """Lines to a member, which is a line too, and answers everything alike."""
 
     target = "n2"
-    old = False
+    is_superseded = False
 
     def __init__(self, answer: bytes) -> None:
         self._answer = answer
@@ -29,9 +29,9 @@ class Told:
     def open(self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None) -> Told:
         return self
 
-    def revive(self, member: int, purpose: str) -> None: ...
+    def reset_backoff(self, member: int, purpose: str) -> None: ...
 
-    async def accepted(self) -> None: ...
+    async def wait_accepted(self) -> None: ...
 
     async def read(self) -> bytes:
         return self._answer
@@ -46,8 +46,8 @@ class Told:
 
 
 async def ask(answer: bytes) -> object:
-    ways = ImageWays("c", [(Carrier.GRPC, Told(answer))], lambda _: OTHER)
-    return await ways.ask("n2", SHA)
+    ways = PeerImageTransport("c", [(Carrier.GRPC, Told(answer))], lambda _: OTHER)
+    return await ways.request_channel("n2", SHA)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ async def test_a_question_that_makes_no_sense_is_refused(wanted: Any) -> None:
         yield wanted if isinstance(wanted, bytes) else msgspec.msgpack.encode(wanted)
 
     keeper: Any = None  # it is not asked
-    answers = ImageAnswers("c", keeper, host="", member=lambda _: OTHER)
+    answers = ImageRequestHandler("c", keeper, host="", member=lambda _: OTHER)
     with pytest.raises(BlixardError) as caught:
-        await anext(answers.answer(2, frames()))
+        await anext(answers.serve_request(2, frames()))
     assert caught.value.code is Code.INVALID_ARGUMENT

@@ -58,9 +58,9 @@ async def undisturbed(cluster: Cluster) -> AsyncIterator[tuple[DaemonProcess, Lo
     ways = {name: open_wire(parse(at), Credentials()) for name, at in cluster.endpoints.items()}
     before = seen(cluster, "leader_changed")
     async with Load(ways) as load:
-        await load.goes_on()
+        await load.wait_for_rounds()
         yield cluster.daemons[leader], load
-        await load.goes_on()
+        await load.wait_for_rounds()
     assert seen(cluster, "leader_changed") == before
     assert await cluster.leader() == leader
     for endpoint in cluster.endpoints.values():
@@ -86,19 +86,19 @@ async def test_a_snapshot_of_a_large_state() -> None:
     settings = {"consensus.snapshot_every_entries": str(SNAPSHOT_ENTRIES)}
     with scratch_directory() as root:
         async with (
-            Cluster(root, settings=settings, founded=fill) as cluster,
+            Cluster(root, settings=settings, on_bootstrapped=fill) as cluster,
             undisturbed(cluster) as (leader, load),
         ):
             before = seen(cluster, "snapshot_saved")[leader.name]
             while seen(cluster, "snapshot_saved")[leader.name] == before:
-                await load.goes_on()
+                await load.wait_for_rounds()
 
 
 async def test_a_full_garbage_collection_over_a_large_state() -> None:
     with scratch_directory() as root:
         async with (
-            Cluster(root, prelude=COLLECTS, founded=fill) as cluster,
+            Cluster(root, prelude=COLLECTS, on_bootstrapped=fill) as cluster,
             undisturbed(cluster) as (leader, _),
         ):
-            leader.running().send_signal(signal.SIGUSR1)
+            leader.process().send_signal(signal.SIGUSR1)
             print(await asyncio.to_thread(leader.wait_event, "collected"))

@@ -17,7 +17,7 @@ from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.daemon.joining import attempt, staging
-from blixard.daemon.joining.attempt import Attempt
+from blixard.daemon.joining.attempt import JoinAttempt
 from blixard.model.errors import BlixardError
 from blixard.model.requests import JoinClusterReply, MemberAddress
 from blixard.security import pki
@@ -38,7 +38,7 @@ def node(data: Path, cluster: str) -> str:
     data.mkdir(parents=True)
     identity = NodeIdentity(cluster_id=cluster, name="n1", number=1)
     made = pki.ensure(data / "pki", identity=identity, names=["localhost"], now=NOW)
-    open_box(data / "pki", needed=frozenset())
+    open_box(data / "pki", required_key_ids=frozenset())
     return made.ca_fingerprint
 
 
@@ -57,13 +57,13 @@ def old_node(data: Path) -> None:
         (data / name).write_text(name)
 
 
-def begun(data: Path) -> Attempt:
-    return attempt.begin(
+def begun(data: Path) -> JoinAttempt:
+    return attempt.load_or_create(
         data, token_id="ab" * 6, name="n2", address="h:7002", names=["h"], now_ms=10**12
     )
 
 
-def answer(issuer: Issuer, made: Attempt) -> JoinClusterReply:
+def answer(issuer: Issuer, made: JoinAttempt) -> JoinClusterReply:
     """What a member says to that."""
     requested = read_request(made.request.certificate_request.encode())
     issued = issuer.issue(requested, WHO, voter=True, now=NOW)
@@ -80,8 +80,8 @@ def answer(issuer: Issuer, made: Attempt) -> JoinClusterReply:
 
 def join(data: Path, issuer: Issuer) -> None:
     made = begun(data)
-    staging.stage(data, made, answer(issuer, made), left="ours")
-    staging.decide(data)
+    staging.stage(data, made, answer(issuer, made), old_cluster_id="ours")
+    staging.commit(data)
     staging.complete(data)
 
 
@@ -91,7 +91,7 @@ def check_whole(data: Path) -> str:
         for name in OLD:
             assert (data / name).read_text() == name
         identity = NodeIdentity(cluster_id="ours", name="n1", number=1)
-        assert not pki.ensure(data / "pki", identity=identity, names=["localhost"], now=NOW).issued
+        assert not pki.ensure(data / "pki", identity=identity, names=["localhost"], now=NOW).issue_reason
         assert not (data / "left").exists()
         return "ours"
     log = Identity(cluster_id="theirs", node_id=77, incarnation=3)
@@ -99,13 +99,13 @@ def check_whole(data: Path) -> str:
     assert store.identity == log
     store.close()
     held = pki.ensure(data / "pki", identity=WHO, names=["h"], now=NOW)
-    assert not held.issued
-    open_box(data / "pki", needed=frozenset())
+    assert not held.issue_reason
+    open_box(data / "pki", required_key_ids=frozenset())
     assert (data / "left" / "ours" / OLD[2]).read_text() == OLD[2]
     assert not list((data / "audit").iterdir())
-    assert [one.name for one in staging.first_members(data)] == ["n1"]
+    assert [one.name for one in staging.initial_members(data)] == ["n1"]
     assert {path.name for path in data.iterdir()} == {
-        *("pki", "raft", "audit", "left", staging.MEMBERS)
+        *("pki", "raft", "audit", "left", staging.MEMBERS_FILE)
     }
     return "theirs"
 
@@ -162,8 +162,8 @@ def test_stopped_at_any_step_of_leaving_it_is_whole(tmp_path: Path) -> None:
     step, died, outcomes = 0, True, []
 
     def leave(data: Path) -> None:
-        staging.stage_alone(data, left="ours")
-        staging.decide(data)
+        staging.stage_single_node(data, old_cluster_id="ours")
+        staging.commit(data)
         staging.complete(data)
 
     while died:
@@ -187,11 +187,11 @@ def test_an_attempt_is_the_same_one_until_it_is_another(tmp_path: Path) -> None:
     first = begun(tmp_path)
     assert begun(tmp_path) == first
     assert "PRIVATE" not in repr(first)
-    other = attempt.begin(
+    other = attempt.load_or_create(
         tmp_path, token_id="cd" * 6, name="n2", address="h:7002", names=["h"], now_ms=10**12
     )
     assert other.request_id != first.request_id
-    attempt.forget(tmp_path)
+    attempt.discard(tmp_path)
     assert begun(tmp_path).request_id != first.request_id
 
 
@@ -201,8 +201,8 @@ def test_an_answer_that_does_not_fit_is_refused(tmp_path: Path, issuer: Issuer) 
     other = replace(made, key_pem=key_pem(new_key()))
     for asked, reply in ((made, replace(good, id=78)), (other, good)):
         with pytest.raises(BlixardError, match="not the one asked for"):
-            staging.stage(tmp_path, asked, reply, left="")
-    staging.stage(tmp_path, made, good, left="")
+            staging.stage(tmp_path, asked, reply, old_cluster_id="")
+    staging.stage(tmp_path, made, good, old_cluster_id="")
 
 
 def test_a_host_can_leave_the_same_cluster_again(tmp_path: Path, issuer: Issuer) -> None:
@@ -214,7 +214,7 @@ def test_a_host_can_leave_the_same_cluster_again(tmp_path: Path, issuer: Issuer)
     assert {path.name for path in (data / "left").iterdir()} == {"ours", "ours.2", "ours.3"}
 
 
-def of_before(made: Attempt) -> Attempt:
+def of_before(made: JoinAttempt) -> JoinAttempt:
     """The same attempt as 0.3.0 makes it."""
     asked = new_request(made.key, name=made.request.name, names=["h"]).decode()
     request = replace(made.request, certificate_request=asked)
@@ -236,11 +236,11 @@ def test_across_versions_a_host_joins_and_its_peer_id_comes_later(
             (data / "joining" / "attempt").write_bytes(msgspec.json.encode(kept))
             made = begun(data)
             assert made == older
-        staging.stage(data, made, reply, left="ours")
-        staging.decide(data)
+        staging.stage(data, made, reply, old_cluster_id="ours")
+        staging.commit(data)
         staging.complete(data)
         held = pki.ensure(data / "pki", identity=WHO, names=["h"], now=NOW)
-        assert held.issued == "the names changed"
+        assert held.issue_reason == "the names changed"
         if made.peer_key_pem:
             assert (data / "pki" / "peer.key").read_bytes() == made.peer_key_pem
 
@@ -249,4 +249,4 @@ def test_a_certificate_with_another_peer_id_is_refused(tmp_path: Path, issuer: I
     made = begun(tmp_path)
     another = replace(made, peer_key_pem=peer_key_pem(new_peer_key()))
     with pytest.raises(BlixardError, match="not the one asked for"):
-        staging.stage(tmp_path, another, answer(issuer, made), left="")
+        staging.stage(tmp_path, another, answer(issuer, made), old_cluster_id="")

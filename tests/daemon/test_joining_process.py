@@ -18,21 +18,21 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
 from tests.conftest import Daemons
 from tests.support.daemon import scratch_directory
-from tests.support.founder import Founder, founder, settings_of
+from tests.support.founder import SeedNode, seed_node, node_settings
 
 HOST = "127.0.0.1:7102"
 NOBODY = "127.0.0.1:1"
 
 
 @pytest.fixture
-async def first() -> AsyncIterator[Founder]:
+async def first() -> AsyncIterator[SeedNode]:
     with scratch_directory() as root:
-        async with founder(root) as made:
+        async with seed_node(root) as made:
             yield made
 
 
 async def test_a_daemon_in_use_stays_and_an_empty_one_joins(
-    first: Founder, daemons: Daemons, tmp_path: Path
+    first: SeedNode, daemons: Daemons, tmp_path: Path
 ) -> None:
     host = daemons(name="second", settings={"cluster.advertise_address": HOST})
     await asyncio.to_thread(host.start)
@@ -62,7 +62,7 @@ async def test_a_daemon_in_use_stays_and_an_empty_one_joins(
     assert (host.data_dir / "left" / own / "audit").is_dir()
 
 
-async def test_a_host_joins_at_its_first_start(first: Founder, daemons: Daemons) -> None:
+async def test_a_host_joins_at_its_first_start(first: SeedNode, daemons: Daemons) -> None:
     """It waits for a member that is not there yet, and tries the others."""
     host = daemons(name="third")
     secret = host.root / "token"
@@ -81,14 +81,14 @@ async def test_a_host_joins_at_its_first_start(first: Founder, daemons: Daemons)
 @pytest.mark.parametrize("leaves", [True, False])
 @pytest.mark.slow
 async def test_a_host_that_never_got_the_state_leaves_or_joins_anew(
-    first: Founder, daemons: Daemons, leaves: bool
+    first: SeedNode, daemons: Daemons, leaves: bool
 ) -> None:
     """The members were told an address of it at which nobody answers."""
     host = daemons(name="second", settings={"cluster.advertise_address": NOBODY})
     host.data_dir.mkdir()
-    settings = settings_of(host.root, "second", advertise_address=NOBODY)
-    who = await Joiner(settings, left="").stage([first.address()], await first.token())
-    staging.decide(host.data_dir)
+    settings = node_settings(host.root, "second", advertise_address=NOBODY)
+    who = await Joiner(settings, old_cluster_id="").stage([first.address()], await first.token())
+    staging.commit(host.data_dir)
     own_file = host.data_dir / "vms" / "mine" / "disk.qcow2"
     own_file.parent.mkdir(parents=True)
     own_file.write_bytes(b"precious")
@@ -103,8 +103,8 @@ async def test_a_host_that_never_got_the_state_leaves_or_joins_anew(
         if leaves:
             await client.leave_cluster()
         else:
-            await first.do(c.ChangeMember(name="second", role=MemberRole.LEARNER))
-            await first.do(c.RemoveMember(name="second", id=who.number))
+            await first.commit(c.ChangeMember(name="second", role=MemberRole.LEARNER))
+            await first.commit(c.RemoveMember(name="second", id=who.number))
             with pytest.raises(BlixardError, match="no member lets this host in"):
                 await client.enter_cluster([NOBODY], await first.token())
             assert "waiting for the cluster" in (await client.health()).message

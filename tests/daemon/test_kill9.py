@@ -21,8 +21,8 @@ from blixard.state.machine import StateMachine
 from tests.conftest import Daemons
 from tests.daemon.writers import Held, Key, Writer, observe
 from tests.support.daemon import AFTER_IMPORTS, DaemonProcess
-from tests.support.log import replayed
-from tests.support.tasks import begin
+from tests.support.log import replay_log
+from tests.support.tasks import start_task
 
 WRITERS = 6
 SAMPLE, ALL = 20, 200
@@ -51,7 +51,7 @@ apply.with_result = lambda state, command, outcome: state
 
 def recovered(daemon: DaemonProcess) -> StateMachine:
     """What the disk holds, read without the daemon."""
-    return replayed(daemon.data_dir / "raft", StateMachine())
+    return replay_log(daemon.data_dir / "raft", StateMachine())
 
 
 def check_state(machine: StateMachine) -> None:
@@ -74,7 +74,7 @@ async def seen(client: AsyncClient) -> dict[Key, Held]:
 
 async def cut_stream(daemon: DaemonProcess, writers: list[Writer], seconds: float) -> None:
     """Let the writers write for that long, then kill -9."""
-    tasks = [begin(writer.write_until_cut()) for writer in writers]
+    tasks = [start_task(writer.write_until_cut()) for writer in writers]
     await asyncio.sleep(seconds)  # not a wait for something: the random instant is the test
     await asyncio.to_thread(daemon.kill)
     await asyncio.gather(*tasks)

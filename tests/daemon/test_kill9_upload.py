@@ -19,7 +19,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError
 from blixard.schema.methods import method
 from tests.support.daemon import DaemonProcess
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 MIB = 2**20
 SIZE = 8 * MIB
@@ -77,7 +77,7 @@ async def upload(endpoint: str, data: bytes, sent: asyncio.Event, stop_at: int) 
 async def test_a_kill_in_mid_upload_leaves_nothing(daemon: DaemonProcess, wire: str) -> None:
     data = random.Random(1).randbytes(SIZE)
     sent = asyncio.Event()
-    uploading = begin(upload(getattr(daemon, wire), data, sent, stop_at=5 * MIB))
+    uploading = start_task(upload(getattr(daemon, wire), data, sent, stop_at=5 * MIB))
     await sent.wait()
     partial = daemon.data_dir / "images" / "partial"
     async with asyncio.timeout(60):
@@ -101,7 +101,7 @@ async def test_a_kill_around_the_commit_leaves_both_or_neither(
         data = rng.randbytes(SIZE)
         sha256 = hashlib.sha256(data).hexdigest()
         sent = asyncio.Event()
-        uploading = begin(upload(daemon.endpoint, data, sent, stop_at=SIZE + 1))
+        uploading = start_task(upload(daemon.endpoint, data, sent, stop_at=SIZE + 1))
         await sent.wait()
         await asyncio.sleep(rng.uniform(0, AROUND_SECONDS))  # the random instant is the test
         await asyncio.to_thread(daemon.kill)
@@ -123,7 +123,7 @@ async def test_a_kill_around_a_deletion_leaves_both_or_neither(
         async with AsyncClient(daemon.endpoint, retry=NEVER) as client:
             image = (await client.upload_image(disk, f"disk{number}", "1")).image
             assert image is not None
-            deleting = begin(client.delete_image(f"disk{number}", "1"))
+            deleting = start_task(client.delete_image(f"disk{number}", "1"))
             await asyncio.sleep(rng.uniform(0, 0.02))  # the random instant is the test
             await asyncio.to_thread(daemon.kill)
             acknowledged = False

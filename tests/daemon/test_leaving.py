@@ -7,30 +7,30 @@ from pathlib import Path
 import pytest
 
 from blixard.daemon.joining import staging
-from blixard.daemon.peers.connections import MemberListener
+from blixard.daemon.peers.connections import PeerConnections
 from blixard.model.errors import BlixardError
 from tests.support.daemon import scratch_directory
-from tests.support.founder import founder
+from tests.support.founder import seed_node
 
 
 async def test_the_member_listener_works_after_the_engine_has_stopped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The listener's background tasks run until it is closed, which is after the engine."""
-    close, answers = MemberListener.close, []
+    close, answers = PeerConnections.close, []
 
-    async def probe_and_close(listener: MemberListener) -> None:
+    async def probe_and_close(listener: PeerConnections) -> None:
         try:
             with pytest.raises(BlixardError):
                 _ = listener._node.engine.identity
             listener.admission()
-            answers.append((listener._another(), listener.votes()))
+            answers.append((listener._any_peer_host(), listener.is_voter()))
         finally:
             await close(listener)
 
-    monkeypatch.setattr(MemberListener, "close", probe_and_close)
+    monkeypatch.setattr(PeerConnections, "close", probe_and_close)
     with scratch_directory() as root:
-        async with founder(root):
+        async with seed_node(root):
             pass
     assert answers == [(None, True)]
 
@@ -40,7 +40,7 @@ def test_an_acknowledged_leave_survives_a_crash_before_the_daemon_has_stopped(
 ) -> None:
     for part in ("raft", "pki", "vms"):
         (tmp_path / part).mkdir()
-    staging.stage_alone(tmp_path, left="old-cluster")
+    staging.stage_single_node(tmp_path, old_cluster_id="old-cluster")
     assert staging.complete(tmp_path)
     assert [path.name for path in tmp_path.iterdir()] == ["vms"]
     assert not staging.complete(tmp_path)

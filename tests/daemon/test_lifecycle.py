@@ -191,13 +191,13 @@ def test_the_service_manager_does_not_end_who_waits_for_libvirt(daemons: Daemons
     pytest.importorskip("libvirt")
     daemon = daemons(
         settings=NO_LIBVIRT,
-        prelude="from blixard.daemon import main as m; m.READY_LATE_SECONDS = 0.1",
+        prelude="from blixard.daemon import main as m; m.READY_DEADLINE_SECONDS = 0.1",
     )
     daemon.launch()
-    told = daemon.wait_told("READY=1")
+    told = daemon.wait_notification("READY=1")
     assert "STATUS=serving" not in told
     while "/nonexistent/sock" not in told:
-        told = daemon.wait_told("STATUS=")
+        told = daemon.wait_notification("STATUS=")
     with Client(daemon.endpoint) as client:
         assert not client.health().healthy
     assert daemon.stop() == 0

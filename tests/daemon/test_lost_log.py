@@ -34,15 +34,15 @@ async def test_the_node_joins_again_and_keeps_its_disks(tmp_path: Path) -> None:
             lost = cluster.daemons["n1"]  # the founder, which has no cluster.join
             await create_vm(lost.endpoint, "n1", tmp_path)
             (disk,) = lost.data_dir.glob("vms/*/root.qcow2")
-            await cluster.end("n1")
+            await cluster.kill_process("n1")
             await other.remove_member("n1", data_lost=True)
             for name in ("raft", "pki"):
                 (lost.data_dir / name).rename(root / name)
-            await cluster.begin("n1")
+            await cluster.start_member("n1")
             token, _ = await other.create_enrolment()
             async with AsyncClient(lost.endpoint) as client:
                 await client.enter_cluster((cluster.daemons["n2"].ready["grpc"],), token)
-            await cluster.settle()
+            await cluster.wait_converged()
             async with AsyncClient(lost.endpoint) as client:
                 assert len((await client.members()).members) == 3
                 found = await client.foreign_domains()

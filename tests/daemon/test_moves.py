@@ -18,7 +18,7 @@ from blixard.model.operation import Operation, OperationState
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.command import run_command
 from tests.support.daemon import scratch_directory
-from tests.support.founder import ANY_PORT, Founder, free_address, settings_of
+from tests.support.founder import ANY_PORT, SeedNode, free_address, node_settings
 
 pytestmark = pytest.mark.slow
 MIB = 1 << 20
@@ -27,7 +27,7 @@ MIB = 1 << 20
 def settings(root: Path, name: str, **cluster: object) -> s.Settings:
     """Of a node that has its own ports for images and for VMs."""
     (root / name / "data").mkdir(parents=True)
-    made = settings_of(root / name, name, bind_address=free_address(), **cluster)
+    made = node_settings(root / name, name, bind_address=free_address(), **cluster)
     p2p = replace(made.p2p, bind_address=ANY_PORT)
     return replace(made, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT))
 
@@ -36,7 +36,7 @@ def settings(root: Path, name: str, **cluster: object) -> s.Settings:
 async def root() -> AsyncIterator[Path]:
     """Of node1 and node2, which share a process: fake guests go no further."""
     with scratch_directory() as root:
-        first = Founder(root, settings=settings(root, "node1"))
+        first = SeedNode(root, settings=settings(root, "node1"))
         await first.start()
         token = root / "token"
         token.write_text(await first.token())

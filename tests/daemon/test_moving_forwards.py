@@ -11,7 +11,7 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.daemon.test_moves import settings
 from tests.services.test_nat import is_open, nat, port, soon
 from tests.support.daemon import scratch_directory
-from tests.support.founder import Founder
+from tests.support.founder import SeedNode
 
 __all__ = ["port"]
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 async def test_a_port_is_opened_where_its_vm_goes(port: int) -> None:
     """Both nodes are on one host, so the second gets the port only once the first lets go."""
     with scratch_directory() as root:
-        first = Founder(root, settings=settings(root, "node1"))
+        first = SeedNode(root, settings=settings(root, "node1"))
         await first.start()
         token, disk = root / "token", root / "disk.img"
         token.write_text(await first.token())

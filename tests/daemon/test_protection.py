@@ -19,7 +19,7 @@ from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord
 from blixard.model.standby import Protect, Protection
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
-from blixard.replication.store import StandbyStore
+from blixard.replication.store import ReplicaStore
 from tests.daemon.test_moves import MIB, command, root
 from tests.support.cluster import Cluster
 from tests.support.daemon import scratch_directory
@@ -61,12 +61,12 @@ async def recovered(vm: Vm, holder: Path, scratch: Path) -> dict[int, bytes]:
     """The root disk that would come of the files of a holder that does not write."""
     shutil.rmtree(scratch, ignore_errors=True)
     layout, backend = Layout(scratch), FakeBackend(scratch / "fake")
-    shutil.copytree(Layout(holder).standby, layout.standby)
+    shutil.copytree(Layout(holder).replicas, layout.replicas)
     (image,) = holder.rglob(f"sha256/*/{vm.image_sha256}")
     await backend.open()
-    await StandbyStore(layout, backend, lambda _: image).hand_over(record_of(vm), ())
+    await ReplicaStore(layout, backend, lambda _: image).promote(record_of(vm), ())
     await backend.close()
-    return content.Content(layout.vm(vm.uuid).disk).blocks()
+    return content.DiskContent(layout.vm(vm.uuid).disk).blocks()
 
 
 async def made(client: AsyncClient, directory: Path, node: str, protect: Protect) -> Vm:
@@ -103,7 +103,7 @@ async def test_a_running_vm_is_protected_and_shown_so(root: Path) -> None:
         assert "node2: up to date, 3" in shown
         assert "the nodes have no zones" in shown
         found = await recovered(vm, root / "node2" / "data", root / "scratch")
-        assert found == content.Content(disk).blocks()
+        assert found == content.DiskContent(disk).blocks()
 
 
 @pytest.mark.long
@@ -128,11 +128,11 @@ async def test_a_holder_has_a_whole_copy_whoever_is_killed_and_when() -> None:
                 numbers = {block[0] for block in blocks.values()} or {0}
                 assert len(numbers) == 1, f"a mix of checkpoints after {victim} was killed"
                 assert numbers <= {number - 1, number}
-                await cluster.mend()
+                await cluster.recover()
             await client.stop_vm("web1")
             await client.wait_vm("web1", [WaitCondition.STOPPED])
             before = (await client.vm("web1")).status.since_ms
             await until(client, lambda seen: seen.taken_at_ms >= before)
             cluster.freeze(holder)
             blocks = await recovered(vm, cluster.daemons[holder].data_dir, root / "scratch")
-            assert blocks == content.Content(disk).blocks()
+            assert blocks == content.DiskContent(disk).blocks()

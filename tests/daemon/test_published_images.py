@@ -99,7 +99,7 @@ async def test_a_second_run_downloads_and_converts_nothing(daemon: DaemonProcess
             (root / name).write_text("<html>")
         second = await play(daemon, *tasks)
     assert " changed=5 " in first and " changed=0 " in second
-    assert [asked.headers["x-key"] for asked in server.asked] == ["k3y-k3y"]
+    assert [asked.headers["x-key"] for asked in server.requests] == ["k3y-k3y"]
     kept = b"".join(one.read_bytes() for one in daemon.data_dir.rglob("*") if one.is_file())
     for secret in ("pa55-w0rd", "k3y-k3y"):
         assert secret not in first + daemon.log and secret.encode() not in kept

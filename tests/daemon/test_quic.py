@@ -51,7 +51,7 @@ def dual(daemons: Daemons, request: pytest.FixtureRequest) -> DaemonProcess:
 
 
 async def test_a_member_calls(dual: DaemonProcess) -> None:
-    async with quic.calling(dual) as client:
+    async with quic.quic_client(dual) as client:
         reply = await client.unary(STATUS, r.GetClusterStatusRequest())
     assert isinstance(reply, r.GetClusterStatusReply)
     assert reply.leader == dual.name
@@ -59,7 +59,7 @@ async def test_a_member_calls(dual: DaemonProcess) -> None:
 
 async def test_who_is_no_member_is_refused_and_counted(dual: DaemonProcess) -> None:
     stranger = msgspec.structs.replace(quic.identity(dual), name="n9", number=9)
-    async with quic.calling(dual, stranger) as client:
+    async with quic.quic_client(dual, stranger) as client:
         with pytest.raises(BlixardError, match="is no member of this cluster") as caught:
             await client.unary(STATUS, r.GetClusterStatusRequest())
     assert caught.value.code is Code.PERMISSION_DENIED

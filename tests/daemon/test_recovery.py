@@ -21,14 +21,14 @@ from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.storage.raft.identity import read_identity
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.daemon.cluster.force_new_cluster import backup_bytes_max
-from blixard.daemon.cluster.recovery_prompts import begin_anew
+from blixard.daemon.cluster.recovery_prompts import run_recovery
 from blixard.model import command as c
 from blixard.model.cluster import Role
 from blixard.model.member import MemberRole
 from blixard.model.record import NodeRecord, TokenRecord
-from blixard.security.audit.trail import Trail
+from blixard.security.audit.trail import AuditTrail
 from blixard.state.machine import StateMachine
-from blixard.state.nodes.state_backup import HEAD, pack
+from blixard.state.nodes.state_backup import HEADER, pack
 from tests.consensus.raft.cluster import QUICK
 from tests.consensus.raft.network import Wire, Wires
 from tests.reconcile.test_members_over_raft import Hosts
@@ -87,9 +87,9 @@ async def test_the_last_voter_goes_on_alone_with_all_that_it_has(
 ) -> None:
     before = read_identity(left / "raft")
     assert before is not None
-    assert begin_anew(settings(left), None, yes=False) == 1, "nobody was asked"
+    assert run_recovery(settings(left), None, yes=False) == 1, "nobody was asked"
     assert read_identity(left / "raft") == before
-    assert begin_anew(settings(left), None, yes=True) == 0
+    assert run_recovery(settings(left), None, yes=True) == 0
     said = capsys.readouterr().err
     assert "The members n2, n3, n4 are strangers to it" in said
     after = read_identity(left / "raft")
@@ -98,7 +98,7 @@ async def test_the_last_voter_goes_on_alone_with_all_that_it_has(
     assert after[0].incarnation > before[0].incarnation
 
     async with started(left) as (engine, machine):
-        assert engine.standing().configuration == ConfState(voters=(1,))
+        assert engine.status().configuration == ConfState(voters=(1,))
         state = machine.state
         assert (set(state.members), set(state.removed_members)) == ({"n1"}, {2, 3, 4})
         assert (state.tokens["t"].revoked, dict(state.enrolments)) == (False, {})
@@ -106,7 +106,7 @@ async def test_the_last_voter_goes_on_alone_with_all_that_it_has(
         await engine.propose(c.encode(command))
         assert machine.state.tokens["t"].revoked
         index = machine.applied_index
-    trail = Trail(left / "audit")
+    trail = AuditTrail(left / "audit")
     trail.open()
     events = list(trail.read())
     assert [event.method for event in events][-1] == "recover"
@@ -127,9 +127,9 @@ async def test_a_stop_between_the_last_two_steps_is_made_up_for(
     with monkeypatch.context() as patched:
         patched.setattr(Path, "rename", stop_at_the_second)
         with pytest.raises(KeyboardInterrupt):
-            begin_anew(settings(left), None, yes=True)
+            run_recovery(settings(left), None, yes=True)
     assert not (left / "raft").exists()
-    assert begin_anew(settings(left), None, yes=True) == 0
+    assert run_recovery(settings(left), None, yes=True) == 0
     async with started(left) as (_, machine):
         assert set(machine.state.members) == {"n1"}
 
@@ -138,17 +138,17 @@ async def test_not_while_the_daemon_runs_and_not_by_a_stranger(
     left: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     store = RaftStore.open(left / "raft")
-    assert begin_anew(settings(left), None, yes=True) == 1
+    assert run_recovery(settings(left), None, yes=True) == 1
     assert "in use by another process" in capsys.readouterr().err
     store.close()
-    assert begin_anew(settings(left, name="n9"), None, yes=True) == 1
+    assert run_recovery(settings(left, name="n9"), None, yes=True) == 1
     assert "does not know it as a member" in capsys.readouterr().err
 
 
 async def test_a_backup_is_restored_where_nothing_is_left_and_where_a_log_is(
     left: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert begin_anew(settings(left), None, yes=True) == 0
+    assert run_recovery(settings(left), None, yes=True) == 0
     async with started(left) as (_, machine):
         state = machine.state
     file = tmp_path / "state.backup"
@@ -156,14 +156,14 @@ async def test_a_backup_is_restored_where_nothing_is_left_and_where_a_log_is(
     new = tmp_path / "new"
     new.mkdir()
     for root, number in ((new, 1), (left, 1)):
-        assert begin_anew(settings(root), file, yes=True) == 0
+        assert run_recovery(settings(root), file, yes=True) == 0
         async with started(root) as (engine, machine):
-            assert engine.standing().node == number
+            assert engine.status().node == number
             assert machine.state.tokens["t"].revoked, "it may have been, since the backup"
             assert set(machine.state.removed_members) == {2, 3, 4}
     capsys.readouterr()
     file.write_bytes(pack(state)[:-1])
-    assert begin_anew(settings(new), file, yes=True) == 1
+    assert run_recovery(settings(new), file, yes=True) == 1
     assert "damaged or not whole" in capsys.readouterr().err
 
 
@@ -171,13 +171,13 @@ def test_a_file_that_is_too_long_or_no_backup_is_refused_unread(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "state.backup"
-    file.write_bytes(HEAD)
+    file.write_bytes(HEADER)
     os.truncate(file, backup_bytes_max() + 1)
-    assert begin_anew(settings(tmp_path), file, yes=True) == 1
+    assert run_recovery(settings(tmp_path), file, yes=True) == 1
     assert "half of this host's memory" in capsys.readouterr().err
     file.write_bytes(b"QFI")
     os.truncate(file, 1 << 40)
-    assert begin_anew(settings(tmp_path), file, yes=True) == 1
+    assert run_recovery(settings(tmp_path), file, yes=True) == 1
     assert "no backup of a cluster's state" in capsys.readouterr().err
 
 
@@ -188,12 +188,12 @@ def test_a_file_that_is_too_long_or_no_backup_is_refused_unread(
 @pytest.mark.slow
 def test_a_limit_of_the_process_is_respected(tmp_path: Path, size: int, says: str) -> None:
     file = tmp_path / "state.backup"
-    file.write_bytes(HEAD)
+    file.write_bytes(HEADER)
     os.truncate(file, size)
     program = (
         "import resource, sys; from pathlib import Path\n"
         "from blixard.config.settings import Settings\n"
-        "from blixard.daemon.cluster.force_new_cluster import from_backup\n"
+        "from blixard.daemon.cluster.force_new_cluster import prepare_from_backup\n"
         "resource.setrlimit(resource.RLIMIT_AS, (1 << 30, 1 << 30))\n"
         "from_backup(Settings(), Path(sys.argv[1]), 0)"
     )
@@ -209,8 +209,8 @@ def test_so_is_a_pipe_that_goes_on(
     monkeypatch.setattr(
         "blixard.daemon.cluster.force_new_cluster.backup_bytes_max", lambda: 2 << 20
     )
-    with subprocess.Popen(["yes", HEAD.strip()], stdout=subprocess.PIPE) as endless:
+    with subprocess.Popen(["yes", HEADER.strip()], stdout=subprocess.PIPE) as endless:
         assert endless.stdout is not None
         pipe = Path(f"/dev/fd/{endless.stdout.fileno()}")
-        assert begin_anew(settings(tmp_path), pipe, yes=True) == 1
+        assert run_recovery(settings(tmp_path), pipe, yes=True) == 1
     assert "longer than 2.0 MiB" in capsys.readouterr().err

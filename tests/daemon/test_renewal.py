@@ -14,16 +14,16 @@ from cryptography import x509
 
 from blixard.config import settings as s
 from blixard.daemon.listeners import Listeners
-from blixard.daemon.peers.certificate_renewal import Renewal
+from blixard.daemon.peers.certificate_renewal import CertificateRenewer
 from blixard.model.errors import BlixardError, Code
 from blixard.observability.metrics import Metrics
 from blixard.security import authority
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials, ensure
 from blixard.transport.admission import Admission
-from tests.support.founder import founder
+from tests.support.founder import seed_node
 from tests.support.node import InProcessNode
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 NOW = datetime.now(UTC)
 
@@ -40,7 +40,7 @@ async def no_issuer() -> NodeCredentials:
     raise BlixardError(Code.UNAVAILABLE, "there is no other member that could issue one")
 
 
-renewal_of = partial(Renewal, on_failure=never, ask=no_issuer, votes=lambda: False)
+renewal_of = partial(CertificateRenewer, on_failure=never, request_from_voter=no_issuer, is_voter=lambda: False)
 
 
 def never_refused(reason: str) -> None:
@@ -67,7 +67,7 @@ class Clock:
             identity=NodeIdentity(cluster_id="c1", name="n1", number=1),
             names=("localhost",),
             now=self.now,
-            anew=anew,
+            force_renewal=anew,
         )
 
 
@@ -107,11 +107,11 @@ async def test_a_certificate_that_becomes_due_is_replaced(
     admission = Admission(
         NodeIdentity(cluster_id="c1", name="n1", number=1),
         incarnation=1,
-        admits=lambda *_: False,
+        is_member=lambda *_: False,
         on_refusal=never_refused,
     )
     await listeners.open(first, admission, never_answered)
-    renewal = renewal_of(first, clock.ensure, listeners.adopt)
+    renewal = renewal_of(first, clock.ensure, listeners.update_credentials)
     before = await shown(listeners)
     assert before[0] == before[1]
     await renewal.check()
@@ -148,12 +148,12 @@ async def test_it_is_renewed_on_request_for_all_who_ask_and_whoever_goes(tmp_pat
     clock, adopted = Clock(tmp_path), list[NodeCredentials]()
     first = clock.ensure()
     renewal = renewal_of(first, clock.ensure, adopted.append)
-    gone = begin(renewal.renew())
-    others = [begin(renewal.renew()) for _ in range(2)]
+    gone = start_task(renewal.renew())
+    others = [start_task(renewal.renew()) for _ in range(2)]
     await asyncio.sleep(0)  # all have asked
     gone.cancel()
     second, again = [await other for other in others]
-    assert second is again is renewal.held
+    assert second is again is renewal.current
     assert adopted == [second]
     assert second.cert_pem != first.cert_pem
     assert second.node_file.read_bytes().startswith(second.key_pem)
@@ -161,14 +161,14 @@ async def test_it_is_renewed_on_request_for_all_who_ask_and_whoever_goes(tmp_pat
     clock.broken = True
     with pytest.raises(BlixardError, match="no space left"):
         await renewal.renew()
-    assert (renewal.held, adopted) == (second, [second])
+    assert (renewal.current, adopted) == (second, [second])
     await renewal.close()
 
 
 async def test_who_waits_for_another_member_hears_of_the_end(tmp_path: Path) -> None:
     clock, asked = Clock(tmp_path), asyncio.Event()
     first = clock.ensure()
-    (tmp_path / "pki" / authority.KEY).rename(tmp_path / "pki" / authority.KEY_ELSEWHERE)
+    (tmp_path / "pki" / authority.KEY).rename(tmp_path / "pki" / authority.NO_KEY_MARKER)
 
     async def silent() -> NodeCredentials:
         asked.set()
@@ -180,7 +180,7 @@ async def test_who_waits_for_another_member_hears_of_the_end(tmp_path: Path) -> 
         await alone.renew()
     renewal = renewal_of(first, clock.ensure, never_adopted, ask=silent)
     async with asyncio.timeout(60):
-        waiting = begin(renewal.renew())
+        waiting = start_task(renewal.renew())
         await asked.wait()
         await renewal.close()
         with pytest.raises(BlixardError, match="is stopping"):
@@ -188,10 +188,10 @@ async def test_who_waits_for_another_member_hears_of_the_end(tmp_path: Path) -> 
 
 
 async def test_a_full_disk_does_not_end_the_daemon(tmp_path: Path) -> None:
-    async with founder(tmp_path) as first:
+    async with seed_node(tmp_path) as first:
         (tmp_path / "data" / ".ca.pem.new").mkdir()  # in the way of every write
-        renewal = first.runtime.core.cluster_ports.certificates
-        assert isinstance(renewal, Renewal)
+        renewal = first.runtime.node_ctx.cluster_ports.certificates
+        assert isinstance(renewal, CertificateRenewer)
         await renewal.check()
         (tmp_path / "data" / "ca.pem").unlink()
         with pytest.raises(BlixardError, match="cannot write the CA"):
@@ -201,7 +201,7 @@ async def test_a_full_disk_does_not_end_the_daemon(tmp_path: Path) -> None:
 async def test_a_certificate_of_a_clock_that_was_ahead_is_replaced_when_that_is_set_right(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.daemon.peers.certificate_renewal.VOTE_SECONDS", 0.01)
+    monkeypatch.setattr("blixard.daemon.peers.certificate_renewal.VOTER_CHECK_SECONDS", 0.01)
     clock = Clock(tmp_path)
     clock.ensure()  # makes the CA
     clock.now = NOW + timedelta(days=40)
@@ -218,7 +218,7 @@ async def test_a_certificate_of_a_clock_that_was_ahead_is_replaced_when_that_is_
     async with asyncio.timeout(60):
         await adopted.wait()
     await renewal.close()
-    assert x509.load_pem_x509_certificate(renewal.held.cert_pem).not_valid_before_utc <= NOW
+    assert x509.load_pem_x509_certificate(renewal.current.cert_pem).not_valid_before_utc <= NOW
 
 
 def test_what_a_clock_issues_that_is_days_ahead_is_good_for_the_others(tmp_path: Path) -> None:

@@ -25,13 +25,13 @@ HOURLY = BackupScheduleSpec(name="hourly", all_vms=True, every_seconds=3600)
 DIES = """
 import os, pathlib, signal
 from blixard.backups import manifest
-written, once = manifest.written, pathlib.Path({once!r})
+written, once = manifest.encode_manifest, pathlib.Path({once!r})
 def dies(backup):
     if not once.exists():
         once.touch()
         os.kill(os.getpid(), signal.SIGKILL)
     return written(backup)
-manifest.written = dies
+manifest.encode_manifest = dies
 """
 
 

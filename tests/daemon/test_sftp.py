@@ -10,10 +10,10 @@ import pytest
 
 from tests.support.command import run_command
 from tests.support.daemon import DaemonProcess, scratch_directory
-from tests.support.sshd import program, sshd
+from tests.support.sshd import find_sshd, sshd
 
 
-@pytest.mark.skipif(program() is None, reason="sshd is not installed")
+@pytest.mark.skipif(find_sshd() is None, reason="sshd is not installed")
 @pytest.mark.slow
 def test_the_command_imports_over_sftp(tmp_path: Path) -> None:
     content = os.urandom(3 << 20)
@@ -46,7 +46,7 @@ def test_the_command_imports_over_sftp(tmp_path: Path) -> None:
             secret = run("sftp://" + address.replace("@", ":s3cret@"))
             assert secret.returncode != 0 and "password" in secret.stderr
             assert "s3cret" not in secret.stdout + secret.stderr
-            known.write_text(server.known())
+            known.write_text(server.known_hosts_line())
             done = run(f"sftp://{address}")
             assert done.returncode == 0, done.stderr
             assert "far:1 is imported" in done.stdout

@@ -15,7 +15,7 @@ from blixard.model.cluster import MemberState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
 from blixard.model.vm import Power, Vm, VmSpec, VmState, WaitCondition
-from tests.support.cluster import PATIENCE_SECONDS, Cluster
+from tests.support.cluster import TIMEOUT_SECONDS, Cluster
 from tests.support.daemon import AFTER_IMPORTS, scratch_directory
 
 pytestmark = pytest.mark.slow  # whole clusters
@@ -23,13 +23,13 @@ NO_LIBVIRT = {"vm.backend": "libvirt", "vm.libvirt_uri": "qemu:///system?socket=
 SOON = f"""{AFTER_IMPORTS}
 from blixard.reconcile.cluster import liveness_loop as silence_loop
 
-silence_loop.LOOK_SECONDS, silence_loop.SILENT_SECONDS = 0.2, 1.0
+silence_loop.PROBE_SECONDS, silence_loop.UNREACHABLE_SECONDS = 0.2, 1.0
 """
 
 
 async def becomes(client: AsyncClient, state: VmState) -> Vm:
     """The VM, as soon as it is shown so."""
-    async with asyncio.timeout(PATIENCE_SECONDS):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         while (vm := await client.vm("web1")).status.state is not state:
             await asyncio.sleep(0.1)  # a list is asked for, not sent
     return vm
@@ -65,7 +65,7 @@ async def test_vms_of_a_dead_host_are_unknown_and_orders_say_why(tmp_path: Path)
                 inside = anext(client.exec_vm("web1", ["true"]))
                 assert (await refused(inside)).code is Code.UNAVAILABLE
 
-                await cluster.begin("n3")
+                await cluster.start_member("n3")
                 await becomes(client, VmState.STOPPED)
 
 
@@ -74,7 +74,7 @@ async def test_a_member_that_is_cut_off_says_that_it_reaches_nobody() -> None:
         async with Cluster(root) as cluster:
             cluster.network.split(["n1", "n2"], ["n3"])
             async with AsyncClient(cluster.endpoint("n3")) as client:
-                async with asyncio.timeout(PATIENCE_SECONDS):
+                async with asyncio.timeout(TIMEOUT_SECONDS):
                     while (seen := await client.members()).leader:
                         await asyncio.sleep(0.1)  # until it notices
                 states = {one.name: one.state for one in seen.members}
@@ -92,7 +92,7 @@ async def test_a_leader_without_a_hypervisor_holds_up_nobody() -> None:
             await asyncio.to_thread(host.launch)
             await asyncio.to_thread(host.wait_event, "the hypervisor is not there yet")
             async with AsyncClient(cluster.endpoint("n2")) as client:
-                async with asyncio.timeout(PATIENCE_SECONDS):
+                async with asyncio.timeout(TIMEOUT_SECONDS):
                     while (await client.members()).leader != "n1":
                         with suppress(BlixardError):  # it may have to catch up first
                             await client.transfer_leadership("n1")

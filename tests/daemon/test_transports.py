@@ -54,8 +54,8 @@ async def test_calls_prefer_quic_fall_back_and_return(cluster: Cluster) -> None:
         daemon = cluster.daemons["n2"]
         daemon.settings["transport.mode"] = "grpc"
         await cluster.kill("n2")
-        await cluster.begin("n2")
-        await cluster.settle()
+        await cluster.start_member("n2")
+        await cluster.wait_converged()
         before = calls(await client.transport_status(), GRPC)
         seen = await look(client)
         assert calls(seen, GRPC) > before
@@ -66,8 +66,8 @@ async def test_calls_prefer_quic_fall_back_and_return(cluster: Cluster) -> None:
 
         daemon.settings["transport.mode"] = "dual"
         await cluster.kill("n2")
-        await cluster.begin("n2")
-        await cluster.settle()
+        await cluster.start_member("n2")
+        await cluster.wait_converged()
         before = calls(await client.transport_status(), IROH)
         while calls(await look(client), IROH) == before:
             await asyncio.sleep(0.1)  # the next probe is up to half a minute away
@@ -114,7 +114,7 @@ async def test_raft_takes_quic_and_bears_its_loss() -> None:
             for name in ("n2", "n3"):
                 cluster.daemons[name].settings["transport.mode"] = "grpc"
                 await cluster.kill(name)
-                await cluster.begin(name)
-                await cluster.settle()
+                await cluster.start_member(name)
+                await cluster.wait_converged()
             await client.create_token("after", Role.VIEWER)
             assert {token.name for token in await client.tokens()} == {"before", "after"}

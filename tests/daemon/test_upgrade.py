@@ -21,9 +21,9 @@ from blixard.security.peer_id import ensure_peer_key, id_of
 from tests.conftest import Daemons
 from tests.daemon.test_cluster import free_address, join, until
 from tests.linearizable.vms import IMAGE, prepare
-from tests.support.cluster import PATIENCE_SECONDS, Cluster
+from tests.support.cluster import TIMEOUT_SECONDS, Cluster
 from tests.support.daemon import ROOT, scratch_directory
-from tests.support.history import program_of
+from tests.support.history import extract_version
 from tests.support.load import Load
 
 RELEASE = "833dc1959638d426c7e4c3fed1857644346a2647"
@@ -37,17 +37,17 @@ WITHOUT_PEER_IDS = "c377da54f801e95b280186d3b94133ddcdf5a69c"
 class VmLoad(Load):
     """Each client changes a VM of its own as well."""
 
-    async def begin(self, client: AsyncClient, number: int) -> None:
+    async def set_up(self, client: AsyncClient, number: int) -> None:
         """See Load."""
         spec = VmSpec(name=f"vm{number}", image=":".join(IMAGE))
         await client.create_vm(spec, power=Power.RUNNING)
 
-    async def round(self, one: AsyncClient, other: AsyncClient, number: int, mark: str) -> None:
+    async def run_round(self, writer: AsyncClient, other: AsyncClient, number: int, mark: str) -> None:
         """See Load."""
-        changed = await one.update_vm(VmSpec(name=f"vm{number}", description=mark))
+        changed = await writer.update_vm(VmSpec(name=f"vm{number}", description=mark))
         seen = await other.vm(f"vm{number}")
         assert (seen.spec.description, seen.revision) == (mark, changed.revision)
-        await super().round(one, other, number, mark)
+        await super().run_round(writer, other, number, mark)
 
     async def check(self, client: AsyncClient) -> None:
         """See Load."""
@@ -61,14 +61,14 @@ class VmLoad(Load):
 async def upgrade(cluster: Cluster, name: str, load: Load) -> None:
     """Replace the program of a member, as a package's upgrade does, while others serve."""
     daemon = cluster.daemons[name]
-    load.asked.remove(name)
+    load.targets.remove(name)
     assert await asyncio.to_thread(daemon.stop) == 0
-    await load.goes_on()
+    await load.wait_for_rounds()
     daemon.program = ROOT
     await asyncio.to_thread(daemon.start)
-    await cluster.settle()
-    load.asked.append(name)
-    await load.goes_on()
+    await cluster.wait_converged()
+    load.targets.append(name)
+    await load.wait_for_rounds()
 
 
 async def level(cluster: Cluster, name: str) -> int:
@@ -89,7 +89,7 @@ async def states(cluster: Cluster, directory: Path) -> set[bytes]:
 
 @pytest.mark.long
 async def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path) -> None:
-    earlier = program_of(FIRST_CLUSTERS, tmp_path / "earlier")
+    earlier = extract_version(FIRST_CLUSTERS, tmp_path / "earlier")
     settings = {"consensus.snapshot_every_entries": "100"}  # so that some are read by the other
     with scratch_directory() as root:
         async with Cluster(root, program=earlier, settings=settings) as cluster:
@@ -99,11 +99,11 @@ async def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path) -> 
                 name: open_wire(parse(at), Credentials()) for name, at in cluster.endpoints.items()
             }
             async with VmLoad(ways) as load:
-                await load.goes_on()
+                await load.wait_for_rounds()
                 await upgrade(cluster, first, load)
                 async with AsyncClient(cluster.endpoint(first)) as client:
                     await client.transfer_leadership(first)  # the new program leads the old one
-                await load.goes_on()
+                await load.wait_for_rounds()
                 await upgrade(cluster, second, load)
                 assert await level(cluster, first) == MEMBERS_LEVEL
                 await upgrade(cluster, last, load)
@@ -112,7 +112,7 @@ async def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path) -> 
                     return await level(cluster, last) == FEATURE_LEVEL
 
                 await until(activated)
-                await load.goes_on()
+                await load.wait_for_rounds()
 
             async with AsyncClient(cluster.endpoint(last)) as client:
                 await load.check(client)
@@ -130,7 +130,7 @@ def agreed(cluster: Cluster, directory: Path) -> Callable[[], Awaitable[bool]]:
 
 @pytest.mark.slow
 async def test_members_of_0_3_0_get_peer_ids_one_after_the_other(tmp_path: Path) -> None:
-    earlier = program_of(WITHOUT_PEER_IDS, tmp_path / "earlier")
+    earlier = extract_version(WITHOUT_PEER_IDS, tmp_path / "earlier")
     with scratch_directory() as root:
         async with Cluster(root, size=1, agents=1, program=earlier) as cluster:
 
@@ -139,7 +139,7 @@ async def test_members_of_0_3_0_get_peer_ids_one_after_the_other(tmp_path: Path)
                 assert await asyncio.to_thread(daemon.stop) == 0
                 daemon.program = ROOT
                 await asyncio.to_thread(daemon.start)
-                await cluster.settle()
+                await cluster.wait_converged()
 
             def peer_id(name: str) -> str:
                 return id_of(ensure_peer_key(cluster.daemons[name].data_dir / "pki"))
@@ -180,7 +180,7 @@ async def everything(client: AsyncClient) -> tuple[object, ...]:
 async def test_a_node_of_0_2_0_is_taken_over_and_others_join_it(
     daemons: Daemons, tmp_path: Path
 ) -> None:
-    earlier = program_of(RELEASE, tmp_path / "earlier")
+    earlier = extract_version(RELEASE, tmp_path / "earlier")
     daemon = daemons(program=earlier, settings={"cluster.bind_address": None})
     await asyncio.to_thread(daemon.start)
     disk = tmp_path / "base.raw"
@@ -189,7 +189,7 @@ async def test_a_node_of_0_2_0_is_taken_over_and_others_join_it(
         await client.upload_image(disk, *IMAGE)
         image = ":".join(IMAGE)
         await client.create_volume("data", 16)
-        await client.volume("data", wait_seconds=PATIENCE_SECONDS)
+        await client.volume("data", wait_seconds=TIMEOUT_SECONDS)
         with_all = VmSpec(name="web", image=image, user_data="#cloud-config\n")
         await client.create_vm(with_all, power=Power.RUNNING)
         await client.create_vm(VmSpec(name="off", image=image), power=Power.STOPPED)

@@ -13,7 +13,7 @@ from blixard.client.aio import AsyncClient
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
-from tests.support.archives import packed
+from tests.support.archives import pack_tar
 from tests.support.daemon import DaemonProcess
 from tests.support.ovf import disk_item, ovf_text
 
@@ -76,7 +76,7 @@ async def test_an_ova_arrives_over_each_transport(daemons: Daemons, tmp_path: Pa
     daemon = daemons()
     await asyncio.to_thread(daemon.start)
     description = ovf_text(disk_item("d2", 1), disks=("d2",)).encode()
-    ova = packed(("a.ovf", description), ("d1.img", b"1" * 512), ("d2.img", b"2" * (2 << 20)))
+    ova = pack_tar(("a.ovf", description), ("d1.img", b"1" * 512), ("d2.img", b"2" * (2 << 20)))
     for wire, data in (("http", ova), ("grpc", ova), ("grpc", gzip.compress(ova))):
         (tmp_path / "a.ova").write_bytes(data)
         async with AsyncClient(endpoint(daemon, wire)) as client:

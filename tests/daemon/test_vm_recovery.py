@@ -53,7 +53,7 @@ async def copied(client: AsyncClient, disk: Path, data: bytes) -> tuple[Vm, dict
     content.write(disk, 2 * MIB, data)
     now_ms = (await client.health()).now_ms
     vm = await until(client, lambda seen: seen.taken_at_ms > now_ms)
-    return vm, content.Content(disk).blocks()
+    return vm, content.DiskContent(disk).blocks()
 
 
 async def test_a_host_that_has_lost_the_disk_needs_no_word(
@@ -91,7 +91,7 @@ async def test_a_host_that_has_lost_the_disk_needs_no_word(
         assert done.stdout.startswith("web1 is running on node2, from its copy of 20"), done.stderr
         assert done.stdout.endswith(" old: what it wrote on node1 after that is lost\n")
         assert "node1 has lost the root disk" in done.stderr
-        assert content.Content(new).blocks() == blocks
+        assert content.DiskContent(new).blocks() == blocks
 
         assert not (await asyncio.to_thread(task))["changed"]
         for node in ("", "node2"):
@@ -120,7 +120,7 @@ async def test_a_damaged_disk_is_shown_and_is_a_reason_to_recover(root: Path) ->
 
         done = await typed("vm", "recover", "web1")
         assert done.stdout.startswith("web1 is running on node2"), done.stderr
-        assert content.Content(new).blocks() == blocks
+        assert content.DiskContent(new).blocks() == blocks
         assert not (await client.vm("web1")).status.disk_damage
         await client.delete_vm("web1", force=True)
         await client.wait_vm("web1", [WaitCondition.ABSENT])
@@ -142,7 +142,7 @@ async def test_a_dead_host_takes_a_word_and_keeps_the_disk_when_it_is_back() -> 
                 assert done.stdout.startswith("web1 is running on n3, "), done.stderr
                 assert "host_is_off=n1" in (await typed("audit", "list", "-o", "json")).stdout
 
-                await cluster.begin("n1")
+                await cluster.start_member("n1")
                 while not (old := (await client.old_disks())[0]).paths:
                     await asyncio.sleep(0.1)  # a list is asked for, not sent
                 assert old.paths[0] in (await typed("vm", "old-disk", "list")).stdout
@@ -189,9 +189,9 @@ async def test_a_holder_that_is_killed_at_any_step_goes_on_with_the_same_copy() 
                         await asyncio.wait({recovering}, timeout=0.1)
                     if killed := not left.exists():
                         await cluster.kill(holder)
-                        await cluster.begin(holder)
+                        await cluster.start_member(holder)
                 vm = recovering.result()
-                assert content.Content(disk()).blocks() == blocks, f"at step {number}"
+                assert content.DiskContent(disk()).blocks() == blocks, f"at step {number}"
                 if not killed:
                     left.unlink()
                     break

@@ -12,30 +12,30 @@ from pathlib import Path
 import pytest
 
 from blixard.daemon.joining.joiner import Joiner
-from blixard.daemon.joining.ways import answering, why_not_reached
+from blixard.daemon.joining.ways import ensure_peer_listener, host_reachability_error
 from blixard.daemon.wiring import Daemon
 from blixard.model.errors import BlixardError, Code
 from blixard.security import enrolment
 from tests.support.daemon import ROOT, scratch_directory
-from tests.support.founder import Founder, founder, free_address, settings_of
+from tests.support.founder import SeedNode, seed_node, free_address, node_settings
 
 NOBODY = "127.0.0.1:1"
 
 
 @pytest.fixture
-async def first() -> AsyncIterator[Founder]:
+async def first() -> AsyncIterator[SeedNode]:
     with scratch_directory() as root:
-        async with founder(root, bind_address=free_address()) as made:
+        async with seed_node(root, bind_address=free_address()) as made:
             yield made
 
 
 def joiner(root: Path, **cluster: object) -> Joiner:
     (root / "data").mkdir(parents=True, exist_ok=True)
-    return Joiner(settings_of(root, "second", **cluster), left="")
+    return Joiner(node_settings(root, "second", **cluster), old_cluster_id="")
 
 
 async def test_who_cannot_be_reached_is_refused_before_it_is_a_member(
-    first: Founder, tmp_path: Path
+    first: SeedNode, tmp_path: Path
 ) -> None:
     token, bound = await first.token(), free_address()
     for given, why in ((NOBODY, "127.0.0.1:1: "), (first.runtime.peers.address, "another host")):
@@ -51,13 +51,13 @@ async def test_who_cannot_be_reached_is_refused_before_it_is_a_member(
     assert first.state.members["second"].address == bound
 
 
-async def test_a_daemon_that_runs_answers_by_itself(first: Founder) -> None:
+async def test_a_daemon_that_runs_answers_by_itself(first: SeedNode) -> None:
     with scratch_directory() as root:
-        settings = settings_of(root, "second", bind_address=free_address())
+        settings = node_settings(root, "second", bind_address=free_address())
         daemon = Daemon(settings)
         await daemon.start()
         try:
-            made = await daemon.mover.enter([first.address()], await first.token())
+            made = await daemon.cluster_switch.join([first.address()], await first.token())
             assert first.state.members["second"].id == made.number
         finally:
             await daemon.stop()
@@ -66,7 +66,7 @@ async def test_a_daemon_that_runs_answers_by_itself(first: Founder) -> None:
 async def test_who_reaches_no_member_stays_what_it_is(tmp_path: Path) -> None:
     """It can go on with the same token when the members are where they say."""
     with scratch_directory() as root:
-        async with founder(root, advertise_address=NOBODY) as first:
+        async with seed_node(root, advertise_address=NOBODY) as first:
             token = await first.token()
             with pytest.raises(BlixardError, match="it reaches none of the members: founder: "):
                 await joiner(tmp_path, bind_address=free_address()).stage([first.address()], token)
@@ -75,12 +75,12 @@ async def test_who_reaches_no_member_stays_what_it_is(tmp_path: Path) -> None:
 
 async def test_only_the_host_itself_counts() -> None:
     bound = free_address()
-    async with answering(bound) as shows:
-        assert not await why_not_reached(bound, shows)
-        async with answering(bound) as again:
+    async with ensure_peer_listener(bound) as shows:
+        assert not await host_reachability_error(bound, shows)
+        async with ensure_peer_listener(bound) as again:
             assert again == shows, "whoever listens there already"
-        assert "another host" in await why_not_reached(bound, "0" * 64)
-    assert await why_not_reached(bound, shows)
+        assert "another host" in await host_reachability_error(bound, "0" * 64)
+    assert await host_reachability_error(bound, shows)
 
 
 SAY = """

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.daemon import ROOT, DaemonProcess, scratch_directory
-from tests.support.leftovers import remove_domains, remove_leftovers, virsh
+from tests.support.leftovers import remove_domains, remove_stale_domains, virsh
 
 Playbook = Callable[..., subprocess.CompletedProcess[str]]
 
@@ -34,7 +34,7 @@ def node() -> Iterator[DaemonProcess]:
     """A daemon on libvirt; its guests are removed afterwards."""
     if not _libvirt_works():
         pytest.skip("qemu:///system cannot be opened on this host")
-    remove_leftovers()  # a domain of a killed run would keep its name from this one
+    remove_stale_domains()  # a domain of a killed run would keep its name from this one
     with scratch_directory() as root:
         settings = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
         settings["backup.stores"] = f"nas={root}/nas"

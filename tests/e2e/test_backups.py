@@ -76,8 +76,8 @@ def test_there_and_back(guest_image: Path, tmp_path: Path) -> None:
         client.upload_image(guest_image, "tiny", "1")
         client.init_vm_backup_store()
         was = client.create_vm(spec, power=Power.RUNNING)
-        said(client, tpm.keeping(b"its keys"))
-        kept = said(client, tpm.READING)
+        said(client, tpm.store_shell_line(b"its keys"))
+        kept = said(client, tpm.READ_SHELL_LINE)
         assert "its keys" in kept
         then, first = write(client, 200), client.backup_vm(NAME)
         now, second = write(client, 201), client.backup_vm(NAME)
@@ -86,10 +86,10 @@ def test_there_and_back(guest_image: Path, tmp_path: Path) -> None:
         client.stop_vm(NAME, force=True)
         client.wait_vm(NAME, [WaitCondition.STOPPED])
         client.restore_vm(NAME, backup=first.id, replace=True, power=Power.RUNNING)
-        assert (held(client), said(client, tpm.READING)) == (then, kept)
+        assert (held(client), said(client, tpm.READ_SHELL_LINE)) == (then, kept)
         client.delete_vm_backups([first.id])
     with cluster(store, key) as client:
         back = client.restore_vm(NAME, keep_identity=True, power=Power.RUNNING)
         assert (back.uuid, back.spec) == (was.uuid, was.spec)
-        assert (held(client), said(client, tpm.READING)) == (now, kept)
+        assert (held(client), said(client, tpm.READ_SHELL_LINE)) == (now, kept)
         client.wait_vm(NAME, [WaitCondition.CONSOLE], console_text="its user-data")

@@ -57,7 +57,7 @@ class User:
 
     def has_data(self, name: str) -> bool:
         file = self.node.data_dir / "volumes" / f"{self.client.volume(name).uuid}.qcow2"
-        return machines.holds_data(file, self.scratch)
+        return machines.has_sample_data(file, self.scratch)
 
     def variables(self, name: str) -> bytes:
         return (self.node.data_dir / "vms" / self.client.vm(name).uuid / "nvram.fd").read_bytes()
@@ -88,7 +88,7 @@ def tpm_of_proxmox(directory: Path, word: bytes) -> bytes:
     with ours, its, subprocess.Popen(command, pass_fds=[its.fileno()]) as swtpm:
         ours.settimeout(SECONDS)
         try:
-            for asked in tpm.commands_keeping(word):
+            for asked in tpm.store_commands(word):
                 ours.sendall(asked)
                 assert ours.recv(4096)[6:10] == bytes(4), "the TPM's code of success"
         finally:
@@ -99,7 +99,7 @@ def tpm_of_proxmox(directory: Path, word: bytes) -> bytes:
 def test_from_proxmox(user: User, guest_image: Path, tmp_path: Path) -> None:
     variables = Path("/usr/share/OVMF/OVMF_VARS_4M.fd")
     state = tpm_of_proxmox(tmp_path, b"from pve")
-    conf = machines.on_proxmox(tmp_path, guest_image, variables, state)
+    conf = machines.write_proxmox_vm(tmp_path, guest_image, variables, state)
     words = ("import", conf, "--disks", tmp_path / "var/lib/vz")
     before = user.run(*words, "--dry-run")
     assert not user.client.list_vms()
@@ -111,13 +111,13 @@ def test_from_proxmox(user: User, guest_image: Path, tmp_path: Path) -> None:
     user.run("start", "books-pve")
     devices = user.shell("books-pve", DEVICES)
     assert E1000 in devices and VIRTIO_SCSI in devices
-    assert "from pve" in user.shell("books-pve", tpm.READING)
+    assert "from pve" in user.shell("books-pve", tpm.READ_SHELL_LINE)
     cpus = user.shell("books-pve", "cat /sys/devices/system/cpu/cpu?/topology/physical_package_id")
     assert cpus.split() == ["0", "0"], "cores of one socket"
 
 
 def test_from_vmware(user: User, guest_image: Path, tmp_path: Path) -> None:
-    machines.exported(tmp_path, guest_image)
+    machines.write_ovf_export(tmp_path, guest_image)
     (tmp_path / "shop.ova").write_bytes(machines.ova(tmp_path))
     assert "is on sata, not lsilogicsas" in user.run("import", tmp_path / "shop.ovf", "--dry-run")
     user.run("import", tmp_path / "shop.ova", "--name", "e2e-shop", "--start")
@@ -158,7 +158,7 @@ def books(guest_image: Path) -> Iterator[Path]:
     xml.write_text(machines.DOMAIN.format(name=DOMAIN, directory=directory), encoding="utf-8")
     try:
         assert virsh("define", str(xml)).strip() and virsh("start", DOMAIN).strip()
-        in_domain(tpm.keeping(b"from kim"))
+        in_domain(tpm.store_shell_line(b"from kim"))
         assert virsh("destroy", DOMAIN).strip()
         xml.write_text(virsh("dumpxml", DOMAIN), encoding="utf-8")
         yield directory
@@ -178,7 +178,7 @@ def test_from_virt_manager_on_the_node(user: User, books: Path) -> None:
     user.run("start", "e2e-books2")
     devices = user.shell("e2e-books2", DEVICES)
     assert E1000E in devices and VIRTIO_DISK not in devices
-    assert "from kim" in user.shell("e2e-books2", tpm.READING)
+    assert "from kim" in user.shell("e2e-books2", tpm.READ_SHELL_LINE)
 
 
 def test_from_virt_manager_elsewhere_and_on(user: User, books: Path, tmp_path: Path) -> None:
@@ -195,7 +195,7 @@ def test_from_virt_manager_elsewhere_and_on(user: User, books: Path, tmp_path: P
     for name in ("e2e-clone", "e2e-two"):
         assert user.variables(name) == (books / "books_VARS.fd").read_bytes()
     user.run("start", "e2e-two")
-    assert "from kim" in user.shell("e2e-two", tpm.READING)
+    assert "from kim" in user.shell("e2e-two", tpm.READ_SHELL_LINE)
 
 
 def test_a_new_windows_11_machine_starts(user: User, guest_image: Path, tmp_path: Path) -> None:

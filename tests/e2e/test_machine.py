@@ -177,9 +177,9 @@ async def test_a_viewer_sees_its_screen(node: DaemonProcess, vm: Vm, endpoint: s
                 await writer.drain()
 
             viewer = Viewer(lambda: reader.read(65536), write)
-            width, _, name = await viewer.begin()
+            width, _, name = await viewer.handshake()
             assert NAME in name
-            lines, rest = divmod(await viewer.screen(), 4 * width)
+            lines, rest = divmod(await viewer.read_screen(), 4 * width)
             assert lines > 0
             assert rest == 0
             process.send_signal(signal.SIGINT)

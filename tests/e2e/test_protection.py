@@ -19,7 +19,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.standby import EVERY_SECONDS_MAX, Protect
 from blixard.model.vm import DiskSpec, Power, Vm, VmSpec, VmState, WaitCondition
 from blixard.replication import index
-from blixard.replication.store import StandbyStore
+from blixard.replication.store import ReplicaStore
 from tests.daemon.test_protection import record_of
 from tests.support.cluster import Cluster
 from tests.support.daemon import scratch_directory
@@ -64,7 +64,7 @@ class Guest:
 
     async def disks_of_copy(self) -> dict[str, str]:
         vm = await self.renewed()
-        whole = index.read(self.holder.standby / vm.uuid).whole
+        whole = index.read(self.holder.replicas / vm.uuid).whole
         assert whole is not None
         return {key: disk.file for key, disk in whole.disks.items()}
 
@@ -102,7 +102,7 @@ async def live(guest: Guest) -> None:
     await guest.write("first", 2, 2, "zero")
     for name in ("n1", "n2"):
         await guest.cluster.kill(name)
-        await guest.cluster.mend()
+        await guest.cluster.recover()
         await guest.up()
         await guest.write("first", 80, 1)
         assert files.items() < (await guest.disks_of_copy()).items()
@@ -141,8 +141,8 @@ async def compare(guest: Guest, vm: Vm) -> None:
     await backend.open()
     try:
         volumes = [path.stem for path in guest.here.volumes.glob("*.qcow2")]
-        store = StandbyStore(guest.holder, backend, lambda _: image)
-        await store.hand_over(record_of(vm), volumes)
+        store = ReplicaStore(guest.holder, backend, lambda _: image)
+        await store.promote(record_of(vm), volumes)
     finally:
         await backend.close()
     assert len(volumes) == 2

@@ -24,7 +24,7 @@ from tests.faults.place import PATIENCE_SECONDS, require
 from tests.faults.tally import Tally
 from tests.support.cluster import Cluster
 from tests.support.daemon import scratch_directory
-from tests.support.doors import Doors
+from tests.support.doors import TransportPartitions
 
 GRPC, IROH = TransportKind.GRPC, TransportKind.IROH
 ASKED = {GRPC: "n1", IROH: "n3"}
@@ -46,7 +46,7 @@ class Dual:
     def __init__(
         self, root: Path, tally: Tally, cluster: Cluster, clients: dict[str, AsyncClient]
     ) -> None:
-        assert isinstance(cluster.network, Doors)
+        assert isinstance(cluster.network, TransportPartitions)
         self.root = root
         self.tally = tally
         self.cluster = cluster
@@ -81,7 +81,7 @@ class Dual:
 
     async def mend(self) -> None:
         """Everybody runs, hears the others, and has the transport back that it prefers."""
-        await self.cluster.mend()
+        await self.cluster.recover()
         for kind in ASKED:
             await self.works(kind)
 
@@ -124,8 +124,8 @@ class _Shared:
             Cluster(
                 root,
                 settings=SETTINGS,
-                each={"n3": {"transport.strategy.prefer_iroh_for": ",".join(ServiceGroup)}},
-                network=Doors,
+                member_settings={"n3": {"transport.strategy.prefer_iroh_for": ",".join(ServiceGroup)}},
+                network=TransportPartitions,
                 prelude=tally.prelude,
             )
         )

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from blixard.client.loop_thread import LoopThread
 from blixard.model.errors import Code
 from tests.faults.place import MIB, Place, place, require
-from tests.support.web import Answer, Asked, WebServer, file, head, redirect, replies, web_server
+from tests.support.web import Responder, Request, WebServer, file, head, redirect, raw_response, web_server
 
 # The only address that a daemon here may fetch from although it is not public.
 SERVER = "127.0.0.2"
@@ -20,7 +20,7 @@ ALLOW = {"images.allow_addresses": f"{SERVER}/32"}
 _SOON = """
 from functools import partial
 from blixard.daemon.images import setup as image_parts
-image_parts.Limits = partial(image_parts.Limits, first_pause_seconds=0.01)
+image_parts.DownloadLimits = partial(image_parts.DownloadLimits, first_pause_seconds=0.01)
 """
 SIZE = MIB
 
@@ -29,11 +29,11 @@ def truncated_download() -> str:
     """downloads that break off, again and again, and one that is gone when it is resumed"""
     content = os.urandom(SIZE)
     length = f"Content-Length: {SIZE}"
-    cut = replies(head("200 OK", length) + content[: SIZE // 2])
+    cut = raw_response(head("200 OK", length) + content[: SIZE // 2])
     chunk = f"{SIZE // 2:x}\r\n".encode() + content[: SIZE // 2]
-    endless_chunk = replies(head("200 OK", "Transfer-Encoding: chunked") + chunk)
-    nothing = replies(head("200 OK", length))
-    gone = replies(head("404 Not Found", "Content-Length: 0"))
+    endless_chunk = raw_response(head("200 OK", "Transfer-Encoding: chunked") + chunk)
+    nothing = raw_response(head("200 OK", length))
+    gone = raw_response(head("404 Not Found", "Content-Length: 0"))
     said = ""
     with place(settings=ALLOW, prelude=_SOON) as here:
         with here.unharmed():
@@ -46,7 +46,7 @@ def truncated_download() -> str:
                     said = _refused(here, server.url(), code)
         digest = hashlib.sha256(content).hexdigest()
         tag = 'ETag: "1"'
-        half = replies(head("200 OK", length, tag) + content[: SIZE // 2])
+        half = raw_response(head("200 OK", length, tag) + content[: SIZE // 2])
         with serving(half, file(content, tag)) as server:
             *_, last = here.client.fetch_image(server.url(), "disk", "1", sha256=digest)
         require(last.image is not None and last.image.sha256 == digest, "not what was served")
@@ -56,7 +56,7 @@ def truncated_download() -> str:
 def endless_download() -> str:
     """a download without end, into a store with little space"""
 
-    async def endless(asked: Asked, writer: asyncio.StreamWriter) -> None:
+    async def endless(asked: Request, writer: asyncio.StreamWriter) -> None:
         writer.write(head("200 OK", "Transfer-Encoding: chunked"))
         while True:
             writer.write(f"{MIB:x}\r\n".encode() + os.urandom(MIB) + b"\r\n")
@@ -86,7 +86,7 @@ def redirect_to_local() -> str:
         ):
             with serving(redirect(location)) as server:
                 said = _refused(here, server.url(), Code.PERMISSION_DENIED)
-                require(len(server.asked) == 1, f"{location}: asked {len(server.asked)} times")
+                require(len(server.requests) == 1, f"{location}: asked {len(server.requests)} times")
         secret = here.root / "secret"
         secret.write_bytes(b"root:x:0:0" * 100)
         for location in (
@@ -96,7 +96,7 @@ def redirect_to_local() -> str:
         ):
             with serving(redirect(location)) as server:
                 _refused(here, server.url(), Code.FAILED_PRECONDITION, "not one of")
-        require(inner.asked == [], f"the inner server was asked: {inner.asked}")
+        require(inner.requests == [], f"the inner server was asked: {inner.requests}")
     return said
 
 
@@ -107,7 +107,7 @@ def _refused(here: Place, url: str, code: Code, *says: str) -> str:
 
 
 @contextmanager
-def serving(*answers: Answer, host: str = SERVER) -> Iterator[WebServer]:
+def serving(*answers: Responder, host: str = SERVER) -> Iterator[WebServer]:
     """A web server in a thread of its own while the block runs."""
     thread = LoopThread()
     served = web_server(*answers, host=host)

@@ -13,7 +13,7 @@ import sys
 import time
 
 from blixard.client import AsyncClient
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 OUTSTANDING = 200
 
@@ -30,7 +30,7 @@ async def main() -> None:
     """See the module."""
     seconds: list[float] = []
     async with AsyncClient.from_environment() as client:
-        flood = [begin(again_and_again(client, seconds)) for _ in range(OUTSTANDING)]
+        flood = [start_task(again_and_again(client, seconds)) for _ in range(OUTSTANDING)]
         while len(seconds) < OUTSTANDING:
             await asyncio.wait(flood, timeout=0.01)  # a look at a list that others fill
             for call in flood:

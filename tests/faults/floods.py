@@ -40,7 +40,7 @@ async def half_open_handshakes(here: Dual) -> str:
                 for _ in range(AT_ONCE):
                     flood.send(stranger.first_packet(os.urandom(8)))
                 await asyncio.sleep(0)
-            await load.goes_on()
+            await load.wait_for_rounds()
     return f"{HANDSHAKES} were begun; calls over QUIC and gRPC went on"
 
 

@@ -29,9 +29,9 @@ from tests.faults.dual import (
 from tests.faults.place import Harm, require
 from tests.support.cluster import Cluster
 from tests.support.daemon import DaemonProcess, scratch_directory
-from tests.support.deaf_proxy import deaf_proxy
-from tests.support.doors import Doors
-from tests.support.tasks import begin
+from tests.support.deaf_proxy import response_dropping_proxy
+from tests.support.doors import TransportPartitions
+from tests.support.tasks import start_task
 
 CALLS = 60
 EVERY_SECONDS = 0.005
@@ -56,14 +56,14 @@ async def _run_and_cut(here: Dual, kind: TransportKind) -> tuple[int, int]:
     and how many did not."""
     client, under_way = here.asked(kind), asyncio.Event()
     first = here.new_name()
-    long = begin(_run(client, first, "echo begun; sleep 30", under_way))
+    long = start_task(_run(client, first, "echo begun; sleep 30", under_way))
     await under_way.wait()
     calls = {}
     for number in range(CALLS):
         if number == CALLS // 2:
-            here.doors.shut(TARGET, kind)
+            here.doors.block(TARGET, kind)
         name = here.new_name()
-        calls[name] = begin(_run(client, name, "echo begun; sleep 0.02; echo done"))
+        calls[name] = start_task(_run(client, name, "echo begun; sleep 0.02; echo done"))
         await asyncio.sleep(EVERY_SECONDS)  # so that each is in another phase
     require(not await long, "a program ended before its time")
     ended = {name: await call for name, call in calls.items()}
@@ -105,16 +105,16 @@ async def answer_lost(here: Dual) -> str:
         scheme, _, address = endpoint.partition("://")
         name = here.new_name()
         async with (
-            deaf_proxy(int(address.rpartition(":")[2])) as proxy,
+            response_dropping_proxy(int(address.rpartition(":")[2])) as proxy,
             AsyncClient(
                 f"{scheme}://127.0.0.1:{proxy.port}", token=token, ca_file=daemon.ca_file
             ) as client,  # one that tries again what may be tried again
         ):
             begun = asyncio.Event()
-            call = begin(_run(client, name, "echo begun; sleep 1; echo done", begun))
+            call = start_task(_run(client, name, "echo begun; sleep 1; echo done", begun))
             await begun.wait()
-            proxy.lose_answers()
-            proxy.mend()
+            proxy.drop_responses()
+            proxy.heal()
             require(not await call, "an answer came that was lost")
             await client.health()
         count = here.tally.runs()[f"/{name}/sh"]
@@ -132,8 +132,8 @@ async def writes_cut(here: Dual) -> str:
         names, calls = [here.new_name() for _ in range(CALLS)], []
         for number, name in enumerate(names):
             if number == CALLS // 2:
-                here.doors.shut(TARGET, kind)
-            calls.append(begin(here.asked(kind).create_token(name, Role.VIEWER)))
+                here.doors.block(TARGET, kind)
+            calls.append(start_task(here.asked(kind).create_token(name, Role.VIEWER)))
             await asyncio.sleep(EVERY_SECONDS)
         await asyncio.gather(*calls)
         there = Counter(token.name for token in await here.asked(kind).tokens())
@@ -153,7 +153,7 @@ async def stream_cut(here: Dual) -> str:
         await here.works(kind)
 
         def shut(*_: int, kind: TransportKind = kind) -> None:
-            here.doors.shut(TARGET, kind)
+            here.doors.block(TARGET, kind)
 
         said = await _refused(here.asked(kind).export_image(name, "1", path, progress=shut))
         require(not list(here.root.glob(f"*{path.name}*")), "half an image is left")
@@ -173,7 +173,7 @@ async def upload_cut(here: Dual) -> str:
 
         def shut(sent: int, _: int, kind: TransportKind = kind) -> None:
             if sent > LARGE_BYTES / 2:  # it has got there, and is not whole yet
-                here.doors.shut(TARGET, kind)
+                here.doors.block(TARGET, kind)
 
         client = here.asked(kind)
         said = await _refused(client.copy_to_vm(source, VM, path, progress=shut))
@@ -203,19 +203,19 @@ async def _snapshot_cut(root: Path) -> str:
         tally.hold()
 
     cluster = Cluster(
-        root, size=2, settings=SETTINGS, network=Doors, prelude=tally.prelude, founded=fill
+        root, size=2, settings=SETTINGS, network=TransportPartitions, prelude=tally.prelude, on_bootstrapped=fill
     )
-    assert isinstance(cluster.network, Doors)
+    assert isinstance(cluster.network, TransportPartitions)
     async with AsyncExitStack() as stack:
-        joining = begin(stack.enter_async_context(cluster))
+        joining = start_task(stack.enter_async_context(cluster))
         for step in (1, 2):
             await until(lambda: tally.reached("snapshot", step), "no snapshot came")  # noqa: B023
             for kind in (GRPC, IROH):
-                cluster.network.shut(TARGET, kind)
+                cluster.network.block(TARGET, kind)
             # Else the step may end before the member has noticed, and nothing was cut off.
             await until(tally.cut_off, "the member still waits for its sender")
             for kind in (GRPC, IROH):
-                cluster.network.open(TARGET, kind)
+                cluster.network.unblock(TARGET, kind)
             tally.release(step)
         tally.release()
         await joining

@@ -16,7 +16,7 @@ from blixard.model.transport import TransportKind
 from tests.faults.dual import ASKED, GRPC, IROH, TARGET, Dual, dual
 from tests.faults.place import require
 from tests.support.load import CLIENTS, Load
-from tests.support.udp_relay import Path
+from tests.support.udp_relay import LinkConditions
 
 ROUNDS = 20
 TTL_SECONDS = 10
@@ -26,8 +26,8 @@ TTL_SECONDS = 10
 async def black_hole(here: Dual) -> str:
     """every datagram lost from one moment to the next, with calls under way"""
     async with loaded(here, IROH) as load:
-        here.doors.udp[TARGET].silent = True
-        await load.goes_on(ROUNDS)
+        here.doors.udp[TARGET].drop_all = True
+        await load.wait_for_rounds(ROUNDS)
         links = (await here.asked(IROH).transport_status()).links
     failed = [one.transport for one in links if one.node == TARGET and one.error]
     require(failed == [IROH], f"the transports that fail: {failed}")
@@ -37,20 +37,20 @@ async def black_hole(here: Dual) -> str:
 @dual
 async def loss(here: Dual) -> str:
     """5% of all datagrams lost"""
-    return await _over(here, Path(loss=0.05))
+    return await _over(here, LinkConditions(loss=0.05))
 
 
 @dual
 async def reordering(here: Dual) -> str:
     """every fifth datagram late, behind those that follow it"""
-    return await _over(here, Path(reordered=0.2, delay_seconds=0.002))
+    return await _over(here, LinkConditions(reordered=0.2, delay_seconds=0.002))
 
 
-async def _over(here: Dual, path: Path) -> str:
+async def _over(here: Dual, path: LinkConditions) -> str:
     async with loaded(here, IROH) as load:
         relay = here.doors.udp[TARGET]
         relay.path, before = path, relay.passed
-        await load.goes_on(ROUNDS)
+        await load.wait_for_rounds(ROUNDS)
         passed = relay.passed - before
     require(passed > CLIENTS * ROUNDS, f"only {passed} datagrams went over QUIC")
     return f"{CLIENTS * ROUNDS} changes and reads in {passed} datagrams"
@@ -61,9 +61,9 @@ async def restarted_leader(here: Dual) -> str:
     """the leader killed and started again, with calls to it under way"""
     async with loaded(here, *ASKED) as load:
         await here.cluster.kill(TARGET)
-        await load.goes_on()
-        await here.cluster.begin(TARGET)
-        await load.goes_on()
+        await load.wait_for_rounds()
+        await here.cluster.start_member(TARGET)
+        await load.wait_for_rounds()
     return "what was acknowledged is there, once"
 
 
@@ -75,10 +75,10 @@ async def renewed_certificates(here: Dual) -> str:
             before = (await client.member_certificate()).certificate
             after = (await client.renew_certificate()).certificate
             require(before != after, f"{name} shows the same certificate")
-            await load.goes_on()
+            await load.wait_for_rounds()
         # Connections that were open go on with the old ones: have a new one made.
-        here.doors.shut(TARGET, GRPC)
-        await load.goes_on()
+        here.doors.block(TARGET, GRPC)
+        await load.wait_for_rounds()
     return "calls went on, on old connections and on new ones"
 
 
@@ -102,7 +102,7 @@ async def expired_certificate(here: Dual) -> str:
                 answered = await _until_refused(client)
             require(answered > 0, f"no call to {endpoint} was answered")
             said.append(f"{answered} calls over {endpoint.partition(':')[0]}")
-        await load.goes_on()
+        await load.wait_for_rounds()
     return f"after {' and '.join(said)}: unauthenticated; others' calls went on"
 
 
@@ -134,9 +134,9 @@ async def loaded(here: Dual, *kinds: TransportKind) -> AsyncIterator[Load]:
         for name in (ASKED[kind] for kind in kinds)
     }
     async with Load(ways) as load:
-        await load.goes_on()
+        await load.wait_for_rounds()
         yield load
-        await load.goes_on()
+        await load.wait_for_rounds()
     await load.check(here.clients[TARGET])
 
 

@@ -11,24 +11,24 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.formats.manifest import Kind
+from blixard.images.formats.manifest import HashKind
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Source, Transfer
 from tests.faults.place import MIB, require
 from tests.support.bad_peers import (
     BadPeer,
-    Bend,
-    bent,
-    liar,
-    slow,
+    ServeFunction,
+    serve_with_hook,
+    announce_without_sending,
+    rate_limited,
     stalls_after,
-    vanishes_after,
-    wrong_bytes,
+    disconnects_after,
+    corrupt_pieces,
 )
-from tests.support.clock_aside import aside
+from tests.support.clock_aside import offset_clock
 from tests.support.daemon import scratch_directory
-from tests.support.movers import Host
+from tests.support.movers import MoverHost
 
 SIZE = 48 * MIB
 RATE = 12 * MIB
@@ -38,21 +38,21 @@ RATE = 12 * MIB
 class Rollout:
     """An image on node n1, and other nodes that are to have it."""
 
-    def __init__(self, root: Path, kind: Kind = Kind.BLAKE3) -> None:
+    def __init__(self, root: Path, kind: HashKind = HashKind.BLAKE3) -> None:
         self.kind = kind
         self.root = root
-        self.known: dict[str, Host] = {}
+        self.known: dict[str, MoverHost] = {}
         self.content = os.urandom(SIZE)
         self.image: StoredImage | None = None
 
     async def begin(self, receivers: int) -> None:
         """Make the nodes, and the image."""
         for number in range(1, receivers + 2):
-            await Host(self.root, number, self.known).store.open()
+            await MoverHost(self.root, number, self.known).store.open()
         self.known["n1"].kind = self.kind
-        self.image = await self.known["n1"].take_in(self.content)
+        self.image = await self.known["n1"].import_image(self.content)
 
-    def add_bad(self, serve: Bend) -> None:
+    def add_bad(self, serve: ServeFunction) -> None:
         """One more node that has the image, called bad."""
         self.known["bad"] = BadPeer("bad", serve)  # type: ignore[assignment]
 
@@ -90,7 +90,7 @@ class Rollout:
 
 
 def _carry_out(
-    receivers: int, work: Callable[[Rollout], Awaitable[str]], kind: Kind = Kind.BLAKE3
+    receivers: int, work: Callable[[Rollout], Awaitable[str]], kind: HashKind = HashKind.BLAKE3
 ) -> str:
     async def run() -> str:
         with scratch_directory() as root:
@@ -105,7 +105,7 @@ def _carry_out(
 
 
 def _beside_a_bad_one(
-    serve: Callable[[Path], Bend], kind: Kind = Kind.BLAKE3
+    serve: Callable[[Path], ServeFunction], kind: HashKind = HashKind.BLAKE3
 ) -> tuple[Source, Transfer]:
     """Fetch from a good node and a bad one: what is said of that, and of the transfer."""
     transfers: list[Transfer] = []
@@ -123,11 +123,11 @@ def _beside_a_bad_one(
 
 def peer_sends_wrong_bytes() -> str:
     """a peer that sends wrong bytes now and then, by either kind of manifest"""
-    return "; ".join(f"{kind}: {_named_for_wrong_bytes(kind)[:70]}" for kind in Kind)
+    return "; ".join(f"{kind}: {_named_for_wrong_bytes(kind)[:70]}" for kind in HashKind)
 
 
-def _named_for_wrong_bytes(kind: Kind) -> str:
-    bad, transfer = _beside_a_bad_one(lambda root: bent(root, wrong_bytes), kind)
+def _named_for_wrong_bytes(kind: HashKind) -> str:
+    bad, transfer = _beside_a_bad_one(lambda root: serve_with_hook(root, corrupt_pieces), kind)
     require("wrong bytes" in bad.problem, f"it is not named: {bad}")
     wasted = transfer.wire_bytes - transfer.total_bytes
     require(wasted <= MIB, f"it cost {wasted} bytes")
@@ -136,27 +136,27 @@ def _named_for_wrong_bytes(kind: Kind) -> str:
 
 def peer_stalls() -> str:
     """a peer that stalls in the middle"""
-    bad, _ = _beside_a_bad_one(lambda root: bent(root, stalls_after(100)))
+    bad, _ = _beside_a_bad_one(lambda root: serve_with_hook(root, stalls_after(100)))
     return f"whole, {bad.bytes} bytes of them from {bad.node}"
 
 
 def peer_vanishes() -> str:
     """a peer that is gone in the middle, for good"""
-    bad, _ = _beside_a_bad_one(lambda root: bent(root, vanishes_after(100)))
+    bad, _ = _beside_a_bad_one(lambda root: serve_with_hook(root, disconnects_after(100)))
     require(bool(bad.problem), "nothing is said of it")
     return f"{bad.node}: {bad.problem}"
 
 
 def peer_lies() -> str:
     """a peer that says that it has everything, and gives nothing"""
-    bad, _ = _beside_a_bad_one(liar)
+    bad, _ = _beside_a_bad_one(announce_without_sending)
     require(bad.bytes == 0, f"it gave {bad.bytes} bytes")
     return "whole, from the others"
 
 
 def peer_is_slow() -> str:
     """a peer at a small part of the others' rate"""
-    bad, transfer = _beside_a_bad_one(lambda root: bent(root, slow(MIB)))
+    bad, transfer = _beside_a_bad_one(lambda root: serve_with_hook(root, rate_limited(MIB)))
     require(bad.bytes < transfer.total_bytes / 4, f"it was given {bad.bytes} bytes to send")
     return f"{bad.bytes} of {transfer.total_bytes} bytes came from it"
 
@@ -240,7 +240,7 @@ def clocks_jump() -> str:
     """the clocks of a node set a day back and ahead while it fetches an image"""
 
     async def work(rollout: Rollout) -> str:
-        with aside(rollout.root) as set_clock:
+        with offset_clock(rollout.root) as set_clock:
             seconds = iter((-86400, 86400, 0))
 
             def step(transfer: Transfer) -> None:

@@ -159,7 +159,7 @@ class Place:
         """After the block everything is as before it, and the daemon goes on."""
         pid, before, descriptors = self.daemon.pid, self.standing(), self.descriptors()
         yield
-        require(self.daemon.running().poll() is None, f"the daemon ended:\n{self.daemon.log}")
+        require(self.daemon.process().poll() is None, f"the daemon ended:\n{self.daemon.log}")
         require(self.daemon.pid == pid, "the daemon is another process")
         require(self.client.health().healthy, "the daemon does not call itself healthy")
         until(lambda: self.standing() == before, lambda: f"{before} became {self.standing()}")

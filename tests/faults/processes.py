@@ -15,7 +15,7 @@ from blixard.model.errors import Code
 from blixard.model.vm import VmSpec
 from tests.faults.place import Place, mounted, place, require
 from tests.faults.shared import shared_place
-from tests.support.clock_aside import CLOCK, set_offset
+from tests.support.clock_aside import STARTUP_CODE, set_offset
 from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
 
 STOPPED_SECONDS = 30.0
@@ -110,7 +110,7 @@ def clock_aside() -> str:
     """the daemon's clock set a day back, right again, a day ahead, and right again"""
     with scratch_directory() as scratch:
         offset = scratch / "offset"
-        with place(prelude=CLOCK.format(path=str(offset))) as here:
+        with place(prelude=STARTUP_CODE.format(path=str(offset))) as here:
             here.image()
 
             def create() -> object:

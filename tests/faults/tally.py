@@ -11,8 +11,8 @@ from tests.support.daemon import AFTER_IMPORTS
 # While there is a file PATH.hold, the N-th step of taking in a snapshot waits for PATH.N.
 _COUNTED = """\
 import json, os, time
-from blixard.consensus.raft.arriving import _Arrival
-from blixard.consensus.storage.raft.receiving import Receiver
+from blixard.consensus.raft.arriving import _Transfer
+from blixard.consensus.storage.raft.receiving import SnapshotReceiver
 from blixard.hypervisor.fake.agent import FakeAgents
 _run, _write = FakeAgents.run_in_guest, FakeAgents.write_to_guest
 def _note(what):
@@ -25,7 +25,7 @@ def _write_noted(self, uuid, path, mode, body):
     _note(path)
     return _write(self, uuid, path, mode, body)
 FakeAgents.run_in_guest, FakeAgents.write_to_guest = _run_noted, _write_noted
-_take, _finish, _steps = Receiver.write, Receiver.finish, []
+_take, _finish, _steps = SnapshotReceiver.write, SnapshotReceiver.finish, []
 def _step():
     _note("snapshot")
     _steps.append(1)
@@ -37,8 +37,8 @@ def _take_held(self, offset, piece):
 def _finish_held(self):
     _step()
     return _finish(self)
-Receiver.write, Receiver.finish = _take_held, _finish_held
-_begin, _close = _Arrival.__init__, _Arrival.close
+SnapshotReceiver.write, SnapshotReceiver.finish = _take_held, _finish_held
+_begin, _close = _Transfer.__init__, _Transfer.close
 def _begin_noted(self, *given):
     _begin(self, *given)
     _note("sender")
@@ -46,7 +46,7 @@ async def _close_noted(self):
     if not self._closed:
         _note("sender gone")
     await _close(self)
-_Arrival.__init__, _Arrival.close = _begin_noted, _close_noted
+_Transfer.__init__, _Transfer.close = _begin_noted, _close_noted
 """
 
 

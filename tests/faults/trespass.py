@@ -25,7 +25,7 @@ from tests.faults.place import require
 from tests.support import quic
 from tests.support.daemon import DaemonProcess
 from tests.support.samples import sample
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 MUTATING = tuple(row for row in METHODS if row.effect is not Effect.READ)
 SECRET_CHARACTERS_MIN = 40
@@ -93,7 +93,7 @@ async def revoked_in_session(here: Dual) -> str:
         async with _wires(here.cluster.daemons["n1"], token) as wires:
             begun = [asyncio.Event() for _ in ENDLESS]
             calls = [
-                begin(_error(wires[wire], method("VmService", name), request, one))
+                start_task(_error(wires[wire], method("VmService", name), request, one))
                 for (name, request), one in zip(ENDLESS.items(), begun, strict=True)
             ]
             await begun[0].wait()
@@ -171,7 +171,7 @@ async def _wires(daemon: DaemonProcess, token: str) -> AsyncIterator[Mapping[str
     credentials = Credentials(token=token, ca_file=daemon.ca_file)
     https = open_wire(parse(daemon.https_endpoint), credentials)
     grpc = open_wire(parse(daemon.grpc_tls_endpoint), credentials)
-    async with quic.calling(daemon, token=token) as over_quic:
+    async with quic.quic_client(daemon, token=token) as over_quic:
         try:
             yield {"HTTPS": https, "gRPC": grpc, "QUIC": over_quic}
         finally:

@@ -13,7 +13,7 @@ from blixard.client import Client
 from blixard.model.cluster import Role
 from tests.conftest import Daemons
 from tests.support.daemon import ROOT, DaemonProcess
-from tests.support.hasty import HASTY
+from tests.support.hasty import SHORT_INTERVALS
 
 TOOLS = ROOT / ".cache" / "api-tools"
 
@@ -57,7 +57,7 @@ def run(tools: dict[str, str], tmp_path: Path) -> Run:
 def node(daemons: Daemons, tmp_path: Path) -> DaemonProcess:
     """A daemon that imports from `tmp_path`, and believes proxies at 127.0.0.1."""
     settings = {"images.import_dirs": str(tmp_path), "transport.trusted_proxies": "127.0.0.1"}
-    made = daemons(settings=settings, prelude=HASTY)
+    made = daemons(settings=settings, prelude=SHORT_INTERVALS)
     made.start()
     return made
 

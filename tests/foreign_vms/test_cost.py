@@ -26,7 +26,7 @@ from blixard.foreign_vms.manifest import Manifest
 from blixard.model import checksums
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError
-from tests.support.archives import packed
+from tests.support.archives import pack_tar
 from tests.support.ovf import disk_item, item, ovf_text
 
 GROWTH_MAX = 25
@@ -61,7 +61,7 @@ def with_files(description: str, files: str) -> str:
 def with_pax_records(count: int) -> bytes:
     member = tarfile.TarInfo("a")
     member.pax_headers = {f"key{number}": "1" * 20 for number in range(count)}
-    return packed(member, format_=tarfile.PAX_FORMAT)
+    return pack_tar(member, format_=tarfile.PAX_FORMAT)
 
 
 DRIVE = item(9, 15, HostResource="ovf:/file/g0")
@@ -101,7 +101,7 @@ CASES: dict[str, Case] = {
         lambda n: repeated("SHA1(a)= @\nSHA1(f@)= 0\n", n).encode(),
     ),
     "a list of checksums": (checksums.parse, lambda n: repeated(f"{'0' * 64}  f@\n", n)),
-    "tar members": (index, lambda n: packed(*((f"f{k}", b"") for k in range(n)))),
+    "tar members": (index, lambda n: pack_tar(*((f"f{k}", b"") for k in range(n)))),
     "PAX records": (index, with_pax_records),
     "keys": (public_keys.read, lambda n: "# a comment\n" * n),
     "aliased users": (

@@ -196,7 +196,7 @@ def test_networks_may_be_given_with_or_without_unplugged_cards() -> None:
 def test_current_and_maximum_sizes() -> None:
     spec = spec_of(domain(top="<vcpu current='3'>12</vcpu><currentMemory>524288</currentMemory>"))
     assert (spec.vcpus, spec.max_vcpus, spec.memory_mib, spec.max_memory_mib) == (3, 12, 512, 8192)
-    given = fitting.overridden(spec, {"vcpus": 20})
+    given = fitting.with_overrides(spec, {"vcpus": 20})
     assert (given.vcpus, given.max_vcpus, given.max_memory_mib) == (20, 0, 8192)
     spec = spec_of(proxmox("sockets: 2", "cores: 4", "vcpus: 3"))
     assert (spec.vcpus, spec.max_vcpus) == (3, 8)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from blixard.foreign_vms import fitting
-from blixard.foreign_vms.machine import Card, Machine, Part
+from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile
 from blixard.foreign_vms.reading import read
 from blixard.model.boot_state import BootState, tpm_in, variables_in
 from blixard.model.errors import BlixardError, Code
@@ -60,7 +60,7 @@ def test_proxmox() -> None:
 def test_what_proxmox_leaves_unsaid() -> None:
     machine = read(b"bootdisk: virtio1\nide0: lvm:vm-1-disk-1\nvirtio1: file=lvm:vm-1-disk-0,ro=1")
     assert (machine.vcpus, machine.memory_mib, machine.clock) == (1, 512, GuestClock.UTC)
-    assert machine.disks[0] == Part("virtio1", "vm-1-disk-0", "raw", 0, "virtio", read_only=True)
+    assert machine.disks[0] == MachineFile("virtio1", "vm-1-disk-0", "raw", 0, "virtio", read_only=True)
     assert "i440FX" in machine.differences[0]
     assert changed(PROXMOX, "scsihw: virtio-scsi-single\n", "").disks[0].bus == "lsi"
     assert changed(PROXMOX, "memory: 256", "memory: current=300").memory_mib == 300
@@ -194,8 +194,8 @@ def test_without_any_one_line_it_is_read_or_refused(kind: str) -> None:
 
 
 def test_what_differs() -> None:
-    cards = (Card("52:54:00:00:00:01", "pcnet"), Card("52-54-00-00-00-0A", "e1000", "bridge br7"))
-    disks = (Part("hda", "a", bus="ide"), Part("sdb", "b", bus="sata", read_only=True))
+    cards = (ForeignNic("52:54:00:00:00:01", "pcnet"), ForeignNic("52-54-00-00-00-0A", "e1000", "bridge br7"))
+    disks = (MachineFile("hda", "a", bus="ide"), MachineFile("sdb", "b", bus="sata", read_only=True))
     machine = Machine(firmware=Firmware.UEFI, tpm=True, disks=disks, cards=cards)
     spec = fitting.spec_for(machine, "old", {"52:54:00:00:00:01"})
     assert spec.nics == (NicSpec(), NicSpec(mac="52:54:00:00:00:0a"))

@@ -22,13 +22,13 @@ from hyperframe.frame import (
 )
 
 from blixard.schema.methods import METHODS
-from blixard.transport.allowance import Allowance
+from blixard.transport.allowance import MemoryBudget
 from blixard.transport.grpc.http2.faults import ConnectionFault
-from blixard.transport.grpc.http2.intake import Intake
+from blixard.transport.grpc.http2.intake import FrameBuffer
 from blixard.transport.grpc.http2.session import Session
 from blixard.transport.grpc.http2.stream import Headers, Stream
-from blixard.transport.grpc.messages import Assembler, Refused, framed
-from blixard.transport.grpc.status import ANSWER, DONE, timeout_of
+from blixard.transport.grpc.messages import MessageAssembler, CallRejected, frame_message
+from blixard.transport.grpc.status import RESPONSE_HEADERS, OK_TRAILERS, parse_timeout
 from blixard.transport.grpc.turns import FRAMES_SHARED
 from blixard.transport.limits import MIB
 from tests.fuzz.mutations import bytes_mutated
@@ -66,47 +66,47 @@ class _Server:
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
-        self._intake = Intake()
-        self._open: dict[Stream, Assembler] = {}
-        self.session = Session(self, Allowance(MIB))
+        self._frame_buffer = FrameBuffer()
+        self._open: dict[Stream, MessageAssembler] = {}
+        self.session = Session(self, MemoryBudget(MIB))
 
     def arrive(self, data: bytes) -> None:
-        self._intake.add(data)
-        self.session.receive(self._intake.take(FRAMES_SHARED))
-        while self._intake.more:
-            self.session.receive(self._intake.take(FRAMES_SHARED))
+        self._frame_buffer.add(data)
+        self.session.receive(self._frame_buffer.take_frames(FRAMES_SHARED))
+        while self._frame_buffer.has_more:
+            self.session.receive(self._frame_buffer.take_frames(FRAMES_SHARED))
 
     def answer(self) -> None:
         """Do what handlers may do at any time."""
         for stream in tuple(self._open):
             draw = self._rng.random()
             if draw < 0.3:
-                self.session.begin(stream, ANSWER)
-                self.session.send(stream, framed(b"reply"))
-                self.session.end(stream, DONE)
+                self.session.send_headers(stream, RESPONSE_HEADERS)
+                self.session.send(stream, frame_message(b"reply"))
+                self.session.send_trailers(stream, OK_TRAILERS)
                 del self._open[stream]
             elif draw < 0.4:
                 self.session.reset(stream, ErrorCodes.CANCEL)
                 del self._open[stream]
             elif draw < 0.5:
-                self.session.widen(stream, 10)
-                self.session.consumed(stream, stream.window)
-        self._rng.choice((self.session.look, self.session.ping, lambda: None))()
+                self.session.grow_window(stream, 10)
+                self.session.credit(stream, stream.window)
+        self._rng.choice((self.session.reset_stalled_streams, self.session.ping, lambda: None))()
         self.session.output(MIB)
 
-    def begin(self, stream: Stream, headers: Headers) -> None:
-        timeout_of(str(dict(headers).get(b"grpc-timeout", b""), "latin-1"))
-        self._open[stream] = Assembler(_MESSAGE_BYTES_MAX, "gzip")
+    def on_stream_opened(self, stream: Stream, headers: Headers) -> None:
+        parse_timeout(str(dict(headers).get(b"grpc-timeout", b""), "latin-1"))
+        self._open[stream] = MessageAssembler(_MESSAGE_BYTES_MAX, "gzip")
 
-    def take(self, stream: Stream, data: bytes) -> None:
+    def on_data(self, stream: Stream, data: bytes) -> None:
         if (messages := self._open.get(stream)) is not None:
-            with suppress(Refused):
+            with suppress(CallRejected):
                 messages.add(data)
 
-    def broken(self, stream: Stream) -> None:
+    def on_reset(self, stream: Stream) -> None:
         self._open.pop(stream, None)
 
-    def sent(self, stream: Stream) -> None:
+    def on_drained(self, stream: Stream) -> None:
         """Nobody waits."""
 
 
@@ -127,7 +127,7 @@ def _frames(number: int) -> tuple[bytes, ...]:
         frames += [
             HeadersFrame(stream, data=block[:9]),
             ContinuationFrame(stream, data=block[9:], flags=["END_HEADERS"]),
-            DataFrame(stream, data=framed(b"request"), pad_length=number, flags=["PADDED"]),
+            DataFrame(stream, data=frame_message(b"request"), pad_length=number, flags=["PADDED"]),
             WindowUpdateFrame(stream, window_increment=9),
             DataFrame(stream, flags=["END_STREAM"]),
         ]

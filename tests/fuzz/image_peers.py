@@ -7,14 +7,14 @@ import random
 from collections.abc import Callable
 from functools import cache
 
-from blixard.dataplane.channel.ports import LinkBroken
-from blixard.images.download.delta import BadPatch, apply_patch, make_patch
+from blixard.dataplane.channel.ports import LinkBrokenError
+from blixard.images.download.delta import BadPatchError, apply_patch, make_patch
 from blixard.images.formats import manifest
 from blixard.images.formats.bitmap import Bitmap
 from blixard.images.formats.chunking import Chunker
 from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 from blixard.images.swarm import messages as m
-from blixard.images.swarm.pieces import Pieces, set_of
+from blixard.images.swarm.pieces import PieceLayout, piece_set
 from blixard.model.errors import BlixardError
 from tests.fuzz.mutations import bytes_mutated
 
@@ -28,21 +28,21 @@ def image_peer(rng: random.Random) -> bool:
     data = bytes_mutated(rng, rng.choice(samples), rng.choice(samples))
     try:
         read(data)
-    except (BlixardError, LinkBroken, BadPatch):
+    except (BlixardError, LinkBrokenError, BadPatchError):
         return False
     return True
 
 
 def _from_serving(data: bytes) -> None:
-    message = m.from_serving(data)
-    if isinstance(message, m.Give | m.News):
-        set_of(message.news if isinstance(message, m.Give) else message.pieces, _PIECES)
+    message = m.decode_from_server(data)
+    if isinstance(message, m.PieceData | m.HavePieces):
+        piece_set(message.news if isinstance(message, m.PieceData) else message.pieces, _PIECES)
     if isinstance(message, m.Refuse):
-        assert message.said.isprintable() and len(message.said) <= m.MOST_SAID
+        assert message.printable_reason.isprintable() and len(message.printable_reason) <= m.REASON_CHARACTERS_MAX
 
 
 def _from_fetching(data: bytes) -> None:
-    message = m.from_fetching(data)
+    message = m.decode_from_fetcher(data)
     if isinstance(message, m.Begin):
         range(message.place, _PIECES, message.places)
 
@@ -51,7 +51,7 @@ def _manifest(data: bytes) -> None:
     """Its digest is right: whoever makes one up can see to that."""
     found = manifest.decode(data, hashlib.sha256(data).hexdigest())
     assert all(0 < found.length(index) <= found.chunk_bytes for index in range(found.count))
-    assert Pieces(found).bytes <= 1 << 20
+    assert PieceLayout(found).piece_bytes <= 1 << 20
 
 
 def _bitmap(data: bytes) -> None:
@@ -74,17 +74,17 @@ def _doors() -> tuple[tuple[tuple[bytes, ...], Callable[[bytes], None]], ...]:
     """Valid samples, and what reads them."""
     serving = (
         m.ManifestPart("ab" * 32, 100),
-        m.Give(3, 5, (1, 2)),
-        m.News((1, 2, 3), partly=True),
+        m.PieceData(3, 5, (1, 2)),
+        m.HavePieces((1, 2, 3), partly=True),
         m.Refuse("no"),
         m.Patches(1, 3, "ab" * 32, ((10, (1, 2)), (5, ()))),
         m.Readers(("n1", "n2")),
     )
     fetching = (
         m.Begin(True, place=1, places=3),
-        m.Ask(((1, 1), (2, 3)), urgent=True, got=(4,)),
-        m.Unask((1, 2)),
-        m.Alike(("ab" * 32,), sparing=True),
+        m.RequestPieces(((1, 1), (2, 3)), urgent=True, got=(4,)),
+        m.CancelPieces((1, 2)),
+        m.PatchBases(("ab" * 32,), sparing=True),
     )
     older = _OLDER[:CHUNK_BYTES]
     return (

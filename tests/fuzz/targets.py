@@ -21,24 +21,24 @@ from pycdlib import PyCdlib
 from blixard.hypervisor.contract.backend import Accelerator, Cdrom, Disk, Domain
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.seed import build_seed
-from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml, read_definition
-from blixard.hypervisor.networks.agent_addresses import ADDRESSES_MAX, told_addresses
-from blixard.hypervisor.qga.link import Read, Started, Status, Written, parsed
+from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml, read_definition
+from blixard.hypervisor.networks.agent_addresses import ADDRESSES_MAX, valid_addresses
+from blixard.hypervisor.qga.link import FileReadReply, ExecReply, ExecStatusReply, FileWriteReply, parse_reply
 from blixard.model import requests, validate
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord
-from blixard.reconcile.vm.domain import domain
+from blixard.reconcile.vm.domain import build_domain
 from blixard.scheduler.vm.update import given_fields
 from blixard.schema import convert
 from blixard.schema.methods import METHODS
 from blixard.security.principal import Principal
 from blixard.security.secretbox import SecretBox
 from blixard.services.base.call import Call
-from blixard.services.pipeline import digest
-from blixard.services.registry import check
+from blixard.services.pipeline import request_digest
+from blixard.services.registry import validate_request
 from blixard.transport.grpc.errors import status_of
 from blixard.transport.http.codec import decode_error, decode_request, encode_error
 from blixard.transport.quic import framing
@@ -98,7 +98,7 @@ def body(rng: random.Random) -> bool:
         return False
     if not _validate(row.request, value):
         return False
-    if not digest(Call(method=row, request=value, principal=_CALLER, wire="http"), _SECRETS):
+    if not request_digest(Call(method=row, request=value, principal=_CALLER, transport="http"), _SECRETS):
         raise Finding(f"no digest of {value!r:.500}")
     again = decode_request(row.request, msgspec.json.encode(value))
     if msgspec.json.encode(again) != msgspec.json.encode(value):
@@ -112,21 +112,21 @@ def frames(rng: random.Random) -> bool:
     if rng.random() < 0.1:
         data = bytes((framing.VERSION,)) + rng.randbytes(rng.choice((0, 5, 64)))
     reader, size, came = (
-        framing.Frames(FRAME_BYTES_MAX, versioned=True),
+        framing.FrameParser(FRAME_BYTES_MAX, versioned=True),
         rng.choice((7, 60, 999)),
         0,
     )
     try:
         for at in range(0, len(data), size):
             reader.feed(data[at : at + size])
-            while frame := reader.next():
+            while frame := reader.next_frame():
                 came += 1
-                if frame[0] == framing.Frame.HEAD:
-                    framing.head_of(frame[1])
-                elif frame[0] == framing.Frame.ERROR:
-                    framing.error_of(frame[1])
-            if reader.held > size + FRAME_BYTES_MAX:
-                raise Finding(f"{reader.held} bytes are kept")
+                if frame[0] == framing.FrameKind.HEAD:
+                    framing.decode_head(frame[1])
+                elif frame[0] == framing.FrameKind.ERROR:
+                    framing.decode_error(frame[1])
+            if reader.buffered_bytes > size + FRAME_BYTES_MAX:
+                raise Finding(f"{reader.buffered_bytes} bytes are kept")
     except BlixardError as error:
         _check_error(error, error.code)
         return False
@@ -151,7 +151,7 @@ def seed(rng: random.Random) -> bool:
 def xml(rng: random.Random) -> bool:
     """Valid, hostile specs and paths into the domain's XML, held against libvirt's schema."""
     wanted = _domain(rng)
-    accelerator, cache_mode = rng.choice(list(Accelerator)), rng.choice(list(Cache))
+    accelerator, cache_mode = rng.choice(list(Accelerator)), rng.choice(list(CacheMode))
     text = domain_xml(wanted, accelerator, cache_mode, owner="node-1")
     tree = etree.fromstring(text)
     schema = _schema()
@@ -180,11 +180,11 @@ def agent(rng: random.Random) -> bool:
     reply, cls = rng.choice(_AGENT_ANSWERS)
     data = json_mutated(rng, reply, rng.choice(_AGENT_ANSWERS)[0])
     text = (data if rng.random() < 0.95 else deep_text(rng)).decode(errors="replace")
-    told = told_addresses([rng.choice(TEXTS), text[:40], "192.0.2.1"])
+    told = valid_addresses([rng.choice(TEXTS), text[:40], "192.0.2.1"])
     if not told or len(told) > ADDRESSES_MAX:
         raise Finding(f"of {text[:40]!r} came the addresses {told}")
     try:
-        value = parsed("web1", "guest-exec", text, cls)
+        value = parse_reply("web1", "guest-exec", text, cls)
     except BlixardError as error:
         _check_error(error, Code.FAILED_PRECONDITION)
         return False
@@ -194,10 +194,10 @@ def agent(rng: random.Random) -> bool:
 
 
 _AGENT_ANSWERS: tuple[tuple[bytes, type], ...] = (
-    (b'{"return": {"pid": 7}}', Started),
-    (b'{"return": {"exited": true, "exitcode": 1, "out-data": "QQ=="}}', Status),
-    (b'{"return": {"count": 1, "buf-b64": "QQ==", "eof": true}}', Read),
-    (b'{"return": {"count": 1, "eof": false}}', Written),
+    (b'{"return": {"pid": 7}}', ExecReply),
+    (b'{"return": {"exited": true, "exitcode": 1, "out-data": "QQ=="}}', ExecStatusReply),
+    (b'{"return": {"count": 1, "buf-b64": "QQ==", "eof": true}}', FileReadReply),
+    (b'{"return": {"count": 1, "eof": false}}', FileWriteReply),
     (b'{"return": 1000}', int),
 )
 
@@ -218,7 +218,7 @@ def _validate(cls: type[Value], value: Any) -> bool:
     if cls not in _requests():
         return True
     try:
-        check(value)
+        validate_request(value)
     except BlixardError as error:
         _check_error(error, Code.INVALID_ARGUMENT)
         if not error.field:
@@ -266,7 +266,7 @@ def _domain(rng: random.Random) -> Domain:
     )
     cdrom = Cdrom(path=str(image)) if spec.cdrom else None
     directory = data / "vms" / record.uuid
-    return domain(record, VmFiles(directory), image, spec.user_data, disks=disks, cdrom=cdrom)
+    return build_domain(record, VmFiles(directory), image, spec.user_data, disks=disks, cdrom=cdrom)
 
 
 def _file(image: bytes, name: str) -> bytes:
@@ -308,7 +308,7 @@ def _quic_call(number: int) -> bytes:
     head = framing.Head(row.key, "id", number / 2 or None, "fuzz", "Bearer blx_x", 1, b"\x90")
     error = BlixardError(Code.CONFLICT, "taken", field="name", retry_after=number)
     asked = _protobuf(row.request, 1)
-    return framing.opening(head, asked) + framing.message(asked) + framing.failure(error)
+    return framing.encode_opening(head, asked) + framing.encode_message(asked) + framing.encode_error(error)
 
 
 @cache

@@ -32,7 +32,7 @@ from blixard.hypervisor.contract.backend import (
 from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.fake.store import FakeStore
 from blixard.hypervisor.networks.table import NetworkTable
-from tests.support.dhcp import cable, lease
+from tests.support.dhcp import veth_pair, lease
 
 LIBVIRT_URI = "qemu:///system"
 PATIENCE_SECONDS = 180
@@ -245,7 +245,7 @@ class FakeHost(Host):
         await self.backend.crash(uuid)
 
     async def pull_plug(self, uuid: str) -> None:
-        await self.backend.pull_plug(uuid)
+        await self.backend.force_off_externally(uuid)
 
     async def cards(self, domain: Domain) -> dict[str, str]:
         record = FakeStore(self.root / "fake").load()[domain.uuid]
@@ -329,7 +329,7 @@ class LibvirtHost(Host):
 
     async def ask_for_address(self, domain: Domain, mac: str) -> None:
         """On a cable beside the guest's, which has no client."""
-        with cable(self.networks.nat_name, f"{self.networks.nat_name}c") as interface:
+        with veth_pair(self.networks.nat_name, f"{self.networks.nat_name}c") as interface:
             assert await asyncio.to_thread(lease, interface, mac)
 
     async def kept_addresses(self) -> dict[str, str]:

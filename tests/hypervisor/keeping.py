@@ -8,8 +8,8 @@ import tempfile
 from pathlib import Path
 from xml.etree import ElementTree
 
-from blixard.hypervisor.contract.backend import ON, Backend, Domain
-from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, DiskReader, Reading
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, Backend, Domain
+from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, DiskReader, CheckpointExport
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.fake import content
 from tests.hypervisor.hosts import Host, LibvirtHost, qemu_io
@@ -28,7 +28,7 @@ async def scribble(
         return
     command = f"write -P {byte} {offset} {length}" if byte else f"write -z -u {offset} {length}"
     seen = await host.backend.observe(domain.uuid)
-    if seen is None or seen.state not in ON:
+    if seen is None or seen.state not in ACTIVE_STATES:
         await asyncio.to_thread(qemu_io, path, command)
         return
     root = ElementTree.fromstring(await asyncio.to_thread(host.virsh, "dumpxml", domain.uuid))
@@ -41,7 +41,7 @@ async def scribble(
 def stopped_disk(host: Host, path: str) -> bytes:
     """All of a small disk that no guest has, read without the backend."""
     if not isinstance(host, LibvirtHost):
-        disk = content.Content(path)
+        disk = content.DiskContent(path)
         return disk.read(0, disk.size_bytes)
     with tempfile.NamedTemporaryFile() as raw:
         subprocess.run(("qemu-img", "convert", "-f", "qcow2", path, raw.name), check=True)
@@ -67,7 +67,7 @@ class Keeper:
         self.since = ""
         self.disks: dict[str, bytearray] = {}
 
-    async def catch_up(self, backend: Backend) -> Reading:
+    async def catch_up(self, backend: Backend) -> CheckpointExport:
         """Read what the next checkpoint names, and nothing else."""
         async with backend.checkpoint(self._uuid, chain=self.chain, since=self.since) as reading:
             volumes = {Path(path).name: disk for path, disk in reading.volumes.items()}
@@ -99,5 +99,5 @@ class Keeper:
                 bytes(length) if zero else await disk.read(offset, length)
             )
 
-        await asyncio.gather(*(read(*part) for part in extents.reads(disk.extents)))
+        await asyncio.gather(*(read(*part) for part in extents.split_for_reading(disk.extents)))
         return kept

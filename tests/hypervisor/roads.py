@@ -13,9 +13,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain
-from blixard.hypervisor.contract.migration import Berth, Pace, Sent, Sockets
-from blixard.hypervisor.host.migration_sockets import PREFIX, sockets_of
-from blixard.hypervisor.libvirt.connection.daemon_socket import socket_of
+from blixard.hypervisor.contract.migration import TargetLayout, MigrationLimits, MigrationProgress, MigrationSockets
+from blixard.hypervisor.host.migration_sockets import PREFIX, socket_paths
+from blixard.hypervisor.libvirt.connection.daemon_socket import socket_path
 from blixard.model.errors import BlixardError, Code
 from tests.faults.host import LibvirtHost as Namespaces
 from tests.hypervisor.hosts import FakeHost, Host, LibvirtHost
@@ -23,7 +23,7 @@ from tests.hypervisor.hosts import FakeHost, Host, LibvirtHost
 OPERATION = "op-1"
 
 
-def unheard(sent: Sent) -> None:
+def unheard(sent: MigrationProgress) -> None:
     """Nobody listens to how far a guest is."""
 
 
@@ -43,9 +43,9 @@ class Road(ABC):
 
     async def receive(
         self, there: Domain, *, live: bool = True, **volumes: int
-    ) -> tuple[Berth, Sockets]:
+    ) -> tuple[TargetLayout, MigrationSockets]:
         """Make ready for a guest, and open the way."""
-        sockets = sockets_of(there.name, OPERATION)
+        sockets = socket_paths(there.name, OPERATION)
         receive = self.target.backend.receive
         return await receive(there, volumes, self.at_target(sockets), live=live), sockets
 
@@ -53,17 +53,17 @@ class Road(ABC):
         self,
         there: Domain,
         *,
-        pace: Pace = Pace(),  # noqa: B008 - it is frozen
-        told: Callable[[Sent], None] = unheard,
+        pace: MigrationLimits = MigrationLimits(),  # noqa: B008 - it is frozen
+        told: Callable[[MigrationProgress], None] = unheard,
         live: bool = True,
         **volumes: int,
     ) -> bool:
         """Make ready, and move the guest."""
         berth, sockets = await self.receive(there, live=live, **volumes)
         backend = self.source.backend
-        return await backend.send(there.uuid, berth, sockets, pace=pace, told=told)
+        return await backend.send(there.uuid, berth, sockets, limits=pace, on_progress=told)
 
-    def at_target(self, sockets: Sockets) -> Sockets:
+    def at_target(self, sockets: MigrationSockets) -> MigrationSockets:
         """The sockets as this process finds them on the target's host."""
         return sockets
 
@@ -114,10 +114,10 @@ class PrivateHost(LibvirtHost):
             return False
         return True
 
-    def outside(self, sockets: Sockets) -> Sockets:
+    def outside(self, sockets: MigrationSockets) -> MigrationSockets:
         """Where this process finds the sockets that its libvirtd knows by these names."""
         paths = {name: getattr(sockets, name) for name in sockets.__struct_fields__}
-        return Sockets(**{name: f"{self.namespaces.root}{path}" for name, path in paths.items()})
+        return MigrationSockets(**{name: f"{self.namespaces.root}{path}" for name, path in paths.items()})
 
     async def crash(self, uuid: str) -> None:
         observed = await self.backend.observe(uuid)
@@ -140,12 +140,12 @@ class LibvirtRoad(Road):
 
     async def receive(
         self, there: Domain, *, live: bool = True, **volumes: int
-    ) -> tuple[Berth, Sockets]:
+    ) -> tuple[TargetLayout, MigrationSockets]:
         berth, sockets = await super().receive(there, live=live, **volumes)
         await self.close()
         ends = self.source.outside(sockets), self.at_target(sockets)
         Path(ends[0].control).parent.mkdir(mode=0o711, exist_ok=True)
-        hypervisor = socket_of(self.target.namespaces.uri)
+        hypervisor = socket_path(self.target.namespaces.uri)
         for name in sockets.__struct_fields__:
             here, there_ = (getattr(end, name) for end in ends)
             Path(here).unlink(missing_ok=True)
@@ -156,7 +156,7 @@ class LibvirtRoad(Road):
             self._servers.callback(server.close)
         return berth, replace(sockets, files=ends[0].files)  # this process connects there
 
-    def at_target(self, sockets: Sockets) -> Sockets:
+    def at_target(self, sockets: MigrationSockets) -> MigrationSockets:
         return self.target.outside(sockets)
 
     def lose_answer(self, *, by: Callable[[], object] | None = None) -> None:

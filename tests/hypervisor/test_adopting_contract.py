@@ -53,7 +53,7 @@ async def stranger(host: Host) -> AsyncIterator[Stranger]:
         disk = host.root / f"{name}.img"
         disk.write_bytes(CONTENT.ljust(SIZE, b"\0"))
         if isinstance(host, FakeHost):
-            host.backend.foreigners.append(
+            host.backend.foreign_domains.append(
                 ForeignDomain(
                     name=name,
                     uuid=str(uuid4()),
@@ -78,7 +78,7 @@ async def stranger(host: Host) -> AsyncIterator[Stranger]:
 
 
 async def found(host: Host, name: str) -> ForeignDomain:
-    (one,) = [domain for domain in await host.backend.foreign() if domain.name == name]
+    (one,) = [domain for domain in await host.backend.list_foreign() if domain.name == name]
     return one
 
 
@@ -95,7 +95,7 @@ async def test_a_foreign_domain_is_told_and_ours_is_not(host: Host, stranger: St
     told = await found(host, name)
     assert (told.vcpus, told.memory_mib, told.macs, told.problem) == (2, 48, (MAC,), "")
     assert Path(told.disk_path).name == f"{name}.img"
-    names = [one.name for one in await host.backend.foreign()]
+    names = [one.name for one in await host.backend.list_foreign()]
     assert domain.name not in names
     assert names == sorted(names)
 
@@ -271,7 +271,7 @@ async def test_one_of_ours_whose_vm_is_gone_is_given_and_removed(
     def left(uuid: str, directory: str) -> bool:
         return (uuid, directory) == (domain.uuid, domain.directory)
 
-    (told,) = [one for one in await host.backend.foreign(left) if one.name == domain.name]
+    (told,) = [one for one in await host.backend.list_foreign(left) if one.name == domain.name]
     assert (told.left_over, told.problem, told.disk_path) == (True, "", domain.overlay.path)
     with (tmp_path / "copy").open("w+b") as file:
         assert await host.backend.export_foreign(domain.name, file.fileno(), on, left) is not None

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from blixard.hypervisor.networks.agent_addresses import ADDRESSES_MAX, told_addresses
+from blixard.hypervisor.networks.agent_addresses import ADDRESSES_MAX, valid_addresses
 
 
 def test_ipv4_first_in_the_guests_order_and_none_twice() -> None:
     told = ["2001:db8::2", "192.0.2.9", "192.0.2.1", "2001:DB8:0::1", "192.0.2.9"]
-    assert told_addresses(told) == ("192.0.2.9", "192.0.2.1", "2001:db8::2", "2001:db8::1")
+    assert valid_addresses(told) == ("192.0.2.9", "192.0.2.1", "2001:db8::2", "2001:db8::1")
 
 
 @pytest.mark.parametrize(
@@ -23,7 +23,7 @@ def test_ipv4_first_in_the_guests_order_and_none_twice() -> None:
     ],
 )  # fmt: skip
 def test_what_is_of_no_use_is_left_out(text: Any) -> None:
-    assert told_addresses([text, "10.0.0.1"]) == ("10.0.0.1",)
+    assert valid_addresses([text, "10.0.0.1"]) == ("10.0.0.1",)
 
 
 def test_a_guest_with_endless_addresses_is_cut_short() -> None:
@@ -33,4 +33,4 @@ def test_a_guest_with_endless_addresses_is_cut_short() -> None:
             number += 1
             yield f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}"
 
-    assert len(told_addresses(endless())) == ADDRESSES_MAX
+    assert len(valid_addresses(endless())) == ADDRESSES_MAX

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import ON, Disk, Domain
-from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent, Reading
-from blixard.hypervisor.contract.clone_source import Original
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, Disk, Domain
+from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent, CheckpointExport
+from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.hosts import BASE_BYTES, Host
 from tests.hypervisor.keeping import Keeper, blocks, scribble, stopped_disk
@@ -81,7 +81,7 @@ async def test_a_chain_names_what_differs_and_then_what_changed(host: Host, on: 
     await scribble(host, domain, 7 * B, 5)
     assert blocks((await keeper.catch_up(host.backend)).root) == [0, 7, 101]
     assert await host.backend.chains(domain.uuid) == {"kept", "other"}
-    await host.backend.end_chain(domain.uuid, "other")
+    await host.backend.delete_chain(domain.uuid, "other")
     assert await host.backend.chains(domain.uuid) == {"kept"}
     assert not (await other.catch_up(host.backend)).root.incremental
     keeper.since = second.checkpoint
@@ -96,7 +96,7 @@ async def test_a_chain_names_what_differs_and_then_what_changed(host: Host, on: 
 async def test_a_volume_is_made_from_an_image_and_written_over(host: Host) -> None:
     data = host.root / "volumes" / "copy.qcow2"
     data.parent.mkdir(exist_ok=True)
-    await host.backend.volume_from_image(replace(host.domain().overlay, path=str(data)))
+    await host.backend.create_volume_from_image(replace(host.domain().overlay, path=str(data)))
     async with host.backend.write_disk(str(data), 2 * BASE_BYTES) as disk:
         await disk.zero(0, B)
         await disk.write(BASE_BYTES, b"beyond")
@@ -152,17 +152,17 @@ async def test_a_reading_stays_at_its_moment_and_gives_way(host: Host, on: bool)
             await host.backend.define(domain)
             await host.backend.update(domain)
             await host.backend.grow_disk(domain.uuid, domain.overlay.size_bytes)
-            assert not slow.wanted.is_set(), "what changes nothing ends nothing"
-            turns.share_seconds = turns.grace_seconds = 0
+            assert not slow.stop_requested.is_set(), "what changes nothing ends nothing"
+            turns.time_slice_seconds = turns.grace_seconds = 0
             waiting = group.create_task(Keeper(domain).catch_up(host.backend))
-            await slow.wanted.wait()
+            await slow.stop_requested.wait()
             await waiting
             await ended(slow)
     assert waiting.result().root.extents == [Extent(B, 32 * B, zero=on)]
 
 
-async def ended(reading: Reading) -> None:
-    await reading.wanted.wait()
+async def ended(reading: CheckpointExport) -> None:
+    await reading.stop_requested.wait()
     with pytest.raises(BlixardError) as refused:
         await reading.root.read(0, 512)
     assert refused.value.code is Code.CONFLICT
@@ -183,7 +183,7 @@ async def test_a_chain_outlasts_what_ends_its_readings(host: Host) -> None:
         await host.booted(domain)
         await backend.shutdown(uuid)
         async for _ in backend.events():
-            if (seen := await backend.observe(uuid)) and seen.state not in ON:
+            if (seen := await backend.observe(uuid)) and seen.state not in ACTIVE_STATES:
                 return
 
     changes: list[Callable[[], Awaitable[object]]] = [
@@ -242,7 +242,7 @@ async def test_a_hard_end_and_a_revert_begin_a_new_chain(host: Host) -> None:
         await host.crash(uuid)
         await ended(reading)
     async for _ in backend.events():
-        if (seen := await backend.observe(uuid)) and seen.state not in ON:
+        if (seen := await backend.observe(uuid)) and seen.state not in ACTIVE_STATES:
             break
     await backend.start(uuid)
     await backend.grow_disk(uuid, 3 * BASE_BYTES)
@@ -271,12 +271,12 @@ async def test_a_volume_that_is_only_read_is_read_once(host: Host) -> None:
 async def test_a_clone_takes_its_turn_and_has_no_chains(host: Host, on: bool) -> None:
     domain = await defined(host, on=on)
     backend, keeper = host.backend, Keeper(domain)
-    backend.turns.share_seconds = 0  # type: ignore[attr-defined]
+    backend.turns.time_slice_seconds = 0  # type: ignore[attr-defined]
     await scribble(host, domain, B, 1)
     await keeper.catch_up(backend)
     copy = Disk(name="data", path=str(host.root / "volumes" / "copy.qcow2"))
     clone = host.domain(disks=(copy,))
-    original = Original(uuid=domain.uuid, volumes={domain.disks[0].path: copy.path})
+    original = CloneSource(uuid=domain.uuid, volumes={domain.disks[0].path: copy.path})
 
     async def go_on(done: int, total: int) -> bool:
         return True
@@ -286,7 +286,7 @@ async def test_a_clone_takes_its_turn_and_has_no_chains(host: Host, on: bool) ->
         backend.checkpoint(domain.uuid, chain="kept", since=keeper.since) as reading,
     ):
         cloning = group.create_task(backend.clone_disks(clone, original, go_on))
-        await reading.wanted.wait()
+        await reading.stop_requested.wait()
     assert cloning.result()
     await backend.define(clone)
     assert await backend.chains(clone.uuid) == set()

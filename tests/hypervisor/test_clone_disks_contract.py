@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Disk, Domain, DomainState
-from blixard.hypervisor.contract.clone_source import Original
+from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.hosts import Host, LibvirtHost, qemu_io
 
@@ -43,7 +43,7 @@ def held(host: Host, domain: Domain) -> list[bytes]:
     return [host.read_disk(one, 2) for one in files(domain)]
 
 
-async def pair(host: Host, snapshot: str = "") -> tuple[Domain, Domain, Original]:
+async def pair(host: Host, snapshot: str = "") -> tuple[Domain, Domain, CloneSource]:
     """A domain that is off with a1, b1 and c1 on its three disks, and a clone that is to be."""
     source = host.domain(disks=(volume(host, "data"), volume(host, "docs", read_only=True)))
     clone = host.domain(disks=(volume(host, "data2"), volume(host, "docs2", read_only=True)))
@@ -53,7 +53,7 @@ async def pair(host: Host, snapshot: str = "") -> tuple[Domain, Domain, Original
     for one, text in zip(files(source), (b"a1", b"b1", b"c1"), strict=True):
         host.write_disk(one, text)
     volumes = {old.path: new.path for old, new in zip(source.disks, clone.disks, strict=True)}
-    return source, clone, Original(uuid=source.uuid, snapshot=snapshot, volumes=volumes)
+    return source, clone, CloneSource(uuid=source.uuid, snapshot=snapshot, volumes=volumes)
 
 
 async def start(host: Host, domain: Domain, times: int = 1) -> None:
@@ -156,7 +156,7 @@ async def test_two_clones_of_one_guest_take_turns(host: Host) -> None:
     other = host.domain()
     both = (
         host.backend.clone_disks(clone, original, on),
-        host.backend.clone_disks(other, Original(uuid=source.uuid), on),
+        host.backend.clone_disks(other, CloneSource(uuid=source.uuid), on),
     )
     assert await asyncio.gather(*both) == [True, True]
     assert held(host, other) + held(host, clone) == [b"a1", b"a1", b"b1", b"c1"]
@@ -183,23 +183,23 @@ async def test_refusals_leave_nothing(host: Host) -> None:
 @pytest.mark.long
 async def test_the_next_backend_ends_a_job_that_nobody_waits_for(libvirt_host: LibvirtHost) -> None:
     from blixard.hypervisor.libvirt.checkpoints import backup_job
-    from blixard.hypervisor.libvirt.connection.dedicated import over_its_own
+    from blixard.hypervisor.libvirt.connection.dedicated import call_on_new_connection
 
     host = libvirt_host
     source, _, original = await pair(host)
     await start(host, source)
-    find = partial(backup_job.unsettled, owner=host.owner, directory=Path("/var/lib/libvirt"))
+    find = partial(backup_job.domains_needing_cleanup, owner=host.owner, directory=Path("/var/lib/libvirt"))
 
     def begin(connect: object) -> list[str]:
-        boot = backup_job.look(connect, original=original, owner=host.owner).boot
+        boot = backup_job.inspect_source(connect, clone_source=original, owner=host.owner).domain_id
         assert boot is not None
         files = {"vda": str(host.root / "copy.qcow2.partial")}
-        backup_job.begin(connect, uuid=source.uuid, owner=host.owner, boot=boot, files=files)
+        backup_job.begin(connect, uuid=source.uuid, owner=host.owner, domain_id=boot, files=files)
         return find(connect)
 
-    assert await asyncio.to_thread(over_its_own, host.uri, begin) == [source.uuid]
+    assert await asyncio.to_thread(call_on_new_connection, host.uri, begin) == [source.uuid]
     await host.reopen()
-    while await asyncio.to_thread(over_its_own, host.uri, find):
+    while await asyncio.to_thread(call_on_new_connection, host.uri, find):
         await asyncio.sleep(0.1)
     await host.backend.snapshot_create(source.uuid, "no-job-is-left", "")
 

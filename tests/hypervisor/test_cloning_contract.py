@@ -16,7 +16,7 @@ from blixard.hypervisor.contract.backend import Domain, DomainState, Nic
 from blixard.hypervisor.disks import copy as copying
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.hosts import Host
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 
 async def on(_done: int, _total: int) -> bool:
@@ -175,7 +175,7 @@ async def test_a_start_waits_for_the_copy(host: Host, monkeypatch: pytest.Monkey
 
     async def start_it(_done: int, _total: int) -> bool:
         if not starting:
-            starting.append(begin(host.backend.start(source.uuid)))
+            starting.append(start_task(host.backend.start(source.uuid)))
             await asyncio.sleep(0)
         seen = await host.backend.observe(source.uuid)
         assert seen is not None
@@ -250,8 +250,8 @@ def sparse(path: Path, pieces: dict[int, bytes], size: int) -> None:
             file.write(data)
 
 
-def copy(source: Path, target: Path) -> copying.DiskCopy:
-    work = copying.DiskCopy(source, target)
+def copy(source: Path, target: Path) -> copying.FileCopier:
+    work = copying.FileCopier(source, target)
     try:
         while work.step():
             pass
@@ -302,7 +302,7 @@ def test_too_little_room_is_said_before_anything_is_copied(
 
     monkeypatch.setattr(os, "fstatvfs", lambda fd: (real(fd), Full())[1])
     with pytest.raises(BlixardError) as caught:
-        copying.DiskCopy(source, tmp_path / "b")
+        copying.FileCopier(source, tmp_path / "b")
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
     assert "12288" in caught.value.message
     assert {path.name for path in tmp_path.iterdir()} == {"a"}
@@ -345,7 +345,7 @@ def test_a_source_that_goes_away_is_an_error_and_one_that_stays_is_none(
 ) -> None:
     source = tmp_path / "a"
     source.write_bytes(b"x" * 100)
-    work = copying.DiskCopy(source, tmp_path / "b")
+    work = copying.FileCopier(source, tmp_path / "b")
     try:
         while work.step():
             pass

@@ -12,7 +12,7 @@ import pytest
 from blixard.hypervisor.contract.backend import ConsoleStream, Domain
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.hosts import PATIENCE_SECONDS, Host
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 
 @pytest.fixture
@@ -79,7 +79,7 @@ async def test_a_closed_console_can_be_opened_again(host: Host, domain: Domain):
 async def test_a_console_is_free_though_its_closing_was_cancelled(host: Host, domain: Domain):
     for _ in range(10):
         async with console(host, domain) as stream:
-            typing, closing = begin(stream.write(b"x")), begin(stream.close())
+            typing, closing = start_task(stream.write(b"x")), start_task(stream.close())
             await asyncio.sleep(0)  # both have begun: closing waits behind the write
             closing.cancel()
             await asyncio.gather(typing, closing, return_exceptions=True)

@@ -48,12 +48,12 @@ def descriptors() -> int:
 async def test_a_viewer_shakes_hands_and_gets_the_whole_screen(host: Host, domain: Domain):
     async with asyncio.timeout(PATIENCE_SECONDS), display(host, domain) as stream:
         viewer = Viewer(stream.read, stream.write)
-        width, height, name = await viewer.begin()
+        width, height, name = await viewer.handshake()
         assert width > 0
         assert height > 0
         assert domain.name in name
         # Whole lines; a firmware that changes its mode meanwhile has another number of them.
-        lines, rest = divmod(await viewer.screen(), 4 * width)
+        lines, rest = divmod(await viewer.read_screen(), 4 * width)
         assert lines > 0
         assert rest == 0
 
@@ -62,10 +62,10 @@ async def test_several_may_look_at_once(host: Host, domain: Domain):
     async with asyncio.timeout(PATIENCE_SECONDS):
         async with display(host, domain) as one, display(host, domain) as other:
             first, second = Viewer(one.read, one.write), Viewer(other.read, other.write)
-            await first.begin()
-            await second.begin()
-            assert await first.screen() > 0
-            assert await second.screen() > 0
+            await first.handshake()
+            await second.handshake()
+            assert await first.read_screen() > 0
+            assert await second.read_screen() > 0
 
 
 async def test_the_end_of_the_guest_ends_the_stream(host: Host, domain: Domain):
@@ -106,7 +106,7 @@ async def test_nonsense_ends_the_conversation_and_not_the_guest(host: Host, doma
         await stream.write(b"GET / HTTP/1.1\r\n\r\n")
         await end(stream)
     async with asyncio.timeout(PATIENCE_SECONDS), display(host, domain) as stream:
-        await Viewer(stream.read, stream.write).begin()
+        await Viewer(stream.read, stream.write).handshake()
 
 
 async def test_what_has_no_display_says_why(host: Host):

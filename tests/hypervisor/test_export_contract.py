@@ -16,7 +16,7 @@ import pytest
 from blixard.images.formats.detect import HEADER_BYTES, probe
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
-from blixard.security.sandbox import Ended, Sandbox, image_sandbox
+from blixard.security.sandbox import RunResult, Sandbox, image_sandbox
 from tests.hypervisor.hosts import FakeHost, Host, LibvirtHost
 
 
@@ -135,7 +135,7 @@ async def test_it_is_written_by_a_user_that_owns_nothing(
     seen: list[tuple[int, int]] = []
 
     class Watched(Sandbox):
-        async def run(self, *words: Any, **options: Any) -> Ended:
+        async def run(self, *words: Any, **options: Any) -> RunResult:
             seen.append((os.fstat(file.fileno()).st_uid, disk.stat().st_uid))
             return await super().run(*words, **options)
 

@@ -44,8 +44,8 @@ def fewest(of: list[Extent]) -> dict[int, bool]:
 def test_union_and_subtraction(one: list[Extent], other: list[Extent]) -> None:
     mine, theirs = units(one), units(other)
     assert fewest(extents.union(one, other)) == mine | theirs
-    assert fewest(extents.without(one, other)) == {u: z for u, z in mine.items() if u not in theirs}
-    assert fewest(extents.within(one, other)) == {u: z for u, z in mine.items() if u in theirs}
+    assert fewest(extents.subtract(one, other)) == {u: z for u, z in mine.items() if u not in theirs}
+    assert fewest(extents.intersect(one, other)) == {u: z for u, z in mine.items() if u in theirs}
 
 
 @settings(max_examples=100)
@@ -56,9 +56,9 @@ def test_a_block_is_zero_only_where_all_of_it_is(given_: list[Extent], size: int
         block = range(first, min(first + 4, size))
         if any(unit in known for unit in block):
             wanted |= dict.fromkeys(block, all(known.get(unit, False) for unit in block))
-    assert fewest(extents.in_blocks(given_, size * UNIT)) == wanted
+    assert fewest(extents.align_to_blocks(given_, size * UNIT)) == wanted
 
 
 def test_reads_end_at_multiples_and_leave_zeros_whole() -> None:
-    cut = extents.reads([Extent(3, 9), Extent(12, 30, zero=True)], 5)
+    cut = extents.split_for_reading([Extent(3, 9), Extent(12, 30, zero=True)], 5)
     assert list(cut) == [Extent(3, 2), Extent(5, 5), Extent(10, 2), Extent(12, 30, zero=True)]

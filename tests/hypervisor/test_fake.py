@@ -9,7 +9,7 @@ import pytest
 
 from blixard.hypervisor.contract.backend import Accelerator, DomainState, HostFacts
 from blixard.hypervisor.fake import FakeBackend
-from blixard.hypervisor.networks.table import BUILT_IN_ALONE
+from blixard.hypervisor.networks.table import BUILT_IN_ONLY
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.hosts import FakeHost
 
@@ -111,7 +111,7 @@ async def test_a_boot_begun_meanwhile_is_not_powered_off(fake_host: FakeHost):
     await fake_host.backend.shutdown(domain.uuid)
     await fake_host.backend.destroy(domain.uuid)
     await fake_host.backend.start(domain.uuid)
-    await asyncio.gather(*fake_host.backend._guests)
+    await asyncio.gather(*fake_host.backend._shutdown_tasks)
     found = await fake_host.backend.observe(domain.uuid)
     assert (found.state, found.pid) == (DomainState.RUNNING, 2)
 
@@ -149,7 +149,7 @@ async def test_the_host_claims_what_it_is_told_to(tmp_path: Path):
         accelerator=Accelerator.KVM,
         hypervisor="h",
         library="l",
-        nat_subnet=BUILT_IN_ALONE.nat_subnet,
+        nat_subnet=BUILT_IN_ONLY.nat_subnet,
     )
     backend = FakeBackend(tmp_path, facts=facts)
     await backend.open()

@@ -11,7 +11,7 @@ from contextlib import suppress
 import pytest
 
 from blixard.hypervisor.networks import forwarding as module
-from blixard.hypervisor.networks.forwarding import Forwarding, Route
+from blixard.hypervisor.networks.forwarding import PortForwarder, Route
 from blixard.model.forward import Forward
 from tests.support.engines import free_ports
 
@@ -37,9 +37,9 @@ async def route() -> AsyncIterator[Route]:
 
 
 @pytest.fixture
-async def forwarding(route: Route) -> AsyncIterator[Forwarding]:
-    made = Forwarding("lo")
-    assert await made.keep([route]) == {}
+async def forwarding(route: Route) -> AsyncIterator[PortForwarder]:
+    made = PortForwarder("lo")
+    assert await made.set_routes([route]) == {}
     yield made
     await made.close()
 
@@ -67,29 +67,29 @@ async def test_all_bytes_pass_both_ways_and_one_side_can_end_first(route: Route)
     writer.close()
 
 
-async def test_connections_last_as_long_as_their_port(route: Route, forwarding: Forwarding) -> None:
+async def test_connections_last_as_long_as_their_port(route: Route, forwarding: PortForwarder) -> None:
     ends = await connect(route)
-    await forwarding.keep([route])
+    await forwarding.set_routes([route])
     assert await says(ends) == b"hi"
-    await forwarding.keep([])
+    await forwarding.set_routes([])
     assert await says(ends) == b""
     ends[1].close()
     with pytest.raises(ConnectionRefusedError):
         await connect(route)
-    assert await forwarding.keep([route]) == {}, "the port is free again at once"
+    assert await forwarding.set_routes([route]) == {}, "the port is free again at once"
 
 
 async def test_a_port_of_another_program_is_left_to_it(route: Route) -> None:
-    forwarding = Forwarding("lo")
+    forwarding = PortForwarder("lo")
     with socket.create_server(("127.0.0.1", route.forward.host_port)):
-        assert await forwarding.keep([route]) == {route: "another program on the host has it"}
-    assert await forwarding.keep([route]) == {}
+        assert await forwarding.set_routes([route]) == {route: "another program on the host has it"}
+    assert await forwarding.set_routes([route]) == {}
     await forwarding.close()
 
 
 async def test_nobody_is_reached_but_by_the_bridge(route: Route) -> None:
-    forwarding = Forwarding("bx-not-there")
-    await forwarding.keep([route])
+    forwarding = PortForwarder("bx-not-there")
+    await forwarding.set_routes([route])
     ends = await connect(route)
     assert await says(ends) == b""
     ends[1].close()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from blixard.hypervisor.host.hidden_paths import hidden_by
+from blixard.hypervisor.host.hidden_paths import hiding_setting
 
 ROOT = "22 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw\n"
 HOME = "30 22 8:2 / /home rw,relatime - ext4 /dev/sda2 rw\n"
@@ -26,4 +26,4 @@ TMP = "45 22 8:1 /var/tmp/systemd-private-0a-blixardd.service-x/tmp /var/tmp rw 
     ],
 )
 def test_the_setting_is_named(path: str, mounts: str, setting: str) -> None:
-    assert hidden_by(path, ROOT + mounts) == setting
+    assert hiding_setting(path, ROOT + mounts) == setting

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain, DomainState, Nic
-from blixard.hypervisor.contract.migration import Pace, Sent, Stage
+from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.hosts import Host
 from tests.hypervisor.roads import FakeRoad, LibvirtRoad, Road, opened, unheard
@@ -47,18 +47,18 @@ async def state(host: Host, domain: Domain) -> DomainState | None:
 async def test_a_guest_moves_whole_and_goes_on_when_it_is_told_to(road: Road):
     domain = await running(road.source)
     there = road.there(domain)
-    told: list[Sent] = []
+    told: list[MigrationProgress] = []
     assert await road.send(there, told=told.append)
     assert await state(road.source, domain) is None
     assert await state(road.target, there) is DomainState.PAUSED
     assert await road.target.backend.has_arrived(domain.uuid)
-    assert not await road.source.backend.recall(domain.uuid)
+    assert not await road.source.backend.reclaim_guest(domain.uuid)
     await road.target.backend.start(domain.uuid)
     assert await state(road.target, there) is DomainState.RUNNING
     assert not await road.target.backend.has_arrived(domain.uuid)
     stages = [sent.stage for sent in told]
-    assert stages == sorted(stages, key=list(Stage).index)
-    assert stages[-1] is Stage.SWITCHING
+    assert stages == sorted(stages, key=list(MigrationStage).index)
+    assert stages[-1] is MigrationStage.SWITCHING
     assert Path(domain.directory).exists(), "its files stay until somebody removes them"
     await road.target.backend.destroy(domain.uuid)
     assert road.target.read_disk(there, 3) == b"abc"
@@ -74,7 +74,7 @@ async def test_volumes_and_discs_come_along(road: Road):
     there = replace(road.there(domain), disks=(other,), cdrom=cdrom)
     for _ in range(2):  # what the first has left is no hindrance
         berth, sockets = await road.receive(there, data=4 * MIB)
-    assert await road.source.backend.send(domain.uuid, berth, sockets, pace=Pace(), told=unheard)
+    assert await road.source.backend.send(domain.uuid, berth, sockets, limits=MigrationLimits(), on_progress=unheard)
     await road.target.backend.start(domain.uuid)
     assert await road.target.live_disks(there) == [other.path]
     assert await road.target.live_disc(there) == cdrom.path
@@ -103,16 +103,16 @@ async def test_a_guest_that_is_stopped_on_its_way_stays(road: Road):
     async with asyncio.TaskGroup() as group:
         stopping: list[asyncio.Task[bool]] = []
 
-        def told(sent: Sent) -> None:
+        def told(sent: MigrationProgress) -> None:
             if not stopping:
-                stopping.append(group.create_task(backend.stop_sending(domain.uuid)))
+                stopping.append(group.create_task(backend.abort_migration(domain.uuid)))
 
         assert not await road.send(road.there(domain), told=told)
     assert stopping[0].result()
-    assert await backend.recall(domain.uuid)
+    assert await backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.RUNNING
     assert not await road.target.backend.has_arrived(domain.uuid)
-    assert not await backend.stop_sending(domain.uuid), "nothing is under way"
+    assert not await backend.abort_migration(domain.uuid), "nothing is under way"
     assert await road.send(road.there(domain)), "another attempt is free to succeed"
 
 
@@ -125,7 +125,7 @@ async def test_a_caller_that_is_cancelled_leaves_the_guest_here(road: Road):
         )
         await under_way.wait()
         sending.cancel()
-    assert await road.source.backend.recall(domain.uuid)
+    assert await road.source.backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.RUNNING
 
 
@@ -136,13 +136,13 @@ async def test_a_guest_waits_until_it_may_switch(road: Road):
     async with asyncio.TaskGroup() as group:
         sending = group.create_task(
             backend.send(
-                domain.uuid, berth, sockets, pace=Pace(downtime_ms=0), told=lambda sent: None
+                domain.uuid, berth, sockets, limits=MigrationLimits(downtime_ms=0), on_progress=lambda sent: None
             )
         )
         await asyncio.wait({sending}, timeout=0.3)
         assert not sending.done()
         assert await state(road.source, domain) is DomainState.RUNNING
-        await backend.set_pace(domain.uuid, Pace())
+        await backend.set_migration_limits(domain.uuid, MigrationLimits())
         assert await sending
 
 
@@ -153,7 +153,7 @@ async def test_after_a_lost_answer_the_source_has_the_guest(road: Road):
         await road.send(road.there(domain))
     assert caught.value.code is Code.UNAVAILABLE
     assert await state(road.target, domain) is DomainState.PAUSED
-    assert await road.source.backend.recall(domain.uuid)
+    assert await road.source.backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.RUNNING
     assert await road.send(road.there(domain)), "what waits at the target goes first"
 
@@ -161,7 +161,7 @@ async def test_after_a_lost_answer_the_source_has_the_guest(road: Road):
 async def test_a_paused_guest_moves_and_one_that_is_off_does_not(road: Road):
     domain = await running(road.source)
     await road.source.backend.pause(domain.uuid)
-    assert await road.source.backend.recall(domain.uuid)
+    assert await road.source.backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.PAUSED, "somebody wanted it so"
     assert await road.send(road.there(domain))
     assert await road.target.backend.has_arrived(domain.uuid)
@@ -170,7 +170,7 @@ async def test_a_paused_guest_moves_and_one_that_is_off_does_not(road: Road):
     with pytest.raises(BlixardError) as caught:
         await road.send(road.there(off))
     assert caught.value.code is Code.FAILED_PRECONDITION
-    assert await road.source.backend.recall(off.uuid)
+    assert await road.source.backend.reclaim_guest(off.uuid)
 
 
 async def test_a_guest_that_runs_is_not_received(road: Road):
@@ -183,9 +183,9 @@ async def test_a_guest_that_runs_is_not_received(road: Road):
 
 async def test_snapshots_keep_a_guest_from_moving_while_it_runs(road: Road):
     domain = await running(road.source)
-    assert not await road.source.backend.why_not_live(domain.uuid)
+    assert not await road.source.backend.live_migration_blocker(domain.uuid)
     await road.source.backend.snapshot_create(domain.uuid, "before", "")
-    assert "snapshot" in await road.source.backend.why_not_live(domain.uuid)
+    assert "snapshot" in await road.source.backend.live_migration_blocker(domain.uuid)
 
 
 async def test_it_can_go_back(road: Road):
@@ -207,12 +207,12 @@ async def test_a_domain_that_is_off_moves_with_its_snapshots(road: Road):
     road.source.write_disk(domain, b"old")
     await backend.snapshot_create(domain.uuid, "before", "")
     road.source.write_disk(domain, b"new")
-    told: list[Sent] = []
+    told: list[MigrationProgress] = []
     there = road.there(domain)
     assert await road.send(there, live=False, told=told.append)
-    assert {sent.stage for sent in told} == {Stage.DISKS}
+    assert {sent.stage for sent in told} == {MigrationStage.DISKS}
     assert await state(road.source, domain) is None
-    assert not await backend.recall(domain.uuid)
+    assert not await backend.reclaim_guest(domain.uuid)
     assert Path(domain.overlay.path).exists()
     assert await road.target.backend.has_arrived(domain.uuid)
     assert road.target.read_disk(there, 3) == b"new"
@@ -230,5 +230,5 @@ async def test_only_a_domain_that_is_off_moves_as_files(road: Road):
     with pytest.raises(BlixardError) as caught:
         await road.send(road.there(domain), live=False)
     assert caught.value.code is Code.FAILED_PRECONDITION
-    assert await road.source.backend.recall(domain.uuid)
+    assert await road.source.backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.RUNNING

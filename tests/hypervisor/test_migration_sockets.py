@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.migration import Sockets
-from blixard.hypervisor.host.migration_sockets import PREFIX, make_directory, remove, sockets_of
+from blixard.hypervisor.contract.migration import MigrationSockets
+from blixard.hypervisor.host.migration_sockets import PREFIX, make_directory, remove, socket_paths
 from blixard.model.errors import BlixardError, Code
 
 LONGEST_PATH = 107  # unix(7): sun_path has 108 bytes, of which one ends it
 
 
 def test_the_longest_name_leaves_room_for_the_path():
-    sockets = sockets_of("x" * 63, "an operation's id, however long that is")
+    sockets = socket_paths("x" * 63, "an operation's id, however long that is")
     paths = [getattr(sockets, name) for name in sockets.__struct_fields__]
     assert len(set(paths)) == len(paths)
     assert max(map(len, paths)) <= LONGEST_PATH
@@ -26,13 +26,13 @@ def test_the_longest_name_leaves_room_for_the_path():
 
 
 def test_each_operation_has_its_own():
-    assert sockets_of("web", "1") == sockets_of("web", "1")
-    assert Path(sockets_of("web", "1").disks).parent != Path(sockets_of("web", "2").disks).parent
+    assert socket_paths("web", "1") == socket_paths("web", "1")
+    assert Path(socket_paths("web", "1").disks).parent != Path(socket_paths("web", "2").disks).parent
 
 
-def below(root: Path) -> Sockets:
+def below(root: Path) -> MigrationSockets:
     directory = root / f"{PREFIX}1234567"
-    return Sockets(
+    return MigrationSockets(
         **{name: f"{directory}/{name}" for name in ("control", "disks", "memory", "files")}
     )
 
@@ -55,7 +55,7 @@ def test_no_other_directory_is_touched(tmp_path: Path):
     (tmp_path / "mine").mkdir()
     for other in (
         replace(sockets, disks=f"{tmp_path}/mine/d"),
-        Sockets(**{name: f"{tmp_path}/mine/{name}" for name in sockets.__struct_fields__}),
+        MigrationSockets(**{name: f"{tmp_path}/mine/{name}" for name in sockets.__struct_fields__}),
     ):
         with pytest.raises(BlixardError) as caught:
             remove(other)

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.hypervisor.networks.neighbours import Neighbour, NeighbourWatch, entries, neighbours
+from blixard.hypervisor.networks.neighbours import Neighbour, NeighbourWatch, parse_entries, read_neighbours
 
 MAC, STALE, FAILED = "52:54:00:aa:bb:cc", 0x04, 0x20
 INTERFACE = f"bxn{os.getpid() % 1_000_000}"
@@ -38,13 +38,13 @@ def test_entries_are_read_in_order_and_the_rest_is_left_out() -> None:
         + message("10.0.0.9", kind=16)
         + message("2001:db8::7")
     )
-    assert list(entries(data)) == [Neighbour(MAC, "10.0.0.7"), Neighbour(MAC, "2001:db8::7")]
+    assert list(parse_entries(data)) == [Neighbour(MAC, "10.0.0.7"), Neighbour(MAC, "2001:db8::7")]
 
 
 @given(st.binary(max_size=200), st.integers(0, 80))
 def test_no_bytes_make_it_fail(noise: bytes, cut: int) -> None:
-    list(entries(noise))
-    list(entries(message("10.0.0.7")[:cut] + noise))
+    list(parse_entries(noise))
+    list(parse_entries(message("10.0.0.7")[:cut] + noise))
 
 
 @pytest.fixture
@@ -69,16 +69,16 @@ async def test_the_kernels_table_is_read_and_followed(interface: str) -> None:
     watch = NeighbourWatch(seen.put_nowait)
     watch.open()
     try:
-        assert MAC not in neighbours()
+        assert MAC not in read_neighbours()
         for address in ("10.219.0.7", "2001:db8:219::7"):
             entry = ("neigh", "replace", address, "lladdr", MAC, "dev", interface)
             await asyncio.to_thread(ip, *entry, "nud", "reachable")
             async with asyncio.timeout(60):
                 while await seen.get() != MAC:
                     pass
-        assert neighbours()[MAC] == ("10.219.0.7", "2001:db8:219::7")
+        assert read_neighbours()[MAC] == ("10.219.0.7", "2001:db8:219::7")
     finally:
         watch.close()
     watch.close()
     await asyncio.to_thread(ip, "neigh", "flush", "dev", interface)
-    assert MAC not in neighbours()
+    assert MAC not in read_neighbours()

@@ -224,8 +224,8 @@ async def test_a_host_tells_what_its_networks_are(host: Host, bridge: str):
 
 
 async def test_names_wait_for_the_network_and_are_labels(host: Host) -> None:
-    await host.backend.name_guests({"10.217.0.9": "web1"})
+    await host.backend.set_dns_names({"10.217.0.9": "web1"})
     for wrong in ({"10.217.0.9": "web1\n10.217.0.1 bank"}, {"nowhere": "web1"}):
         with pytest.raises(BlixardError) as caught:
-            await host.backend.name_guests(wrong)
+            await host.backend.set_dns_names(wrong)
         assert caught.value.code is Code.INVALID_ARGUMENT

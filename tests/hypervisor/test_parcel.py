@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from blixard.hypervisor.disks import offline_stream
-from blixard.hypervisor.disks.offline_stream import Letter, Packed
+from blixard.hypervisor.disks.offline_stream import TransferManifest, FileEntry
 from blixard.model.errors import BlixardError, Code
 
 MIB = 1 << 20
@@ -35,14 +35,14 @@ def sparse(path: Path) -> Path:
 def carried(
     files: dict[str, Path],
     take: Callable[[socket.socket], object],
-    going: offline_stream.Going = always,
+    going: offline_stream.BlockingProgressCallback = always,
 ) -> tuple[Future[bool], Future[object]]:
     """What both ends come to, once they have ended."""
     here, there = socket.socketpair()
 
     def send() -> bool:
         with here:
-            return offline_stream.send(here, files, b"notes", going=going)
+            return offline_stream.send(here, files, b"notes", on_progress=going)
 
     def receive() -> object:
         with there:
@@ -60,15 +60,15 @@ def test_files_arrive_whole_and_sparse(tmp_path: Path):
     target.mkdir()
     (target / "a").write_bytes(b"x" * SIZE)  # what an old file holds must not show through
 
-    def take(way: socket.socket) -> Letter:
-        letter = offline_stream.take(way, lambda name: target / name)
-        offline_stream.answer(way, None)
+    def take(way: socket.socket) -> TransferManifest:
+        letter = offline_stream.receive(way, lambda name: target / name)
+        offline_stream.send_reply(way, None)
         return letter
 
     sent, taken = carried(source, take)
     assert sent.result()
-    files = (Packed("a", SIZE), Packed("b", 3 * MIB + 1), Packed("empty", 0))
-    assert taken.result() == Letter(files=files, notes=b"notes")
+    files = (FileEntry("a", SIZE), FileEntry("b", 3 * MIB + 1), FileEntry("empty", 0))
+    assert taken.result() == TransferManifest(files=files, notes=b"notes")
     for name, path in source.items():
         assert (target / name).read_bytes() == path.read_bytes()
         assert (target / name).stat().st_mode & 0o777 == 0o600
@@ -81,9 +81,9 @@ def test_two_names_of_one_file_stay_so(tmp_path: Path):
     source.write_bytes(b"once")
     (tmp_path / "b").hardlink_to(source)
 
-    def take(way: socket.socket) -> Letter:
-        letter = offline_stream.take(way, lambda name: target / name)
-        offline_stream.answer(way, None)
+    def take(way: socket.socket) -> TransferManifest:
+        letter = offline_stream.receive(way, lambda name: target / name)
+        offline_stream.send_reply(way, None)
         return letter
 
     sent, taken = carried({"a": source, "b": tmp_path / "b"}, take)
@@ -101,8 +101,8 @@ def test_the_source_hears_why_the_target_cannot_take_it(tmp_path: Path):
 
     def take(way: socket.socket) -> None:
         with pytest.raises(BlixardError):
-            offline_stream.take(way, no_place)
-        offline_stream.answer(way, problem)
+            offline_stream.receive(way, no_place)
+        offline_stream.send_reply(way, problem)
 
     big = tmp_path / "big"
     big.write_bytes(bytes(32 * MIB))
@@ -124,7 +124,7 @@ def test_it_ends_when_it_is_told_to(tmp_path: Path):
         return done < 8 * MIB
 
     sent, taken = carried(
-        {"big": big}, lambda way: offline_stream.take(way, lambda _: tmp_path / "x"), going
+        {"big": big}, lambda way: offline_stream.receive(way, lambda _: tmp_path / "x"), going
     )
     assert not sent.result()
     assert looks[-1] == 8 * MIB
@@ -150,9 +150,9 @@ def test_a_way_that_is_cut_is_no_success(tmp_path: Path, after: int):
 def test_no_more_is_taken_than_was_said(tmp_path: Path):
     here, there = socket.socketpair()
     with here, there:
-        letter = Letter(files=(Packed("a", 10),))
-        offline_stream._put(here, offline_stream.msgspec.msgpack.encode(letter))
-        here.sendall(offline_stream._RUN.pack(8, 3))
+        letter = TransferManifest(files=(FileEntry("a", 10),))
+        offline_stream._send_message(here, offline_stream.msgspec.msgpack.encode(letter))
+        here.sendall(offline_stream._RANGE_HEADER.pack(8, 3))
         with pytest.raises(BlixardError) as caught:
-            offline_stream.take(there, lambda name: tmp_path / name)
+            offline_stream.receive(there, lambda name: tmp_path / name)
         assert caught.value.code is Code.INVALID_ARGUMENT

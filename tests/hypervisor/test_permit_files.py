@@ -74,7 +74,7 @@ def test_a_vm_starts_with_a_permit_alone(host: Host) -> None:
     host.files.grant(VM, 3)
     assert not any(host.hook(operation) for operation in STARTS)
     assert host.hook("prepare", OTHER)
-    host.files.withdraw(VM)
+    host.files.revoke(VM)
     assert all(host.hook(operation) for operation in STARTS)
 
 
@@ -108,20 +108,20 @@ def test_domains_of_others_start(host: Host, mark: str) -> None:
 
 
 def test_a_ticket_lets_a_guest_in_until_its_operation_ends(host: Host) -> None:
-    host.files.admit(VM, "op-1")
-    host.files.admit(VM, "op-2")
+    host.files.add_migration_ticket(VM, "op-1")
+    host.files.add_migration_ticket(VM, "op-2")
     assert [bool(host.hook(operation)) for operation in STARTS] == [False, True, False]
-    host.files.dismiss(VM, "op-1")
+    host.files.remove_migration_ticket(VM, "op-1")
     assert not host.hook("migrate")
-    host.files.dismiss(VM, "op-2")
-    host.files.dismiss(VM, "op-2")
+    host.files.remove_migration_ticket(VM, "op-2")
+    host.files.remove_migration_ticket(VM, "op-2")
     assert host.hook("migrate")
     assert host.hook("prepare")
 
 
 def test_permits_outlive_the_daemon_and_no_boot(host: Host) -> None:
     host.files.grant(VM, 3)
-    host.files.admit(OTHER, "op-1")
+    host.files.add_migration_ticket(OTHER, "op-1")
     assert host.boots(BOOT).epochs == {VM: 3}
     assert not host.hook("prepare")
     assert host.hook("migrate", OTHER)  # the operation asks for it anew

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from blixard.hypervisor.host.keyed_queue import SerialWork, uninterrupted
+from blixard.hypervisor.host.keyed_queue import KeyedQueue, run_uninterrupted
 
 
 async def test_one_at_a_time_for_a_key_in_order():
-    serial, log = SerialWork(), []
+    serial, log = KeyedQueue(), []
 
     async def work(name: str) -> None:
         log.append(f"{name} begins")
@@ -22,14 +22,14 @@ async def test_one_at_a_time_for_a_key_in_order():
 
 
 async def test_keys_run_side_by_side():
-    serial, met = SerialWork(), asyncio.Barrier(2)
+    serial, met = KeyedQueue(), asyncio.Barrier(2)
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
         for key in ("a", "b"):
             group.create_task(serial.run(key, met.wait()))
 
 
 async def test_results_and_failures_come_back_and_free_the_key():
-    serial = SerialWork()
+    serial = KeyedQueue()
 
     async def fail() -> None:
         raise LookupError
@@ -50,7 +50,7 @@ async def test_work_once_begun_survives_cancellation():
         done.append(1)
 
     async with asyncio.TaskGroup() as group:
-        task = group.create_task(uninterrupted(work()))
+        task = group.create_task(run_uninterrupted(work()))
         for _ in range(3):
             await asyncio.sleep(0)
             task.cancel()
@@ -69,7 +69,7 @@ async def test_the_failure_of_cancelled_work_is_kept_as_the_cause():
 
     async def caller() -> BaseException | None:
         try:
-            await uninterrupted(work())
+            await run_uninterrupted(work())
         except asyncio.CancelledError as error:
             return error.__cause__
         return None
@@ -82,7 +82,7 @@ async def test_the_failure_of_cancelled_work_is_kept_as_the_cause():
 
 
 async def test_work_cancelled_before_its_turn_never_begins():
-    serial, go, log = SerialWork(), asyncio.Event(), []
+    serial, go, log = KeyedQueue(), asyncio.Event(), []
 
     async def first() -> None:
         await go.wait()
@@ -103,7 +103,7 @@ async def test_work_cancelled_before_its_turn_never_begins():
 
 
 async def test_keys_do_not_pile_up():
-    serial = SerialWork()
+    serial = KeyedQueue()
     for index in range(100):
         await serial.run(str(index), asyncio.sleep(0))
     assert not serial._locks
@@ -111,9 +111,9 @@ async def test_keys_do_not_pile_up():
 
 
 async def test_work_that_may_be_cut_ends_with_its_caller_and_frees_the_key():
-    serial, never = SerialWork(), asyncio.Event()
+    serial, never = KeyedQueue(), asyncio.Event()
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
-        task = group.create_task(serial.run("key", never.wait(), cut=True))
+        task = group.create_task(serial.run("key", never.wait(), cancellable=True))
         await asyncio.sleep(0)
         task.cancel()
         await asyncio.wait([task])

@@ -222,7 +222,7 @@ async def test_what_does_not_exist(host: Host):
         backend.snapshot_create(NOBODY, "s1", ""),
         backend.snapshot_delete(NOBODY, "s1"),
         backend.snapshot_revert(NOBODY, "s1"),
-        backend.revert_note(NOBODY, 1),
+        backend.record_revert(NOBODY, 1),
     ):
         with pytest.raises(BlixardError) as caught:
             await call
@@ -238,13 +238,13 @@ async def test_a_note_stays_until_the_revert_takes_it_away(host: Host):
     await host.backend.snapshot_create(domain.uuid, "s1", "")
     assert (await observed(host, domain)).reverting == 0
     for _ in range(2):
-        await host.backend.revert_note(domain.uuid, 7)
+        await host.backend.record_revert(domain.uuid, 7)
     await host.reopen()
     found = await observed(host, domain)
     assert (found.reverting, found.state, found.revision) == (7, DomainState.RUNNING, 1)
     await host.backend.snapshot_revert(domain.uuid, "s1")
     assert (await observed(host, domain)).reverting == 0
-    await host.backend.revert_note(domain.uuid, 8)
+    await host.backend.record_revert(domain.uuid, 8)
     await host.backend.define(domain)
     assert (await observed(host, domain)).reverting == 0
 

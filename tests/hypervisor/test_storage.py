@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from blixard.hypervisor.contract.backend import Domain, Overlay, Seed
-from blixard.hypervisor.host.domain_dir import prepared_storage
+from blixard.hypervisor.host.domain_dir import prepare_storage
 from blixard.hypervisor.host.files import (
     make_directory,
     remove_directory,
@@ -55,13 +55,13 @@ async def prepare(
     failure: Exception | None = None,
     make_overlay: Callable[[Overlay], Awaitable[bool]] = make,
 ) -> None:
-    async with prepared_storage(domain, make_overlay):
+    async with prepare_storage(domain, make_overlay):
         if failure is not None:
             raise failure
 
 
 async def test_all_is_there_inside_and_after(domain: Domain):
-    async with prepared_storage(domain, make):
+    async with prepare_storage(domain, make):
         inside = content(domain)
     assert set(inside) == {"root", "seed"}
     assert content(domain) == inside

@@ -15,7 +15,7 @@ from blixard.hypervisor.disks.qemu_img import QEMU_IMG
 from blixard.hypervisor.disks.volume_files import (
     create_volume,
     remove_volume,
-    usable_size,
+    require_size,
     volume_size,
 )
 from blixard.model.errors import BlixardError, Code
@@ -52,7 +52,7 @@ def names(path: Path) -> list[str]:
 async def test_a_volume_stands_alone_and_is_sparse(tmp_path: Path):
     path = tmp_path / "volumes" / "data.qcow2"
     await create_volume(path, 64 * MIB)
-    assert volume_size(path) == usable_size(path) == 64 * MIB
+    assert volume_size(path) == require_size(path) == 64 * MIB
     assert path.stat().st_blocks * 512 < MIB
     info = subprocess.run((QEMU_IMG, "check", path), check=True, capture_output=True, text=True)
     assert "No errors" in info.stdout
@@ -110,7 +110,7 @@ def test_an_image_on_another_file_is_no_volume(tmp_path: Path):
     base.write_bytes(b"secret".ljust(MIB, b"\0"))
     make = (QEMU_IMG, "create", "-q", "-f", "qcow2", "-F", "raw", "-b", base, path)
     subprocess.run(make, check=True)
-    for look in (volume_size, usable_size):
+    for look in (volume_size, require_size):
         with pytest.raises(BlixardError, match="secret") as caught:
             look(path)
         assert caught.value.code is Code.FAILED_PRECONDITION

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from blixard.images.blobs.serving import open_stored
-from blixard.images.download.incoming import WrongChunk, arrive
+from blixard.images.download.incoming import ChunkMismatchError, open_incoming
 from blixard.images.formats.chunking import Chunker
 from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 from blixard.images.store import ImageStore
@@ -47,7 +47,7 @@ def chunk(index: int) -> bytes:
 async def test_an_image_arrives_in_any_order(
     store: ImageStore, files_below: FilesBelow, seed: int
 ) -> None:
-    arriving = arrive(store.root, MANIFEST)
+    arriving = open_incoming(store.root, MANIFEST)
     assert list(arriving.missing()) == WITH_DATA, "holes are there from the beginning"
     order = random.Random(seed).sample(WITH_DATA, len(WITH_DATA))
     for index in order:
@@ -67,9 +67,9 @@ async def test_an_image_arrives_in_any_order(
 
 
 def test_a_wrong_chunk_is_not_taken(store: ImageStore) -> None:
-    arriving = arrive(store.root, MANIFEST)
+    arriving = open_incoming(store.root, MANIFEST)
     for index, data in [(0, chunk(1)), (0, b""), (9, chunk(9) + b"\0")]:
-        with pytest.raises(WrongChunk, match=f"chunk {index} of image {MANIFEST.sha256}"):
+        with pytest.raises(ChunkMismatchError, match=f"chunk {index} of image {MANIFEST.sha256}"):
             arriving.put(index, data)
     assert list(arriving.missing()) == WITH_DATA
     with pytest.raises(BlixardError, match="6 chunks are missing"):
@@ -78,11 +78,11 @@ def test_a_wrong_chunk_is_not_taken(store: ImageStore) -> None:
 
 
 def test_chunks_in_a_row_come_together(store: ImageStore) -> None:
-    arriving = arrive(store.root, MANIFEST)
+    arriving = open_incoming(store.root, MANIFEST)
     assert arriving.put(1, chunk(1)) == CHUNK_BYTES
-    with pytest.raises(WrongChunk, match="chunk 2 of"):
+    with pytest.raises(ChunkMismatchError, match="chunk 2 of"):
         arriving.put(0, chunk(0) + chunk(1) + chunk(1))
-    with pytest.raises(WrongChunk, match="chunk 9 of"):
+    with pytest.raises(ChunkMismatchError, match="chunk 9 of"):
         arriving.put(8, chunk(8) + chunk(9)[:-1])
     assert list(arriving.missing()) == [0, 2, 7, 8, 9]
     assert arriving.put(0, CONTENT[: 3 * CHUNK_BYTES]) == 2 * CHUNK_BYTES, "one was here"
@@ -93,13 +93,13 @@ def test_chunks_in_a_row_come_together(store: ImageStore) -> None:
 
 
 def test_what_was_closed_is_gone_on_with(store: ImageStore, files_below: FilesBelow) -> None:
-    arriving = arrive(store.root, MANIFEST)
+    arriving = open_incoming(store.root, MANIFEST)
     arriving.put(2, chunk(2))
     with pytest.raises(BlixardError, match="is arriving already") as caught:
-        arrive(store.root, MANIFEST)
+        open_incoming(store.root, MANIFEST)
     assert caught.value.code is Code.CONFLICT
     arriving.close()
-    again = arrive(store.root, MANIFEST)
+    again = open_incoming(store.root, MANIFEST)
     assert list(again.missing()) == [0, 1, 7, 8, 9]
     again.discard()
     assert files_below(store.root) == []
@@ -111,7 +111,7 @@ def test_a_manifest_of_another_image_is_found_out(store: ImageStore) -> None:
     manifest = Manifest(
         sha256=sha256, size_bytes=lie.size_bytes, chunk_bytes=lie.chunk_bytes, digests=lie.digests
     )
-    arriving = arrive(store.root, manifest)
+    arriving = open_incoming(store.root, manifest)
     for index in WITH_DATA:
         arriving.put(index, chunk(index) + b"more" * (index == 9))
     with pytest.raises(BlixardError, match=f"not that of an image {sha256}"):
@@ -120,7 +120,7 @@ def test_a_manifest_of_another_image_is_found_out(store: ImageStore) -> None:
 
 
 def test_bytes_that_the_disk_lost_are_missing_again(store: ImageStore) -> None:
-    arriving = arrive(store.root, MANIFEST)
+    arriving = open_incoming(store.root, MANIFEST)
     for index in reversed(WITH_DATA):
         arriving.put(index, chunk(index))
         if index == 1:

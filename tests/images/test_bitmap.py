@@ -94,6 +94,6 @@ def test_numbers_in_a_row_are_added_and_read_as_one_by_one(
     numbers: set[int], start: int, length: int
 ) -> None:
     bitmap, row = Bitmap(50, numbers), range(start, min(50, start + length))
-    assert bitmap.part(row) == sum(1 << at for at, one in enumerate(row) if one in numbers)
+    assert bitmap.mask(row) == sum(1 << at for at, one in enumerate(row) if one in numbers)
     bitmap.add_all(row)
     assert set(bitmap) == numbers | set(row)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.download.delta_sources import slices
-from blixard.images.download.qcow2_clusters import find_clusters, pack
+from blixard.images.download.delta_sources import split_at_clusters
+from blixard.images.download.qcow2_clusters import find_clusters, compress_cluster
 from tests.images.conftest import QemuImg
 
 CLUSTER = 65536
@@ -45,7 +45,7 @@ def compressed(disk: Path, qemu_img: QemuImg) -> Iterator[int]:
 def test_clusters_have_the_contents_that_were_packed(compressed: int, disk: Path) -> None:
     clusters = find_clusters(compressed, os.fstat(compressed).st_size)
     assert clusters is not None
-    assert clusters.can_be_packed()
+    assert clusters.can_recompress()
     whole = disk.read_bytes()
     contents = {clusters.read(number)[0] for number in range(len(clusters.offsets))}
     expected = {whole[at : at + CLUSTER] for at in range(0, 64 * CLUSTER, CLUSTER)}
@@ -58,14 +58,14 @@ def test_slices_give_the_bytes_that_were_cut(compressed: int, start: int) -> Non
     clusters = find_clusters(compressed, size)
     assert clusters is not None
     data = os.pread(compressed, 10 * CLUSTER, start)
-    cut = list(slices(clusters, start, memoryview(data)))
+    cut = list(split_at_clusters(clusters, start, memoryview(data)))
     assert b"".join(one.data for one in cut) == data
     assert max(len(one.data) for one in cut) <= CLUSTER
     packed = [one for one in cut if one.content is not None]
     assert len(packed) > 5
     for one in packed:
         assert one.content is not None
-        assert pack(one.content)[one.start : one.start + len(one.data)] == one.data
+        assert compress_cluster(one.content)[one.start : one.start + len(one.data)] == one.data
 
 
 @pytest.mark.parametrize("options", [[], ["-c", "-o", "compression_type=zstd"]])
@@ -88,9 +88,9 @@ def test_tables_that_point_anywhere_do_no_harm(compressed: int) -> None:
     os.pwrite(compressed, struct.pack(f">{len(wild)}Q", *wild), l2_offset)
     clusters = find_clusters(compressed, size)
     assert clusters is not None
-    assert not clusters.can_be_packed()
+    assert not clusters.can_recompress()
     data = os.pread(compressed, 4 * CLUSTER, 0)
-    assert b"".join(one.data for one in slices(clusters, 0, memoryview(data))) == data
+    assert b"".join(one.data for one in split_at_clusters(clusters, 0, memoryview(data))) == data
     os.pwrite(compressed, struct.pack(">Q", 1 << 55), l1_offset)
     assert find_clusters(compressed, size) is None
     os.pwrite(compressed, struct.pack(">Q", 2**64 - CLUSTER), 40)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.importing.checksums import Published
+from blixard.images.importing.checksums import ImportOptions
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
@@ -44,7 +44,7 @@ def disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 async def taken(store: ImageStore, content: bytes, declared: str = "") -> StoredImage:
-    upload = await store.begin(size=len(content), declared_format=declared, published=Published())
+    upload = await store.begin(size=len(content), declared_format=declared, options=ImportOptions())
     async with upload:
         await upload.write(content)
         return await upload.commit()
@@ -120,7 +120,7 @@ async def test_the_unpacker_is_not_root_and_ends_with_its_import(store: ImageSto
         if done:
             working.set()
 
-    upload = await store.begin(size=len(content), published=Published(progress=progress))
+    upload = await store.begin(size=len(content), options=ImportOptions(progress=progress))
     await upload.write(content)
     task = asyncio.get_running_loop().create_task(upload.commit())
     await working.wait()

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from blixard.images.importing.from_file import SLICE_BYTES, FileCopy, precheck
-from blixard.images.importing.writer import Importer
+from blixard.images.importing.writer import ImageWriter
 from blixard.model.errors import BlixardError
 
 SECRETIVE = "/proc/self/mountinfo"  # knows of neither SEEK_DATA nor SEEK_HOLE
@@ -29,10 +29,10 @@ def test_a_file_that_knows_of_no_holes_is_all_data(
     (tmp_path / "source").write_bytes(content)
     monkeypatch.setattr(os, "lseek", no_holes)
     with open(tmp_path / "source", "rb") as source, open(tmp_path / "target", "w+b") as target:
-        importer = Importer(target.fileno())
+        importer = ImageWriter(target.fileno())
         copy = FileCopy(source.fileno(), importer)
         steps = 0
-        while not copy.done:
+        while not copy.is_done:
             copy.step()
             steps += 1
         importer.finish()

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.importing.check import LIMITS, Examiner
+from blixard.images.importing.check import LIMITS, Qcow2Checker
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Identity, Limits, Sandbox, fd_path
@@ -21,11 +21,11 @@ CLUSTER = 65536
 
 
 @pytest.fixture
-def examiner() -> Examiner:
-    return Examiner(Sandbox(IDENTITY))
+def examiner() -> Qcow2Checker:
+    return Qcow2Checker(Sandbox(IDENTITY))
 
 
-async def examine(path: Path, examiner: Examiner) -> None:
+async def examine(path: Path, examiner: Qcow2Checker) -> None:
     path.chmod(0o444)
     fd = os.open(path, os.O_RDONLY)
     try:
@@ -34,7 +34,7 @@ async def examine(path: Path, examiner: Examiner) -> None:
         os.close(fd)
 
 
-async def refusal(path: Path, examiner: Examiner) -> str:
+async def refusal(path: Path, examiner: Qcow2Checker) -> str:
     with pytest.raises(BlixardError) as caught:
         await examine(path, examiner)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "source")
@@ -56,7 +56,7 @@ def patch(path: Path, offset: int, data: bytes) -> None:
 
 @pytest.mark.parametrize("options", ["compat=0.10", "cluster_size=512", "extended_l2=on"])
 async def test_good_images_pass(
-    tmp_path: Path, qemu_img: QemuImg, examiner: Examiner, options: str
+    tmp_path: Path, qemu_img: QemuImg, examiner: Qcow2Checker, options: str
 ) -> None:
     raw, path = tmp_path / "raw", tmp_path / "disk.qcow2"
     raw.write_bytes(os.urandom(300_000) + bytes(5 << 20))
@@ -66,7 +66,7 @@ async def test_good_images_pass(
 
 
 async def test_leaked_clusters_are_no_damage(
-    tmp_path: Path, qemu_img: QemuImg, examiner: Examiner
+    tmp_path: Path, qemu_img: QemuImg, examiner: Qcow2Checker
 ) -> None:
     path = tmp_path / "disk.qcow2"
     qemu_img("create", "-f", "qcow2", "-o", "preallocation=metadata", path, "1M")
@@ -76,13 +76,13 @@ async def test_leaked_clusters_are_no_damage(
 
 
 async def test_an_import_is_refused_for_its_tables_and_leaves_nothing(
-    tmp_path: Path, qemu_img: QemuImg, examiner: Examiner, files_below: Callable[[Path], list[str]]
+    tmp_path: Path, qemu_img: QemuImg, examiner: Qcow2Checker, files_below: Callable[[Path], list[str]]
 ) -> None:
     """The header is in order; the first table of the disk lies past the end of the file."""
     path = tmp_path / "disk.qcow2"
     qemu_img("create", "-f", "qcow2", "-o", "preallocation=metadata", path, "1M")
     patch(path, header_field(path, 40, ">Q"), struct.pack(">Q", 1 << 63 | 1 << 40))
-    store = ImageStore(tmp_path / "store", examine=examiner)
+    store = ImageStore(tmp_path / "store", check_tables=examiner)
     await store.open()
     fd = os.open(path, os.O_RDONLY)
     try:
@@ -98,11 +98,11 @@ async def test_an_import_is_refused_for_its_tables_and_leaves_nothing(
 
 
 async def test_an_import_that_is_in_order_is_stored(
-    tmp_path: Path, qemu_img: QemuImg, examiner: Examiner
+    tmp_path: Path, qemu_img: QemuImg, examiner: Qcow2Checker
 ) -> None:
     path = tmp_path / "disk.qcow2"
     qemu_img("create", "-f", "qcow2", path, "1G")
-    store = ImageStore(tmp_path / "store", examine=examiner)
+    store = ImageStore(tmp_path / "store", check_tables=examiner)
     await store.open()
     fd = os.open(path, os.O_RDONLY)
     try:
@@ -115,7 +115,7 @@ async def test_an_import_that_is_in_order_is_stored(
 
 
 async def test_a_memory_bomb_ends_at_the_limit(
-    tmp_path: Path, qemu_img: QemuImg, examiner: Examiner
+    tmp_path: Path, qemu_img: QemuImg, examiner: Qcow2Checker
 ) -> None:
     """A sparse tail of 4 TiB at 512 bytes a cluster: 16 GiB to count the references in."""
     path = tmp_path / "disk.qcow2"
@@ -141,7 +141,7 @@ def endless(tmp_path: Path, qemu_img: QemuImg) -> Path:
 async def test_work_without_end_ends_at_the_limit(endless: Path) -> None:
     """And what works on it has the user and the limits it was given."""
     limits = Limits(cpu_seconds=1, memory_bytes=LIMITS.memory_bytes, file_bytes=0)
-    examiner = Examiner(Sandbox(IDENTITY), limits=limits)
+    examiner = Qcow2Checker(Sandbox(IDENTITY), limits=limits)
     endless.chmod(0o444)
     fd = os.open(endless, os.O_RDONLY)
     try:
@@ -164,12 +164,12 @@ async def test_work_without_end_ends_at_the_limit(endless: Path) -> None:
 
 
 async def test_the_wall_clock_is_a_limit_too(endless: Path) -> None:
-    examiner = Examiner(Sandbox(IDENTITY), limits=Limits(wall_seconds=0.3))
+    examiner = Qcow2Checker(Sandbox(IDENTITY), limits=Limits(wall_seconds=0.3))
     assert "not read within 0.3 s" in await refusal(endless, examiner)
 
 
 async def test_no_other_file_is_opened(
-    tmp_path: Path, qemu_img: QemuImg, examiner: Examiner
+    tmp_path: Path, qemu_img: QemuImg, examiner: Qcow2Checker
 ) -> None:
     """Such a header is refused before; should it not be, the backing file is not touched."""
     trap = tmp_path / "trap"
@@ -179,7 +179,7 @@ async def test_no_other_file_is_opened(
     await examine(path, examiner)
 
 
-async def test_bytes_that_are_no_image(tmp_path: Path, examiner: Examiner) -> None:
+async def test_bytes_that_are_no_image(tmp_path: Path, examiner: Qcow2Checker) -> None:
     path = tmp_path / "disk.qcow2"
     path.write_bytes(b"QFI\xfb" + os.urandom(10_000))
     assert "ended with status 1" in await refusal(path, examiner)
@@ -189,7 +189,7 @@ async def test_a_missing_program_is_named(tmp_path: Path) -> None:
     path = tmp_path / "disk.qcow2"
     path.write_bytes(b"")
     with pytest.raises(BlixardError, match="blx-none is not installed"):
-        await examine(path, Examiner(Sandbox(IDENTITY), program="blx-none"))
+        await examine(path, Qcow2Checker(Sandbox(IDENTITY), program="blx-none"))
 
 
 async def _ended(work) -> str:

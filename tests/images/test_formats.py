@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.images.formats.detect import HEADER_BYTES, FormatFacts, probe
+from blixard.images.formats.detect import HEADER_BYTES, FormatInfo, probe
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 
@@ -37,7 +37,7 @@ FIELDS = {
 }
 
 
-def probe_file(path: Path, declared: str = "") -> FormatFacts:
+def probe_file(path: Path, declared: str = "") -> FormatInfo:
     content = path.read_bytes()
     return probe(content[:HEADER_BYTES], len(content), declared=declared)
 
@@ -89,7 +89,7 @@ def test_agrees_with_qemu_on_every_kind_of_qcow2(
     expected = json.loads(described.stdout)["virtual-size"]
     for declared in ("", "qcow2"):
         facts = probe_file(path, declared)
-        assert facts == FormatFacts(format=ImageFormat.QCOW2, virtual_size_bytes=expected)
+        assert facts == FormatInfo(format=ImageFormat.QCOW2, virtual_size_bytes=expected)
 
 
 def test_a_compressed_qcow2_with_an_internal_snapshot_is_accepted(
@@ -195,7 +195,7 @@ def test_the_virtual_size_is_capped(valid: bytes) -> None:
 
 
 def test_raw_is_what_nothing_else_is() -> None:
-    assert probe(b"\xeb\x63boot", 1000) == FormatFacts(
+    assert probe(b"\xeb\x63boot", 1000) == FormatInfo(
         format=ImageFormat.RAW, virtual_size_bytes=1024
     )
     iso = bytes(HEADER_BYTES)

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from blixard.fileio.sparse import BLOCK_BYTES, data_runs
-from blixard.images.importing.writer import BUFFER_BYTES, Importer
+from blixard.images.importing.writer import BUFFER_BYTES, ImageWriter
 
 # A piece: how many bytes, and the byte they all have; zero is as likely as all others together.
 PIECES = st.lists(
@@ -25,9 +25,9 @@ PIECES = st.lists(
 
 
 @contextmanager
-def importing(path: Path) -> Iterator[Importer]:
+def importing(path: Path) -> Iterator[ImageWriter]:
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
-    importer = Importer(fd)
+    importer = ImageWriter(fd)
     try:
         yield importer
     finally:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.blobs.incoming_files import KEEP_SECONDS, RESTING_SECONDS
-from blixard.images.download.incoming import arrive
+from blixard.images.blobs.incoming_files import KEEP_SECONDS, ABANDONED_SECONDS
+from blixard.images.download.incoming import open_incoming
 from blixard.images.formats.manifest import CHUNK_BYTES
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
@@ -18,7 +18,7 @@ from tests.images.test_arriving import MANIFEST, chunk
 
 def leave(store: ImageStore, seconds_ago: float) -> Path:
     """Let a transfer have ended in the middle."""
-    arriving = arrive(store.root, MANIFEST)
+    arriving = open_incoming(store.root, MANIFEST)
     for index in (0, 1, 2):
         arriving.put(index, chunk(index))
     arriving.close()
@@ -32,7 +32,7 @@ async def test_leftovers_go_after_a_week(store: ImageStore) -> None:
     await store.expire()
     assert path.exists()
     os.utime(path, (time.time() - KEEP_SECONDS,) * 2)
-    arriving = arrive(store.root, MANIFEST)
+    arriving = open_incoming(store.root, MANIFEST)
     await store.expire()
     assert path.exists(), "somebody is filling it"
     arriving.close()
@@ -44,13 +44,13 @@ async def test_leftovers_go_after_a_week(store: ImageStore) -> None:
 async def test_leftovers_count_as_free_and_give_way(small_disk: Path) -> None:
     store = ImageStore(small_disk / "store")
     await store.open()
-    _, free_at_first = await store.room()
+    _, free_at_first = await store.usage()
     path = leave(store, 0)
-    used, free = await store.room()
+    used, free = await store.usage()
     assert used >= 3 * CHUNK_BYTES
     assert free <= free_at_first - 3 * CHUNK_BYTES
-    os.utime(path, (time.time() - RESTING_SECONDS,) * 2)
-    used, free = await store.room()
+    os.utime(path, (time.time() - ABANDONED_SECONDS,) * 2)
+    used, free = await store.usage()
     assert used == 0
     assert free > free_at_first - CHUNK_BYTES
     async with await store.begin(size=free - CHUNK_BYTES) as upload:
@@ -63,8 +63,8 @@ async def test_what_is_being_filled_never_gives_way(small_disk: Path) -> None:
     store = ImageStore(small_disk / "store")
     await store.open()
     path = leave(store, 0)
-    arriving = arrive(store.root, MANIFEST)
-    _, free = await store.room()
+    arriving = open_incoming(store.root, MANIFEST)
+    _, free = await store.usage()
     with pytest.raises(BlixardError, match="is full"):
         await store.begin(size=free + 3 * CHUNK_BYTES)
     assert path.exists()
@@ -73,16 +73,16 @@ async def test_what_is_being_filled_never_gives_way(small_disk: Path) -> None:
 
 async def test_an_image_whose_transfer_was_killed_at_the_very_end(store: ImageStore) -> None:
     """It has two names then: the one of its transfer goes, and nothing writes to it."""
-    arriving = arrive(store.root, MANIFEST)
+    arriving = open_incoming(store.root, MANIFEST)
     for index in arriving.missing():
         arriving.put(index, chunk(index))
     image = arriving.finish()
     arriving.close()
     left = store.root / "arriving" / image.sha256
     left.hardlink_to(store.path(image.sha256))
-    used, _ = await store.room()
+    used, _ = await store.usage()
     assert used == image.allocated_bytes, "it is there once"
-    again = arrive(store.root, MANIFEST)
+    again = open_incoming(store.root, MANIFEST)
     assert not os.path.samestat(os.fstat(again.fileno()), store.path(image.sha256).stat())
     again.discard()
     left.hardlink_to(store.path(image.sha256))

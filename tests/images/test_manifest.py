@@ -5,7 +5,7 @@ import hashlib
 import msgspec
 import pytest
 
-from blixard.images.formats.manifest import Manifest, chunk_digest, decode, encode, pack, unpack
+from blixard.images.formats.manifest import Manifest, chunk_digest, decode, encode, compress, decompress
 from blixard.model.errors import BlixardError
 
 CONTENT = b"a" * 4096 + b"b" * 4096 + b"tail"
@@ -37,11 +37,11 @@ def test_it_survives_the_wire() -> None:
 
 def test_holes_take_no_room_on_the_wire() -> None:
     manifest = manifest_of(CONTENT + bytes(4096 * 10000))
-    data = pack(manifest)
+    data = compress(manifest)
     assert len(data) < 5000
-    assert unpack(data, manifest.digest, manifest.size_bytes) == manifest
+    assert decompress(data, manifest.digest, manifest.size_bytes) == manifest
     with pytest.raises(BlixardError, match="longer than"):
-        unpack(data, manifest.digest, 4096)
+        decompress(data, manifest.digest, 4096)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.blobs.repair import BLOCK_BYTES, mend
+from blixard.images.blobs.repair import BLOCK_BYTES, repair_in_place
 from blixard.images.store import ImageStore
 
 CONTENT = os.urandom(64 * BLOCK_BYTES + 100)
@@ -46,7 +46,7 @@ async def test_a_running_guest_reads_the_right_bytes_again(
         assert os.path.samestat(os.fstat(guest), path.stat()), "the room is not taken twice"
     finally:
         os.close(guest)
-    assert await store.is_sound(path.name)
+    assert await store.is_intact(path.name)
     assert path.stat().st_mode & 0o777 == 0o444
     assert await store.verify(path.name) == ""
 
@@ -74,7 +74,7 @@ async def test_no_byte_that_was_right_is_ever_wrong(store: ImageStore, tmp_path:
     try:
         for _ in range(20):
             with source.open("rb") as whole:
-                assert mend(path, whole.fileno(), path.name)
+                assert repair_in_place(path, whole.fileno(), path.name)
             damage(path)
     finally:
         over.set()
@@ -100,4 +100,4 @@ async def test_a_file_that_cannot_be_written_is_replaced(store: ImageStore) -> N
             running.kill()
     assert path.read_bytes() == content
     assert path.stat().st_ino != before
-    assert await store.is_sound(path.name)
+    assert await store.is_intact(path.name)

@@ -9,7 +9,7 @@ import zstandard
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.images.download.delta import BadPatch, Likeness, apply_patch, make_patch
+from blixard.images.download.delta import BadPatchError, SimilarityIndex, apply_patch, make_patch
 from blixard.images.formats.manifest import CHUNK_BYTES
 
 RANDOM = random.Random(7)
@@ -22,27 +22,27 @@ def test_a_patch_gives_the_chunk_back(chunk: bytes, reference: bytes) -> None:
 
 
 def test_what_has_moved_and_changed_here_and_there_is_found() -> None:
-    likeness = Likeness(len(OLD))
+    likeness = SimilarityIndex(len(OLD))
     for index, chunk in enumerate(OLD):
         likeness.add(index, chunk)
     moved = bytearray((OLD[7] + OLD[30])[20001 : 20001 + CHUNK_BYTES])
     for at in range(0, CHUNK_BYTES, 500):
         moved[at] ^= 1
-    found = likeness.like(bytes(moved))
+    found = likeness.find_similar(bytes(moved))
     assert found[-1] == 7 and 30 in found
     reference = b"".join(OLD[index] for index in found)
     patch = make_patch(bytes(moved), reference)
     assert len(patch) < CHUNK_BYTES / 20
     assert apply_patch(patch, reference, CHUNK_BYTES) == moved
-    assert likeness.like(RANDOM.randbytes(CHUNK_BYTES)) == ()
+    assert likeness.find_similar(RANDOM.randbytes(CHUNK_BYTES)) == ()
 
 
 def test_samples_of_a_large_image_are_bounded() -> None:
-    few, many = Likeness(100), Likeness(10_000_000)
+    few, many = SimilarityIndex(100), SimilarityIndex(10_000_000)
     for index, chunk in enumerate(OLD):
         few.add(index, chunk)
         many.add(index, chunk)
-    assert len(many._places) < len(few._places) / 50
+    assert len(many._chunk_by_sample) < len(few._chunk_by_sample) / 50
 
 
 @pytest.mark.parametrize(
@@ -56,5 +56,5 @@ def test_samples_of_a_large_image_are_bounded() -> None:
     ],
 )
 def test_what_is_no_patch_is_refused(patch: bytes) -> None:
-    with pytest.raises(BadPatch):
+    with pytest.raises(BadPatchError):
         apply_patch(patch, b"", 100)

@@ -15,7 +15,7 @@ import pytest
 
 from blixard.images.blobs.layout import Layout
 from blixard.images.blobs.serving import open_stored
-from blixard.images.download.incoming import Arriving, arrive
+from blixard.images.download.incoming import IncomingImage, open_incoming
 from blixard.images.formats.chunking import Chunker
 from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 
@@ -30,7 +30,7 @@ def manifest() -> Manifest:
     return chunker.finish(hashlib.sha256(CONTENT).hexdigest())
 
 
-def put(arriving: Arriving, indexes: range) -> None:
+def put(arriving: IncomingImage, indexes: range) -> None:
     for index in indexes:
         arriving.put(index, CONTENT[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])
 
@@ -54,7 +54,7 @@ class Disk:
         if done.returncode:
             pytest.skip(f"cannot mount a file system here: {done.stderr.strip()}")
 
-    def lose_power(self, arriving: Arriving | None = None) -> None:
+    def lose_power(self, arriving: IncomingImage | None = None) -> None:
         """Forget what was not synced, and start again. The process that wrote dies too."""
         fd = os.open(self.mounted, os.O_RDONLY)
         fcntl.ioctl(fd, _GOING_DOWN, _WITHOUT_ITS_LOG)
@@ -69,17 +69,17 @@ class Disk:
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[Disk]:
     disk = Disk(tmp_path)
-    Layout(disk.mounted / "store").make()
+    Layout(disk.mounted / "store").create_directories()
     os.sync()
     yield disk
     subprocess.run(["umount", "--lazy", disk.mounted], check=True)
 
 
-def nothing(arriving: Arriving) -> None:
+def nothing(arriving: IncomingImage) -> None:
     """The kernel wrote none of it yet."""
 
 
-def some_of_it(arriving: Arriving) -> None:
+def some_of_it(arriving: IncomingImage) -> None:
     """The kernel wrote what it had by then, and its length."""
     os.fsync(arriving.fileno())
     put(arriving, range(20, 40))
@@ -87,14 +87,14 @@ def some_of_it(arriving: Arriving) -> None:
 
 @pytest.mark.parametrize("written", [nothing, some_of_it])
 def test_a_transfer_goes_on_after_a_power_loss(
-    disk: Disk, written: Callable[[Arriving], None]
+    disk: Disk, written: Callable[[IncomingImage], None]
 ) -> None:
     root = disk.mounted / "store"
-    arriving = arrive(root, manifest())
+    arriving = open_incoming(root, manifest())
     put(arriving, range(20))
     written(arriving)
     disk.lose_power(arriving)
-    again = arrive(root, manifest())
+    again = open_incoming(root, manifest())
     missing = set(again.missing())
     assert missing >= set(range(40, 61))
     assert written is nothing or not missing & set(range(20)), "what was synced is believed lost"
@@ -107,7 +107,7 @@ def test_a_transfer_goes_on_after_a_power_loss(
 
 def test_an_image_that_was_said_to_be_here_is(disk: Disk) -> None:
     root = disk.mounted / "store"
-    arriving = arrive(root, manifest())
+    arriving = open_incoming(root, manifest())
     put(arriving, range(61))
     image = arriving.finish()
     arriving.close()
@@ -120,12 +120,12 @@ def test_an_image_that_was_said_to_be_here_is(disk: Disk) -> None:
 
 def test_what_was_left_in_order_needs_no_second_look(disk: Disk) -> None:
     root = disk.mounted / "store"
-    arriving = arrive(root, manifest())
+    arriving = open_incoming(root, manifest())
     put(arriving, range(30))
     arriving.close()
     disk.lose_power()
     assert (root / "arriving" / f"{manifest().sha256}.map").exists()
-    again = arrive(root, manifest())
+    again = open_incoming(root, manifest())
     assert set(again.missing()) == set(range(30, 61))
     put(again, range(30, 61))
     again.finish()

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from blixard.images.blobs.serving import open_stored
-from blixard.images.download.dedup import Chunks, reuse
-from blixard.images.download.incoming import arrive
+from blixard.images.download.dedup import ChunkIndex, reuse_local_chunks
+from blixard.images.download.incoming import open_incoming
 from blixard.images.formats.manifest import CHUNK_BYTES, Manifest, chunk_digest
 from blixard.images.store import ImageStore
 
@@ -39,9 +39,9 @@ async def test_chunks_come_from_other_images(store: ImageStore, tmp_path: Path) 
     little = await stored(store, C + TAIL)
     most = await stored(store, A + B + bytes(CHUNK_BYTES))
     new = B + D + A + bytes(CHUNK_BYTES) + A + TAIL
-    arriving = arrive(store.root, await manifest_elsewhere(tmp_path / "other", new))
+    arriving = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", new))
     grown = []
-    alike = reuse(store.root, arriving, lambda: grown.append(arriving.reused_bytes))
+    alike = reuse_local_chunks(store.root, arriving, lambda: grown.append(arriving.reused_bytes))
     assert alike == (most.sha256, little.sha256)
     assert arriving.reused_bytes == grown[-1] == 3 * CHUNK_BYTES + len(TAIL)
     assert grown == sorted(grown) and len(grown) == 4
@@ -58,7 +58,7 @@ def test_what_both_have_many_times_is_found_once() -> None:
     image = Manifest(
         sha256="0" * 64, size_bytes=900 * CHUNK_BYTES, chunk_bytes=CHUNK_BYTES, digests=ones * 900
     )
-    assert sorted(Chunks(image).found_in(image)) == [(index, 0) for index in range(900)]
+    assert sorted(ChunkIndex(image).find_in_image(image)) == [(index, 0) for index in range(900)]
 
 
 async def test_a_rotten_source_is_as_good_as_none(store: ImageStore, tmp_path: Path) -> None:
@@ -67,8 +67,8 @@ async def test_a_rotten_source_is_as_good_as_none(store: ImageStore, tmp_path: P
     path.chmod(0o600)
     with path.open("r+b") as file:
         file.write(b"rot")
-    arriving = arrive(store.root, await manifest_elsewhere(tmp_path / "other", A + B + C))
-    reuse(store.root, arriving)
+    arriving = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", A + B + C))
+    reuse_local_chunks(store.root, arriving)
     assert arriving.reused_bytes == CHUNK_BYTES
     assert list(arriving.missing()) == [0, 2]
     arriving.discard()
@@ -82,9 +82,9 @@ async def test_what_progress_raises_ends_the_copying(store: ImageStore, tmp_path
         raise Cancelled
 
     await stored(store, A + B + C)
-    arriving = arrive(store.root, await manifest_elsewhere(tmp_path / "other", A + B))
+    arriving = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", A + B))
     with pytest.raises(Cancelled):
-        reuse(store.root, arriving, cancel)
+        reuse_local_chunks(store.root, arriving, cancel)
     assert arriving.missing().count() == 1
     arriving.discard()
 
@@ -115,9 +115,9 @@ async def test_blocks_are_shared_where_that_is_possible(sharing_disk: Path, tmp_
     await store.open()
     content = os.urandom(64 << 20)
     await stored(store, content)
-    arriving = arrive(store.root, await manifest_elsewhere(tmp_path / "other", content + TAIL))
+    arriving = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", content + TAIL))
     before = os.statvfs(sharing_disk)
-    reuse(store.root, arriving)
+    reuse_local_chunks(store.root, arriving)
     os.fsync(arriving.fileno())
     after = os.statvfs(sharing_disk)
     assert (before.f_bfree - after.f_bfree) * after.f_frsize < 8 << 20

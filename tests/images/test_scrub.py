@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from blixard.images import scrub as module
-from blixard.images.blobs.verify import Rehash
-from blixard.images.scrub import Scrub
+from blixard.images.blobs.verify import FileHasher
+from blixard.images.scrub import ImageScrubber
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from tests.images.test_verifying import rot
@@ -60,7 +60,7 @@ class Told:
 @asynccontextmanager
 async def scrubbing(store: ImageStore, told: Told, **options) -> AsyncIterator[None]:
     given = {"interval_seconds": DAY, "bytes_per_second": 1 << 30, "report": told} | options
-    work = asyncio.get_running_loop().create_task(Scrub(store, **given).run())
+    work = asyncio.get_running_loop().create_task(ImageScrubber(store, **given).run())
     try:
         yield
         assert not work.done()
@@ -80,8 +80,8 @@ async def test_what_is_due_is_read_and_damage_is_marked(store: ImageStore) -> No
     async with scrubbing(store, told, observe=read.append):
         await told.times(3)
     assert sum(read) == 12 * MIB, "the young one is not read"
-    assert await store.is_sound(good) and await store.is_sound(young)
-    assert not await store.is_sound(bad)
+    assert await store.is_intact(good) and await store.is_intact(young)
+    assert not await store.is_intact(bad)
     times = await store.last_verified()
     assert all(at > time.time() - 600 for at in times.values())
 
@@ -124,7 +124,7 @@ async def test_an_image_repaired_by_the_disk_is_whole_again(store: ImageStore) -
     told = Told()
     async with scrubbing(store, told):
         await told.times(2)
-    assert await store.is_sound(sha256)
+    assert await store.is_intact(sha256)
 
 
 async def test_one_that_cannot_be_read_is_left_for_later(
@@ -136,7 +136,7 @@ async def test_one_that_cannot_be_read_is_left_for_later(
     verify = store.verify
     tried: list[str] = []
 
-    async def failing(sha256: str, **options: Callable[[Rehash], Awaitable[bool]]) -> str:
+    async def failing(sha256: str, **options: Callable[[FileHasher], Awaitable[bool]]) -> str:
         tried.append(sha256)
         if sha256 == broken:
             raise BlixardError(Code.INTERNAL, "cannot make the mark")
@@ -197,7 +197,7 @@ async def test_its_reads_wait_for_everybody_elses() -> None:
     import ctypes
     import platform
 
-    from blixard.aiokit.own_thread import OwnThread
+    from blixard.aiokit.own_thread import DedicatedThread
 
     numbers = {"x86_64": 252, "aarch64": 31}
     if platform.machine() not in numbers:
@@ -207,8 +207,8 @@ async def test_its_reads_wait_for_everybody_elses() -> None:
     def ask() -> int:
         return int(libc.syscall(ctypes.c_long(numbers[platform.machine()]), 1, 0))
 
-    thread = OwnThread("scrub", lambda: None)
-    await thread.run(module._be_idle)
+    thread = DedicatedThread("scrub", lambda: None)
+    await thread.run(module._set_idle_io_priority)
     assert await thread.run(ask) >> 13 == 3
     thread.close()
     assert ask() >> 13 != 3

@@ -15,7 +15,7 @@ def due(
     verified: dict[str, float], now: float = 1e9, **postponed: float
 ) -> tuple[str, float] | None:
     found = next_due(verified, now=now, interval_seconds=WEEK, postponed=postponed)
-    return None if found is None else (found.sha256, found.at)
+    return None if found is None else (found.sha256, found.due_at)
 
 
 def test_the_one_longest_unread_comes_first() -> None:

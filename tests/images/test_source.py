@@ -20,7 +20,7 @@ Resolver = Callable[[int, PurePosixPath], int]
 def _openat2_works() -> bool:
     root = os.open("/", os.O_PATH)
     try:
-        os.close(source.name_by_openat2(root, PurePosixPath("proc")))
+        os.close(source.open_path_with_openat2(root, PurePosixPath("proc")))
     except OSError as error:
         return error.errno not in (errno.ENOSYS, errno.EPERM)
     finally:
@@ -39,13 +39,13 @@ def resolver(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) ->
         def no_walk(root_fd: int, relative: PurePosixPath) -> int:
             raise AssertionError("openat2 works, yet the path is walked")
 
-        monkeypatch.setattr(source, "name_by_walk", no_walk)
+        monkeypatch.setattr(source, "open_path_by_walking", no_walk)
     else:
 
         def no_such_call(root_fd: int, relative: PurePosixPath) -> int:
             raise OSError(errno.ENOSYS, "no openat2")
 
-        monkeypatch.setattr(source, "name_by_openat2", no_such_call)
+        monkeypatch.setattr(source, "open_path_with_openat2", no_such_call)
     return name
 
 

@@ -22,7 +22,7 @@ def test_others_pending_bytes_are_not_free() -> None:
     ledger.release(first)
     ledger.release(first)
     ledger.extend(second, 30, free_bytes=70, used_bytes=0)
-    assert second.promised_bytes == 70
+    assert second.reserved_bytes == 70
 
 
 def test_the_limit_counts_images_and_promises() -> None:
@@ -32,7 +32,7 @@ def test_the_limit_counts_images_and_promises() -> None:
     first.written_bytes = 30  # still partial: not among the used bytes
     with pytest.raises(BlixardError, match="may take 100 bytes: 21 bytes needed, 20 bytes left"):
         ledger.extend(second, 21, free_bytes=1000, used_bytes=50)
-    assert second.promised_bytes == 0
+    assert second.reserved_bytes == 0
     ledger.extend(second, 20, free_bytes=1000, used_bytes=50)
 
 
@@ -40,6 +40,6 @@ def test_a_wish_takes_what_is_left_and_no_more() -> None:
     ledger = SpaceLedger(ROOT, 100)
     grown = Reservation()
     ledger.extend(grown, 5, wanted_bytes=64, free_bytes=1000, used_bytes=0)
-    assert grown.promised_bytes == 64
+    assert grown.reserved_bytes == 64
     ledger.extend(grown, 5, wanted_bytes=64, free_bytes=1000, used_bytes=0)
-    assert grown.promised_bytes == 100
+    assert grown.reserved_bytes == 100

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from blixard.images.blobs.verify import SLICE_BYTES, Rehash
+from blixard.images.blobs.verify import SLICE_BYTES, FileHasher
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from tests.support.descriptors import open_files
@@ -65,7 +65,7 @@ async def test_progress_and_every_byte_over_several_slices(tmp_path: Path) -> No
     path.write_bytes(content)
     fd = os.open(path, os.O_RDONLY)
     try:
-        work = Rehash(fd)
+        work = FileHasher(fd)
         seen = []
         while work.step():
             seen.append(work.done_bytes)
@@ -148,9 +148,9 @@ async def test_a_file_replaced_meanwhile_is_not_blamed(
 ) -> None:
     path = await put(store)
     rot(path)
-    step = Rehash.step
+    step = FileHasher.step
 
-    def replaced_after(self: Rehash) -> bool:
+    def replaced_after(self: FileHasher) -> bool:
         more = step(self)
         if not more:
             fresh = path.with_name("fresh")
@@ -158,7 +158,7 @@ async def test_a_file_replaced_meanwhile_is_not_blamed(
             fresh.replace(path)
         return more
 
-    monkeypatch.setattr(Rehash, "step", replaced_after)
+    monkeypatch.setattr(FileHasher, "step", replaced_after)
     assert await store.verify(SHA)
     assert await held(store) == path
 

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.formats.containers import Form
+from blixard.images.formats.containers import SourceFormat
 from blixard.images.unpacker import xz
-from blixard.images.unpacker.decompressing import PIECE_BYTES, decompress_file, decompressed
+from blixard.images.unpacker.decompressing import PIECE_BYTES, decompress_file, decompress_streams
 from blixard.model.errors import BlixardError
 
 CONTENT = (random.Random(1).randbytes(5000) + bytes(95_000)) * 25
@@ -39,7 +39,7 @@ def content(data: bytes) -> bytes:
     with tempfile.TemporaryFile() as file:
         file.write(data)
         file.seek(0)
-        return b"".join(decompress_file(Form.XZ, file))
+        return b"".join(decompress_file(SourceFormat.XZ, file))
 
 
 @pytest.mark.usefixtures("_decoder")
@@ -48,7 +48,7 @@ def test_streams_of_many_blocks_one_and_none(blocks: bytes) -> None:
     data = blocks + bytes(8) + lzma.compress(whole_pieces, preset=0) + lzma.compress(b"") + blocks
     small_pieces = (data[at : at + 61] for at in range(0, len(data), 61))
     assert content(data) == CONTENT + whole_pieces + CONTENT
-    assert b"".join(decompressed(Form.XZ, small_pieces)) == CONTENT + whole_pieces + CONTENT
+    assert b"".join(decompress_streams(SourceFormat.XZ, small_pieces)) == CONTENT + whole_pieces + CONTENT
 
 
 @pytest.mark.usefixtures("_decoder")

@@ -50,122 +50,122 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCluster]:
     try:
         lab("up", "--hosts", "4")
         for name in (*MEMBERS, STRANGER):
-            lab.on(name, NEW_CONFIG)
+            lab.run_on(name, NEW_CONFIG)
         yield LabCluster(lab, MEMBERS, tmp_path_factory.mktemp("ca"))
         for name in MEMBERS:
-            print(lab.on(name, "journalctl -q --no-pager -o cat -n 200 -u blixardd"))
+            print(lab.run_on(name, "journalctl -q --no-pager -o cat -n 200 -u blixardd"))
     finally:
         lab("down")
 
 
 def test_tokens_that_are_no_good_let_nobody_in(cluster: LabCluster) -> None:
     lab = cluster.lab
-    short = cluster.invitation("--ttl", "1s")
-    good, revoked = cluster.invitation("--role", "learner"), cluster.invitation()
+    short = cluster.create_enrolment_token("--ttl", "1s")
+    good, revoked = cluster.create_enrolment_token("--role", "learner"), cluster.create_enrolment_token()
     secret = enrolment.parse(revoked).secret
-    lab.on(MEMBERS[0], f"blixard cluster token revoke --yes {enrolment.parse(revoked).id}")
+    lab.run_on(MEMBERS[0], f"blixard cluster token revoke --yes {enrolment.parse(revoked).id}")
     wrong = good.replace(enrolment.parse(good).secret, secret)
     time.sleep(1.5)  # as long as the first one is good, and more
     for token, why in ((wrong, "is unknown"), (revoked, "was revoked"), (short, "has expired")):
         assert why in attempt_to_join(lab, STRANGER, token, MEMBERS[1])
     assert not attempt_to_join(lab, STRANGER, good, MEMBERS[1])
-    lab.on(MEMBERS[0], f"blixard cluster remove {STRANGER} --yes")
+    lab.run_on(MEMBERS[0], f"blixard cluster remove {STRANGER} --yes")
     assert "is used up" in attempt_to_join(lab, STRANGER, good, MEMBERS[1])
     assert [one["name"] for one in cluster.members(MEMBERS[0])] == list(MEMBERS)
 
 
 async def test_the_leader_loses_its_power_under_load(cluster: LabCluster) -> None:
     async with cluster.load() as load:
-        await load.goes_on()
+        await load.wait_for_rounds()
         leader = await to_thread(cluster.leader)
         await to_thread(cluster.lab, "kill", leader)
-        await load.goes_on()
+        await load.wait_for_rounds()
         await to_thread(cluster.lab, "start", leader)
-        await to_thread(cluster.settle)
-        await load.goes_on()
+        await to_thread(cluster.wait_converged)
+        await load.wait_for_rounds()
     await cluster.check(load)
 
 
 async def test_a_rolling_restart_fails_no_call(cluster: LabCluster) -> None:
     async with cluster.load() as load:
         for name in MEMBERS:
-            await load.goes_on()
-            await to_thread(cluster.lab.on, name, "systemctl restart blixardd")
-            await to_thread(cluster.settle)
-        await load.goes_on()
+            await load.wait_for_rounds()
+            await to_thread(cluster.lab.run_on, name, "systemctl restart blixardd")
+            await to_thread(cluster.wait_converged)
+        await load.wait_for_rounds()
     await cluster.check(load)
 
 
 async def test_a_member_is_cut_off_for_longer_than_the_log_is_kept(cluster: LabCluster) -> None:
     lab, leader = cluster.lab, await to_thread(cluster.leader)
     away = next(name for name in MEMBERS if name != leader)
-    before = int(await to_thread(lab.on, away, SNAPSHOTS_TAKEN_OVER))
+    before = int(await to_thread(lab.run_on, away, SNAPSHOTS_TAKEN_OVER))
     async with cluster.load() as load:
         await to_thread(lab, "cut", away)
-        load.asked.remove(away)
-        await load.goes_on(rounds=2 * SNAPSHOT_ENTRIES)
+        load.targets.remove(away)
+        await load.wait_for_rounds(rounds=2 * SNAPSHOT_ENTRIES)
         await to_thread(lab, "heal")
-        await to_thread(cluster.settle)
-        load.asked.append(away)
-        await load.goes_on()
-    assert int(await to_thread(lab.on, away, SNAPSHOTS_TAKEN_OVER)) > before
+        await to_thread(cluster.wait_converged)
+        load.targets.append(away)
+        await load.wait_for_rounds()
+    assert int(await to_thread(lab.run_on, away, SNAPSHOTS_TAKEN_OVER)) > before
     await cluster.check(load)
 
 
 async def test_the_leaders_disk_is_full(cluster: LabCluster) -> None:
     lab, full = cluster.lab, await to_thread(cluster.leader)
     other = next(name for name in MEMBERS if name != full)
-    await to_thread(lab.on, full, ON_A_SMALL_DISK)
-    await to_thread(cluster.settle)
-    await to_thread(lab.on, other, f"blixard cluster transfer {full}")
+    await to_thread(lab.run_on, full, ON_A_SMALL_DISK)
+    await to_thread(cluster.wait_converged)
+    await to_thread(lab.run_on, other, f"blixard cluster transfer {full}")
     async with cluster.load() as load:
-        await load.goes_on()
-        await to_thread(lab.on, full, f"cat /dev/zero >{DATA}/filler || true")
+        await load.wait_for_rounds()
+        await to_thread(lab.run_on, full, f"cat /dev/zero >{DATA}/filler || true")
         # Its log has room ahead, for some thousand entries.
         while await to_thread(cluster.leader, other) in ("", full):
-            await load.goes_on(rounds=SNAPSHOT_ENTRIES)
-        await load.goes_on()
-        await to_thread(lab.on, full, f"rm {DATA}/filler")
-        await to_thread(cluster.settle)
-        await load.goes_on()
+            await load.wait_for_rounds(rounds=SNAPSHOT_ENTRIES)
+        await load.wait_for_rounds()
+        await to_thread(lab.run_on, full, f"rm {DATA}/filler")
+        await to_thread(cluster.wait_converged)
+        await load.wait_for_rounds()
     await cluster.check(load)
-    await to_thread(lab.on, full, ON_THE_OLD_DISK)
-    await to_thread(cluster.settle)
+    await to_thread(lab.run_on, full, ON_THE_OLD_DISK)
+    await to_thread(cluster.wait_converged)
 
 
 async def test_a_member_that_was_wiped_joins_again(cluster: LabCluster) -> None:
     lab, wiped = cluster.lab, MEMBERS[-1]
     async with cluster.load() as load:
-        await load.goes_on()
-        await to_thread(lab.on, wiped, f"systemctl stop blixardd && rm -r {DATA}/*")
-        load.asked.remove(wiped)
-        await to_thread(lab.on, MEMBERS[0], f"blixard cluster remove {wiped} --yes --data-lost")
-        await to_thread(lab.on, wiped, "systemctl start blixardd")
+        await load.wait_for_rounds()
+        await to_thread(lab.run_on, wiped, f"systemctl stop blixardd && rm -r {DATA}/*")
+        load.targets.remove(wiped)
+        await to_thread(lab.run_on, MEMBERS[0], f"blixard cluster remove {wiped} --yes --data-lost")
+        await to_thread(lab.run_on, wiped, "systemctl start blixardd")
         await to_thread(cluster.join, wiped)
-        await to_thread(cluster.settle)
-        load.asked.append(wiped)
-        await load.goes_on()
+        await to_thread(cluster.wait_converged)
+        load.targets.append(wiped)
+        await load.wait_for_rounds()
     await cluster.check(load)
 
 
 async def test_a_removed_member_is_refused_until_it_joins_again(cluster: LabCluster) -> None:
     lab, gone = cluster.lab, MEMBERS[-1]
-    await to_thread(lab.on, MEMBERS[0], f"blixard cluster transfer {MEMBERS[0]}")
+    await to_thread(lab.run_on, MEMBERS[0], f"blixard cluster transfer {MEMBERS[0]}")
     async with cluster.load() as load:
         await to_thread(lab, "cut", gone)  # so it does not hear of its removal
-        load.asked.remove(gone)
-        await to_thread(lab.on, MEMBERS[0], f"blixard cluster remove {gone} --yes")
+        load.targets.remove(gone)
+        await to_thread(lab.run_on, MEMBERS[0], f"blixard cluster remove {gone} --yes")
         leader = await to_thread(cluster.leader)
-        refusals = partial(lab.on, gone, REFUSALS.format(name=gone))
+        refusals = partial(lab.run_on, gone, REFUSALS.format(name=gone))
         before = await to_thread(refusals)
         await to_thread(lab, "heal")
         await to_thread(wait_until, lambda: refusals() != before)
-        late = await to_thread(lab.attempt, "ssh", gone, "timeout 20 blixard token list")
+        late = await to_thread(lab.try_run, "ssh", gone, "timeout 20 blixard token list")
         assert late.returncode, "it answers from a state of old"
-        await load.goes_on()
+        await load.wait_for_rounds()
         assert await to_thread(cluster.leader) == leader
         await to_thread(cluster.join, gone)
-        await to_thread(cluster.settle)
-        load.asked.append(gone)
-        await load.goes_on()
+        await to_thread(cluster.wait_converged)
+        load.targets.append(gone)
+        await load.wait_for_rounds()
     await cluster.check(load)

@@ -31,7 +31,7 @@ def demo(*words: str) -> str:
 
 def moves(lab: Lab, host: str) -> list[tuple[str, str]]:
     """Where VMs went, as a host knows it, and whether they arrived."""
-    found = json.loads(lab.on(host, "blixard operation list -o json"))
+    found = json.loads(lab.run_on(host, "blixard operation list -o json"))
     return [(one["target"], one["state"]) for one in found]
 
 

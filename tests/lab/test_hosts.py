@@ -59,7 +59,7 @@ def wait_until(true: Callable[[], object]) -> None:
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    """Debian 13 and Debian 12, made by an `up` after another one that was killed in the middle."""
+    """Debian 13 and Debian 12, made by an `create_and_start` after another one that was killed in the middle."""
     made = Lab("pytest")
     made("down")
     mixed = ("up", "--hosts", "2", "--release", "trixie,bookworm")
@@ -80,7 +80,7 @@ def lab() -> Iterator[Lab]:
 
 def cluster_of(lab: Lab, host: str) -> dict[str, Any]:
     """The cluster as this host's node tells it."""
-    found: dict[str, Any] = json.loads(lab.on(host, "blixard status -o json"))["cluster"]
+    found: dict[str, Any] = json.loads(lab.run_on(host, "blixard status -o json"))["cluster"]
     return found
 
 
@@ -93,32 +93,32 @@ def test_each_host_runs_its_own_node(lab: Lab) -> None:
 
 def test_each_host_has_its_own_debian(lab: Lab) -> None:
     ask = ". /etc/os-release && echo $VERSION_CODENAME"
-    found = [lab.on(host, ask) for host in ("node1", "node2")]
+    found = [lab.run_on(host, ask) for host in ("node1", "node2")]
     assert found == ["trixie", "bookworm"]
     assert [line.split()[-1] for line in lab.status().values()] == found
-    refused = lab.attempt("up", "--release", "bookworm")
+    refused = lab.try_run("up", "--release", "bookworm")
     assert "node1 runs trixie, and its release cannot be changed" in refused.stderr
 
 
 def test_up_again_changes_nothing(lab: Lab) -> None:
     ask = "systemctl show -P ActiveEnterTimestampMonotonic blixardd ssh systemd-networkd"
-    before = lab.on("node1", ask)
+    before = lab.run_on("node1", ask)
     lab("up")
-    assert lab.on("node1", ask) == before
+    assert lab.run_on("node1", ask) == before
 
 
 def test_a_guest_is_on_again_after_a_power_loss(lab: Lab) -> None:
     """By the daemon in its unit's sandbox, and past libvirt's hook."""
     sector = b64encode(boot_sector(heeds_power_button=True)).decode()
-    lab.on("node1", f"echo {sector} | base64 -d >disk.raw && truncate -s 4M disk.raw")
-    lab.on("node1", "blixard image import disk.raw --name disk --version 1")
-    lab.on("node1", "blixard vm create web --image disk:1 --memory 32MiB")
+    lab.run_on("node1", f"echo {sector} | base64 -d >disk.raw && truncate -s 4M disk.raw")
+    lab.run_on("node1", "blixard image import disk.raw --name disk --version 1")
+    lab.run_on("node1", "blixard vm create web --image disk:1 --memory 32MiB")
     lab("kill", "node1")
     lab("start", "node1")
-    lab.on("node1", "blixard vm wait web")
-    assert lab.on("node1", "virsh -q domstate web") == "running"
-    lab.on("node1", "blixard vm delete web --force --yes")
-    lab.on("node1", "blixard image delete disk:1 --yes")
+    lab.run_on("node1", "blixard vm wait web")
+    assert lab.run_on("node1", "virsh -q domstate web") == "running"
+    lab.run_on("node1", "blixard vm delete web --force --yes")
+    lab.run_on("node1", "blixard image delete disk:1 --yes")
 
 
 def ansible(lab: Lab, *words: str) -> str:
@@ -142,11 +142,11 @@ def test_ansible_reaches_them(lab: Lab) -> None:
 def test_ansible_takes_no_host_for_one_of_another_lab(lab: Lab) -> None:
     """It keeps connections open for a minute, and each lab has a node1."""
     ask = ("-a", "cat /etc/machine-id")
-    assert lab.on("node1", "cat /etc/machine-id") in ansible(lab, *ask)
+    assert lab.run_on("node1", "cat /etc/machine-id") in ansible(lab, *ask)
     other = Lab("pytest-other")
     try:
         other("up", "--hosts", "1", "--release", "trixie")
-        assert other.on("node1", "cat /etc/machine-id") in ansible(other, *ask)
+        assert other.run_on("node1", "cat /etc/machine-id") in ansible(other, *ask)
     finally:
         other("down")
 
@@ -155,15 +155,15 @@ def test_a_cut_loses_packets_in_the_directions_it_names(lab: Lab) -> None:
     def reaches(sender: str, other: str) -> tuple[bool, bool]:
         """Whether a packet arrives, and whether its sender gets the answer."""
         count = "awk '/^Icmp:/ && n++ {print $10}' /proc/net/snmp"  # InEchos
-        before = lab.on(other, count)
-        answered = lab.attempt("ssh", sender, f"ping -c 1 -W 3 {other}").returncode == 0
-        return lab.on(other, count) != before, answered
+        before = lab.run_on(other, count)
+        answered = lab.try_run("ssh", sender, f"ping -c 1 -W 3 {other}").returncode == 0
+        return lab.run_on(other, count) != before, answered
 
     # Else one direction alone would not even find out the other's hardware address.
     for host, other in (("node1", "node2"), ("node2", "node1")):
-        card = lab.on(other, "cat /sys/class/net/host0/address")
-        address = lab.on(other, "hostname -I")
-        lab.on(host, f"ip neigh replace {address} lladdr {card} dev host0 nud permanent")
+        card = lab.run_on(other, "cat /sys/class/net/host0/address")
+        address = lab.run_on(other, "hostname -I")
+        lab.run_on(host, f"ip neigh replace {address} lladdr {card} dev host0 nud permanent")
     assert reaches("node1", "node2") == (True, True)
     lab("cut", "node1", "node2", "--one-way")
     assert reaches("node1", "node2") == (False, False)
@@ -177,7 +177,7 @@ def test_a_cut_loses_packets_in_the_directions_it_names(lab: Lab) -> None:
 
 
 def test_a_frozen_host_stands_still_until_it_is_thawed(lab: Lab) -> None:
-    lab.on("node2", "systemd-run sh -c 'while sleep 0.02; do date +%s%N >/var/tick; done'")
+    lab.run_on("node2", "systemd-run sh -c 'while sleep 0.02; do date +%s%N >/var/tick; done'")
     tick = lab.disk("node2") / "var" / "tick"
     wait_until(tick.exists)
     lab("freeze", "node2")
@@ -185,7 +185,7 @@ def test_a_frozen_host_stands_still_until_it_is_thawed(lab: Lab) -> None:
     seen = tick.read_text()
     time.sleep(1)
     assert tick.read_text() == seen
-    refused = lab.attempt("up")
+    refused = lab.try_run("up")
     assert "node2 is frozen" in refused.stderr
     lab("thaw", "node2")
     wait_until(lambda: tick.read_text() != seen)
@@ -200,13 +200,13 @@ time.sleep(3600)
 
 def test_a_killed_host_keeps_its_disk_and_tells_nobody(lab: Lab) -> None:
     before = cluster_of(lab, "node2")
-    lab.on("node2", "echo kept >/srv/file; sync")
-    lab.on("node1", f"systemd-run python3 -c '{HOLD}'")
+    lab.run_on("node2", "echo kept >/srv/file; sync")
+    lab.run_on("node1", f"systemd-run python3 -c '{HOLD}'")
     connections = "ss -Htn state established dst $(getent hosts node2 | cut -d' ' -f1)"
-    wait_until(lambda: lab.on("node1", connections))
+    wait_until(lambda: lab.run_on("node1", connections))
     lab("kill", "node2")
     assert "off" in lab.status()["node2"]
-    assert lab.on("node1", connections)
+    assert lab.run_on("node1", connections)
     lab("start", "node2")
-    assert lab.on("node2", "cat /srv/file") == "kept"
+    assert lab.run_on("node2", "cat /srv/file") == "kept"
     assert cluster_of(lab, "node2")["cluster_id"] == before["cluster_id"]

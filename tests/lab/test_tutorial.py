@@ -92,7 +92,7 @@ def home(lab: Lab) -> Iterator[Path]:
 
 
 def boot_ids(lab: Lab) -> set[str]:
-    return {lab.on(host, f"cat {BOOT_ID}") for host in ("node1", "node2", "node3")}
+    return {lab.run_on(host, f"cat {BOOT_ID}") for host in ("node1", "node2", "node3")}
 
 
 def test_every_command_runs(lab: Lab, home: Path) -> None:
@@ -129,12 +129,12 @@ def test_every_command_runs(lab: Lab, home: Path) -> None:
     assert len(set(guest_boots)) == 1, "the guest kept running"
     assert not first_boots & boot_ids(lab), "every host rebooted"
 
-    listed = json.loads(lab.on("node1", "blixard vm list --output json"))
+    listed = json.loads(lab.run_on("node1", "blixard vm list --output json"))
     vms = {vm["spec"]["name"]: vm for vm in listed}
     states = {name: vm["status"]["state"] for name, vm in vms.items()}
     assert states == {"web1": "running", "web1-restored": "stopped", "acme1": "running"}
     assert vms["web1"]["spec"]["protect"]["copies"] == 1
-    assert "nightly" in lab.on("node1", "blixard vm backup schedule list")
+    assert "nightly" in lab.run_on("node1", "blixard vm backup schedule list")
 
     assert "quota" in done.stdout.partition("blixard vm create acme2")[2].partition("+ echo")[0]
     team_list = done.stdout.rpartition("blixard vm list")[2].partition("blixard quota list")[0]

@@ -24,7 +24,7 @@ from tests.linearizable.objects import Calls, EngineCluster
 from tests.linearizable.rounds import Verdict, play
 from tests.linearizable.subject import Subject
 from tests.linearizable.vms import Vms, prepare
-from tests.support.breakable import Breakable
+from tests.support.breakable import FaultableCluster
 from tests.support.cluster import Cluster
 from tests.support.daemon import scratch_directory
 
@@ -42,7 +42,7 @@ async def _rounds(options: argparse.Namespace) -> int:
     async with AsyncExitStack() as stack:
         root = stack.enter_context(scratch_directory())
         subject: Callable[[Sequence[str]], Subject]
-        cluster: Breakable
+        cluster: FaultableCluster
         if options.engine:
             engines = await stack.enter_async_context(EngineCluster(root, size=options.members))
             cluster, subject = engines, partial(Calls, engines.addresses)

@@ -6,9 +6,9 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterator
 
-from tests.support.breakable import Breakable
+from tests.support.breakable import FaultableCluster
 
-Fault = Callable[[Breakable, random.Random], Awaitable[str]]
+Fault = Callable[[FaultableCluster, random.Random], Awaitable[str]]
 
 SHORTEST, LONGEST = 0.2, 3.0
 """Seconds between two faults: some are over before anybody has noticed, some cost the lead."""
@@ -17,32 +17,32 @@ TWICE = 0.3
 """How often a second fault comes before the first one is repaired."""
 
 
-async def kill(cluster: Breakable, rng: random.Random) -> str:
+async def kill(cluster: FaultableCluster, rng: random.Random) -> str:
     """kill -9 of one member."""
     name = rng.choice(cluster.names)
     await cluster.kill(name)
     return f"kill {name}"
 
 
-async def kill_leader(cluster: Breakable, rng: random.Random) -> str:
+async def kill_leader(cluster: FaultableCluster, rng: random.Random) -> str:
     """kill -9 of the one that matters most."""
     return await _to_leader(cluster, "kill", cluster.kill)
 
 
-async def kill_all(cluster: Breakable, rng: random.Random) -> str:
+async def kill_all(cluster: FaultableCluster, rng: random.Random) -> str:
     """As when the power fails, but that what was written stays."""
     await asyncio.gather(*map(cluster.kill, cluster.names))
     return "kill all"
 
 
-async def freeze(cluster: Breakable, rng: random.Random) -> str:
+async def freeze(cluster: FaultableCluster, rng: random.Random) -> str:
     """SIGSTOP: the member wakes up later, and takes it for no time at all."""
     name = rng.choice(cluster.names)
     cluster.freeze(name)
     return f"freeze {name}"
 
 
-async def freeze_leader(cluster: Breakable, rng: random.Random) -> str:
+async def freeze_leader(cluster: FaultableCluster, rng: random.Random) -> str:
     """The one that believes to lead when it wakes up."""
 
     async def stop(name: str) -> None:
@@ -51,14 +51,14 @@ async def freeze_leader(cluster: Breakable, rng: random.Random) -> str:
     return await _to_leader(cluster, "freeze", stop)
 
 
-async def isolate(cluster: Breakable, rng: random.Random) -> str:
+async def isolate(cluster: FaultableCluster, rng: random.Random) -> str:
     """One member against the rest."""
     name = rng.choice(cluster.names)
     cluster.network.split([name], [other for other in cluster.names if other != name])
     return f"isolate {name}"
 
 
-async def isolate_leader(cluster: Breakable, rng: random.Random) -> str:
+async def isolate_leader(cluster: FaultableCluster, rng: random.Random) -> str:
     """It goes on believing to lead for a while, and clients still reach it."""
 
     async def cut(name: str) -> None:
@@ -67,20 +67,20 @@ async def isolate_leader(cluster: Breakable, rng: random.Random) -> str:
     return await _to_leader(cluster, "isolate", cut)
 
 
-async def cut_one_way(cluster: Breakable, rng: random.Random) -> str:
+async def cut_one_way(cluster: FaultableCluster, rng: random.Random) -> str:
     """One member is no longer heard by another one, but hears it."""
     sender, receiver = rng.sample(cluster.names, 2)
     cluster.network.cut(sender, receiver)
     return f"cut {sender} -> {receiver}"
 
 
-async def repair(cluster: Breakable, rng: random.Random) -> str:
+async def repair(cluster: FaultableCluster, rng: random.Random) -> str:
     """Everybody runs and hears the others, but nobody waits until they have caught up."""
-    await cluster.repair()
+    await cluster.clear_faults()
     return "repair"
 
 
-async def _to_leader(cluster: Breakable, what: str, do: Callable[[str], Awaitable[None]]) -> str:
+async def _to_leader(cluster: FaultableCluster, what: str, do: Callable[[str], Awaitable[None]]) -> str:
     try:
         async with asyncio.timeout(1):
             name = await cluster.leader()

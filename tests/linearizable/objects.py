@@ -16,7 +16,7 @@ from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.options import Options
 from blixard.model.errors import BlixardError, Code
 from tests.linearizable.subject import ATTEMPT_SECONDS
-from tests.support.breakable import Breakable
+from tests.support.breakable import FaultableCluster
 from tests.support.engines import Engines
 from tests.support.linearizability import UNKNOWN, Model, State
 from tests.support.models import Add, Read, Register, Swap, Write
@@ -105,7 +105,7 @@ class Objects(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
 
     async def _standing(self, _: bytes, __: Any) -> bytes:
         """Who leads, and up to where every member is known to have the log."""
-        standing, following = self.engine.standing(), self.engine.following()
+        standing, following = self.engine.status(), self.engine.member_progress()
         matched = min((one.matched for one in following.values()), default=0)
         return msgspec.msgpack.encode((standing.leader, standing.commit, matched))
 
@@ -179,7 +179,7 @@ def _channel(address: str) -> Any:
     return grpc.aio.insecure_channel(address, options=options)
 
 
-class EngineCluster(Breakable):
+class EngineCluster(FaultableCluster):
     """Engines that a test breaks, as tests.support.cluster.Cluster; an async context manager."""
 
     def __init__(self, root: Path, *, size: int = 3, service: type[Objects] = Objects) -> None:
@@ -200,7 +200,7 @@ class EngineCluster(Breakable):
             stack.callback(self._engines.close)
             for name, number in self._numbers.items():
                 self._engines.dial[number] = self.network.address(name)
-            await self.mend()
+            await self.recover()
             self._stack = stack.pop_all()
         return self
 
@@ -217,12 +217,12 @@ class EngineCluster(Breakable):
         running = self._engines.pids
         return {name: running[one] for name, one in self._numbers.items() if one in running}
 
-    async def end(self, name: str) -> None:
+    async def kill_process(self, name: str) -> None:
         """See Breakable."""
         await asyncio.to_thread(self._engines.kill, self._numbers[name])
 
-    async def begin(self, name: str) -> None:
-        """See Breakable. Returns at once: clients and `settle` wait until it serves."""
+    async def start_member(self, name: str) -> None:
+        """See Breakable. Returns at once: clients and `wait_converged` wait until it serves."""
         self._engines.start(self._numbers[name])
 
     async def leader(self) -> str:
@@ -234,7 +234,7 @@ class EngineCluster(Breakable):
                     return name
             await asyncio.sleep(0.05)  # a member tells when it is asked
 
-    async def settle(self) -> None:
+    async def wait_converged(self) -> None:
         """See Breakable."""
         async with asyncio.timeout(PATIENCE_SECONDS):
             while True:
@@ -246,7 +246,7 @@ class EngineCluster(Breakable):
     async def _standing(self, name: str) -> tuple[int, int, int]:
         """Leader, commit index, and what all members have; zeros where it does not answer."""
         found = (0, 0, 0)
-        if self.runs(name) and name not in self.frozen:
+        if self.is_running(name) and name not in self.frozen:
             async with _channel(self.addresses[name]) as channel:
                 with suppress(grpc.aio.AioRpcError):
                     reply = await channel.unary_unary(STANDING)(b"", timeout=ATTEMPT_SECONDS)

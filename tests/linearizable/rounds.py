@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from tests.linearizable.clients import Client, History
 from tests.linearizable.faults import LONGEST, SHORTEST, Fault, drawn
 from tests.linearizable.subject import Subject
-from tests.support.breakable import Breakable
+from tests.support.breakable import FaultableCluster
 from tests.support.linearizability import UNKNOWN, check
 
 KEYS = 4
@@ -39,7 +39,7 @@ class Verdict:
 
 
 async def play(
-    cluster: Breakable,
+    cluster: FaultableCluster,
     subject: Callable[[Sequence[str]], Subject],
     seed: int,
     seconds: float,
@@ -64,7 +64,7 @@ async def play(
             f"{home}-{kind}",
             subject(keys),
             [home, *(other for other in cluster.names if other != home)],
-            runs=cluster.runs,
+            runs=cluster.is_running,
             only_reads=kind == "reads",
             rng=random.Random(f"{seed} {home} {kind}"),
             history=history,
@@ -85,7 +85,7 @@ async def play(
                 happened.append(await fault(cluster, rng))
                 say(happened[-1])
             ending.set()
-            await cluster.mend()
+            await cluster.recover()
         for client in clients[:: len(CLIENTS)]:
             await client.look()
     finally:

@@ -14,7 +14,7 @@ from tests.linearizable.objects import Calls, EngineCluster, Objects
 from tests.linearizable.rounds import Verdict, play
 from tests.linearizable.subject import Subject
 from tests.linearizable.vms import Vms, prepare
-from tests.support.breakable import Breakable
+from tests.support.breakable import FaultableCluster
 from tests.support.cluster import Cluster
 from tests.support.daemon import scratch_directory
 
@@ -86,7 +86,7 @@ async def test_what_is_planted_in_daemons_is_found() -> None:
             await found(cluster, partial(Vms, cluster.endpoints))
 
 
-async def found(cluster: Breakable, subject: Callable[[Sequence[str]], Subject]) -> None:
+async def found(cluster: FaultableCluster, subject: Callable[[Sequence[str]], Subject]) -> None:
     """Play rounds until one is not linearizable."""
     for seed in range(ROUNDS_MAX):
         faults = cycle([isolate, repair])

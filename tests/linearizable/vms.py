@@ -24,7 +24,7 @@ from tests.support.models import (
     Get,
     ListAll,
     Refusal,
-    Seen,
+    VmView,
     Update,
     VmGroup,
 )
@@ -103,11 +103,11 @@ class Vms:
             await wire.close()
 
 
-def _seen(vm: Vm) -> Seen:
+def _seen(vm: Vm) -> VmView:
     if vm.status.state is VmState.DELETING:
-        return Seen(vm.spec.name, deleting=True)
+        return VmView(vm.spec.name, deleting=True)
     assert vm.spec.labels["mark"] == vm.spec.description, f"half of a change: {vm}"
-    return Seen(vm.spec.name, vm.spec.description, vm.revision)
+    return VmView(vm.spec.name, vm.spec.description, vm.revision)
 
 
 def _request(group: str, call: Hashable) -> Value:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from prometheus_client.parser import text_string_to_metric_families
 from rpds import HashTrieMap
 
-from blixard.daemon.telemetry.gauges import update_gauges
+from blixard.daemon.telemetry.gauges import update_state_gauges
 from blixard.model.operation import MigrationWay, OperationState, Progress
 from blixard.observability.metrics import Metrics
 from blixard.state.cluster import ClusterState
-from tests.support.moves import operation
+from tests.support.moves import migration_record
 
 
 def scraped(metrics: Metrics) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
@@ -54,15 +54,15 @@ def test_every_name_is_exposed_with_its_value() -> None:
 def test_each_move_is_counted_once_by_the_node_that_has_the_vm() -> None:
     done = {"created_at_ms": 1000, "since_ms": 13_300, "progress": Progress(downtime_ms=240)}
     live = {"way": MigrationWay.LIVE, "state": OperationState.COMPLETED, **done}
-    before, after = operation("1", "x", **live), operation("2", "x", **live)
-    failed = operation("3", "x", state=OperationState.FAILED)
-    under_way = operation("4", "x", state=OperationState.SWITCHING)
+    before, after = migration_record("1", "x", **live), migration_record("2", "x", **live)
+    failed = migration_record("3", "x", state=OperationState.FAILED)
+    under_way = migration_record("4", "x", state=OperationState.SWITCHING)
     seen = {}
     for node in ("n1", "n5"):
         metrics = Metrics(version="1", node=node)
         for known in ((before,), (before, after, failed, under_way), (after, failed)):
             state = ClusterState(operations=HashTrieMap({one.id: one for one in known}))
-            update_gauges(metrics, state, applied_index=1, here=node)
+            update_state_gauges(metrics, state, applied_index=1, local_node=node)
         seen[node] = scraped(metrics)
     assert seen["n5"][key("blixard_migrations_total", result="completed")] == 1
     assert seen["n5"][key("blixard_migration_seconds_sum")] == 12.3
@@ -74,9 +74,9 @@ def test_each_move_is_counted_once_by_the_node_that_has_the_vm() -> None:
 def test_overdue_migrations_are_counted_until_they_end() -> None:
     metrics = Metrics(version="1", node="n1")
     for reached, count in ((OperationState.SWITCHING, 1), (OperationState.FAILED, 0)):
-        overdue = operation("1", "x", state=reached, overdue="too slow")
-        state = ClusterState(operations=HashTrieMap({"1": overdue, "2": operation("2", "y")}))
-        update_gauges(metrics, state, applied_index=1, here="n1")
+        overdue = migration_record("1", "x", state=reached, overdue="too slow")
+        state = ClusterState(operations=HashTrieMap({"1": overdue, "2": migration_record("2", "y")}))
+        update_state_gauges(metrics, state, applied_index=1, local_node="n1")
         assert scraped(metrics)[key("blixard_migrations_overdue")] == count
 
 
@@ -86,12 +86,12 @@ def test_what_transports_carried_is_exposed_and_read_back() -> None:
         metrics.transports.calls.labels(transport, "status").inc(2)
     metrics.transports.errors.labels("iroh", "status").inc()
     metrics.transports.seconds.labels("grpc", "status").observe(0.5)
-    metrics.transports.connected("grpc")(True)
+    metrics.transports.connection_callback("grpc")(True)
     values, own = scraped(metrics), {"transport": "iroh", "group": "status"}
     assert values[key("blixard_transport_calls_total", **own)] == 2
     assert values[key("blixard_transport_errors_total", **own)] == 1
     assert values[key("blixard_transport_connections", transport="grpc")] == 1
-    figures = metrics.transports.figures()
+    figures = metrics.transports.samples()
     assert figures["iroh", "status"]["calls_total"] == 2
     assert figures["grpc", "status"]["answer_seconds_sum"] == 0.5
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.observability.redaction import HIDDEN, is_secret_key, redact, redact_item, redact_text
+from blixard.observability.redaction import REDACTED, is_secret_key, redact, redact_item, redact_text
 
 SECRET = "Zm9v-_bar" * 5
 TOKEN = f"blx_0123456789ab_{SECRET}"
@@ -21,9 +21,9 @@ TOKEN = f"blx_0123456789ab_{SECRET}"
     ],
 )
 def test_values_under_secret_keys_are_hidden(key: str) -> None:
-    assert redact_item(key, "hunter2") == HIDDEN
-    assert redact_item(key, {"a": "hunter2"}) == HIDDEN
-    assert redact({"outer": [{key: "hunter2"}]}) == {"outer": [{key: HIDDEN}]}
+    assert redact_item(key, "hunter2") == REDACTED
+    assert redact_item(key, {"a": "hunter2"}) == REDACTED
+    assert redact({"outer": [{key: "hunter2"}]}) == {"outer": [{key: REDACTED}]}
 
 
 @pytest.mark.parametrize("key", ["token_id", "name", "authorized", "key", "user", "data", "author"])
@@ -52,15 +52,15 @@ PLACES = st.recursive(
 def test_tokens_are_hidden_wherever_they_stand(value: object) -> None:
     shown = repr(redact(value))
     assert SECRET not in shown
-    assert f"blx_0123456789ab_{HIDDEN}" in shown
+    assert f"blx_0123456789ab_{REDACTED}" in shown
 
 
 def test_credentials_of_http_and_private_keys_are_hidden() -> None:
-    assert redact_text("Authorization: Bearer abc.def-1234") == f"Authorization: Bearer {HIDDEN}"
-    assert redact_text("basic dXNlcjpwYXNz!") == f"basic {HIDDEN}!"
+    assert redact_text("Authorization: Bearer abc.def-1234") == f"Authorization: Bearer {REDACTED}"
+    assert redact_text("basic dXNlcjpwYXNz!") == f"basic {REDACTED}!"
     pem = "-----BEGIN PRIVATE KEY-----\nMIGH\nAgEA\n-----END PRIVATE KEY-----"
-    assert redact_text(f"a {pem} b") == f"a {HIDDEN} b"
-    assert redact_text(f"a {pem[:40]}") == f"a {HIDDEN}"
+    assert redact_text(f"a {pem} b") == f"a {REDACTED} b"
+    assert redact_text(f"a {pem[:40]}") == f"a {REDACTED}"
 
 
 @given(st.one_of(st.integers(), st.booleans(), st.none(), st.text("abc xyz/:.", max_size=30)))

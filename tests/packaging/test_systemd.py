@@ -112,8 +112,8 @@ def test_the_units_capabilities_are_what_the_sandbox_needs(tmp_path: Path) -> No
 
 WATCHING = """
 import sys
-from blixard.hypervisor.libvirt.domain.process import is_halted
-assert is_halted(int(sys.argv[1]))
+from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
+assert is_stopped_by_signal(int(sys.argv[1]))
 """
 
 

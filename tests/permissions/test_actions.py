@@ -24,12 +24,12 @@ from blixard.model.foreign import ForeignDomain
 from blixard.model.image import Placing
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect, Kind
-from tests.support.archives import MANIFEST, whole
-from tests.support.node import InProcessNode, pieces
+from tests.support.archives import MANIFEST, valid_archive
+from tests.support.node import InProcessNode, iter_chunks
 
 CONTENT = b"boot" * 1024
 SHA256 = hashlib.sha256(CONTENT).hexdigest()
-ARCHIVE = whole(MANIFEST, CONTENT * 3)
+ARCHIVE = valid_archive(MANIFEST, CONTENT * 3)
 
 
 class Way(NamedTuple):
@@ -179,7 +179,7 @@ async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
     disk = tmp_path / "old.img"
     disk.write_bytes(CONTENT)
     old = ForeignDomain(name="old", uuid="u", vcpus=1, memory_mib=64, disk_path=str(disk))
-    node.backend.foreigners.append(old)
+    node.backend.foreign_domains.append(old)
     await node.upload(CONTENT)
     await node.upload(CONTENT * 2, version="2")
     for name in ("on", "off", "paused"):
@@ -208,7 +208,7 @@ async def carry_out(
     """Do it to the end; a VM that is imported comes in an archive."""
     if BY_KEY[method].kind is Kind.SERVER_STREAM:
         return [item async for item in node.stream(method, request, role=role)]
-    return [await node.call(method, request, role=role, body=pieces(ARCHIVE))]
+    return [await node.call(method, request, role=role, body=iter_chunks(ARCHIVE))]
 
 
 def _on(method: str) -> str:

@@ -26,8 +26,8 @@ from blixard.model.vm_backup import VmBackup
 from blixard.model.vm_recovery import DeleteOldDisk, OldDiskRecord
 from blixard.schema.methods import BY_KEY, METHODS, Method
 from blixard.security.policy import BY_ROLE, Permission
-from blixard.services.authz.actions import actions
-from blixard.services.base.resources import of
+from blixard.services.authz.actions import command_actions
+from blixard.services.base.resources import resource_of
 from blixard.transport.inproc import InprocTransport
 from tests.permissions.test_actions import set_policy
 from tests.permissions.test_table import decision, request_for
@@ -35,13 +35,13 @@ from tests.support.node import ROLES, InProcessNode
 from tests.support.vm_backups import (
     back_up,
     delete,
-    files_of,
+    store_files,
     init,
-    listed,
-    refusal,
+    list_backups,
+    expect_error,
     restore,
-    store_of,
-    verdicts,
+    store_path,
+    verify_backups,
 )
 
 NAME, OLD_NAME = "guarded", "before"
@@ -59,7 +59,7 @@ UNNAMED = {"ListVmImages", "ListImageTransfers", "WatchImageTransfers", "ListVmI
 
 
 class Scene(NamedTuple):
-    """A node whose VM `guarded` was backed up under an old name, before it got its label."""
+    """A node whose VM `halt_on_error` was backed up under an old name, before it got its label."""
 
     node: InProcessNode
     backup: VmBackup
@@ -201,7 +201,7 @@ async def test_a_forbid_applies_however_the_resource_is_named(scene: Scene, cond
         f"token:case-{number}": case.resource for number, case in enumerate(cases) if case.resource
     }
     assert node.vm(NAME) == before
-    assert len(files_of(store_of(node), "backups")) == 1
+    assert len(store_files(store_path(node), "backups")) == 1
 
 
 @pytest.mark.parametrize(
@@ -218,7 +218,7 @@ async def test_a_permit_applies_however_a_backup_is_named(
     node, backup = scene
     await set_policy(node, policy)
     for name in (NAME, OLD_NAME, ""):
-        assert await verdicts(node, name, backups=(backup.id,), role=role) == {backup.id: ""}
+        assert await verify_backups(node, name, backups=(backup.id,), role=role) == {backup.id: ""}
     assert (await delete(node, backup, role=role)).deleted == (backup.id,)
 
 
@@ -226,18 +226,18 @@ async def test_a_permit_with_an_exception_is_not_widened_by_an_id(scene: Scene) 
     node, backup = scene
     action = 'action in [Action::"VmService/DeleteVmBackups"]'
     await set_policy(node, f"permit (principal, {action}, resource) unless {{ {BY_LABEL} }};")
-    assert (await refusal(delete(node, backup, role=Role.VIEWER))).code is Code.PERMISSION_DENIED
+    assert (await expect_error(delete(node, backup, role=Role.VIEWER))).code is Code.PERMISSION_DENIED
     # A method that nothing permits is denied before the store is read.
-    error = await refusal(verdicts(node, backups=(backup.id,), store="tape", role=Role.VIEWER))
+    error = await expect_error(verify_backups(node, backups=(backup.id,), store="tape", role=Role.VIEWER))
     assert error.code is Code.PERMISSION_DENIED
 
 
 async def test_an_unreadable_backup_is_protected_too(scene: Scene) -> None:
     node, backup = scene
-    (manifest,) = files_of(store_of(node), "backups")
+    (manifest,) = store_files(store_path(node), "backups")
     manifest.write_bytes(b"damaged")
     await set_policy(node, f"forbid (principal, action, resource) when {{ {BY_LABEL} }};")
-    assert (await refusal(delete(node, backup))).code is Code.PERMISSION_DENIED
+    assert (await expect_error(delete(node, backup))).code is Code.PERMISSION_DENIED
     assert manifest.exists()
 
 
@@ -249,16 +249,16 @@ async def test_a_forbidden_backup_is_not_skipped_silently(scene: Scene) -> None:
     await node.apply(NAME, image="common")
     allowed = await back_up(node, NAME)
     await set_policy(node, f"forbid (principal, action, resource) when {{ {BY_LABEL} }};")
-    reply = await listed(node)
+    reply = await list_backups(node)
     assert reply.backups == (older, allowed)
     assert reply.warnings == ("policies deny access to 1 of 3 backups: not listed",)
     for call in (
-        verdicts(node),
+        verify_backups(node),
         delete(node, older, newer),
         restore(node, NAME, backup=newer.id, new_name="copy"),
     ):
-        assert (await refusal(call)).code is Code.PERMISSION_DENIED
-    assert len(files_of(store_of(node), "backups")) == 3
+        assert (await expect_error(call)).code is Code.PERMISSION_DENIED
+    assert len(store_files(store_path(node), "backups")) == 3
 
 
 async def test_another_tenants_backup_stays_invisible_and_the_attempt_is_audited(
@@ -268,7 +268,7 @@ async def test_another_tenants_backup_stays_invisible_and_the_attempt_is_audited
     stranger: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
     await set_policy(node, f"forbid (principal, action, resource) when {{ {BY_LABEL} }};")
     assert not (await delete(node, backup, **stranger)).deleted
-    assert (await refusal(verdicts(node, backups=(backup.id,), **stranger))).code is Code.NOT_FOUND
+    assert (await expect_error(verify_backups(node, backups=(backup.id,), **stranger))).code is Code.NOT_FOUND
     events = [(event.resource, event.tenant) for event in await denied(node)]
     assert events == [(f"vm/{OLD_NAME}", "default")] * 2
 
@@ -285,8 +285,8 @@ async def test_an_old_disk_is_authorized_on_its_vm(scene: Scene) -> None:
     vm, state = scene.node.vm(NAME), scene.node.state
     disk = OldDiskRecord(id="old", vm=vm.uuid, name=OLD_NAME, node="n2", at_ms=1)
     state = replace(state, old_disks=state.old_disks.insert(disk.id, disk))
-    (action,) = actions(state, DeleteOldDisk(id=disk.id), "NodeService/DeleteOldDisk")
-    assert action.resource == of(vm)
+    (action,) = command_actions(state, DeleteOldDisk(id=disk.id), "NodeService/DeleteOldDisk")
+    assert action.resource == resource_of(vm)
 
 
 async def test_an_operation_keeps_its_tenant_when_its_vm_is_gone(scene: Scene) -> None:

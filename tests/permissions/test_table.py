@@ -27,7 +27,7 @@ from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
 from blixard.schema.methods import METHODS, Kind, Method
 from blixard.security import enrolment, tokens
-from blixard.security.policy import BY_ROLE, WITHIN_TENANTS, Permission, allowed
+from blixard.security.policy import BY_ROLE, TENANT_PERMISSIONS, Permission, has_permission
 from blixard.services.access import delegation
 from blixard.services.base.call import Dispatcher
 from blixard.transport.endpoint import Endpoint
@@ -37,8 +37,8 @@ from blixard.transport.http.server import HttpServer
 from blixard.transport.inproc import InprocTransport
 from tests.support.certificates import certificates
 from tests.support.members import authority
-from tests.support.node import InProcessNode, pieces
-from tests.support.unix import short_folder
+from tests.support.node import InProcessNode, iter_chunks
+from tests.support.unix import short_directory
 from tests.transport.quic import rig as quic
 
 HOST = "127.0.0.1"
@@ -210,7 +210,7 @@ async def token_of(node: InProcessNode, caller: Caller) -> str:
 
 def _verdict(method: Method) -> Callable[..., Any]:
     def say(ctx: Any, request: Any) -> BlixardError:
-        state, name = ctx.core.state, _name(request)
+        state, name = ctx.node_ctx.state, _name(request)
         seen = {
             "VmService": lambda: state.vm(name),
             "VolumeService": lambda: state.volumes.get(name),
@@ -265,7 +265,7 @@ async def decision(endpoint: Endpoint, method: Method, request: Value) -> Decisi
                 async for _ in items:
                     pass
         else:
-            body = pieces(b"") if method.kind is Kind.UPLOAD else None
+            body = iter_chunks(b"") if method.kind is Kind.UPLOAD else None
             await endpoint.unary(method, request, body=body)
     except BlixardError as error:
         # gRPC does not see who is on the other side of a Unix socket.
@@ -288,15 +288,15 @@ def expected(caller: Caller, method: Method, name: str, *, policies: bool) -> bo
     seen = there and (not caller.tenants or owner in {*caller.tenants, "shared"})
     if caller.role is None:
         return seen
-    may = allowed(caller.role, permission)
+    may = has_permission(caller.role, permission)
     # ApplyVm may start a VM for them: what else it would do, is refused when that is decided.
     if policies and method.name in {"StartVm", "ApplyVm"} and caller.role is Role.VIEWER:
         may = True
     if policies and method.name == "ExecInVm" and name == "mine":
         may = False
     if caller.tenants:
-        delegated = caller.delegated and method.key in delegation.METHODS
-        may = may and (permission in WITHIN_TENANTS or delegated)
+        delegated = caller.delegated and method.key in delegation.DELEGATED_METHODS
+        may = may and (permission in TENANT_PERMISSIONS or delegated)
         # A shared image is theirs to look at and to have, not to change.
         harmless = permission is Permission.READ or method.name == "ExportVmImage"
         may = may and (owner != "shared" or not seen or harmless)
@@ -313,7 +313,7 @@ async def test_every_wire_decides_alike_and_right(
     node, found = scene
     wrong, count = [], 0
     async with AsyncExitStack() as stack:
-        folder = stack.enter_context(short_folder())
+        folder = stack.enter_context(short_directory())
         connect = {
             wire: await stack.enter_async_context(open_(node.pipeline, folder))
             for wire, open_ in WIRES.items()
@@ -352,7 +352,7 @@ async def test_every_wire_decides_alike_and_right(
 async def test_who_is_unknown_is_refused_on_every_wire(scene: Scene) -> None:
     text, _ = tokens.mint(secrets.token_bytes)
     method, said = METHODS[0], set()
-    with short_folder() as folder:
+    with short_directory() as folder:
         for open_ in WIRES.values():
             async with open_(scene.node.pipeline, folder) as connect:
                 try:

@@ -16,8 +16,8 @@ from blixard.reconcile.images import steps as s
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import names_of
-from blixard.state.images.sources import sources
+from blixard.state.images.replicas import records_with_sha256
+from blixard.state.images.sources import source_nodes
 from tests.state.test_apply import SHA
 
 
@@ -108,10 +108,10 @@ def explore(world: World, *, crashes: int = 1, nodes_wanted: int = 1) -> tuple[i
 
 
 def _broken(world: World, wanted: int) -> str:
-    records = names_of(world.state, SHA)
+    records = records_with_sha256(world.state, SHA)
     if fooled := world.forged - world.liars:
         return f"{', '.join(fooled)} has other bytes than the hash says"
-    if said := sources(records) - world.files:
+    if said := source_nodes(records) - world.files:
         return f"{', '.join(said)} is said to have a copy that is not there"
     if bare := world.disks - world.files:
         return f"the disk on {', '.join(bare)} has lost what it is built on"
@@ -155,7 +155,7 @@ def _do(world: World, actor: Actor, step: Any) -> World | None:
     mine = {(actor.name, node, kind) for kind in ("hold", "claim")}
     others = {kind for who, at, kind in world.locks - mine if at == node}
     match step:
-        case s.Look():
+        case s.ReadState():
             answer = world.state
         case s.Hold():
             if "claim" in others:
@@ -167,7 +167,7 @@ def _do(world: World, actor: Actor, step: Any) -> World | None:
             answer = not others
             if answer:
                 world = replace(world, locks=world.locks | {(actor.name, node, "claim")})
-        case s.Ask():
+        case s.ConfirmReplicas():
             answer = tuple(one for one in step.nodes if one in world.files)
         case s.Propose():
             command = c.Command(level=world.level, at_ms=1, proposer=node, body=step.body)

@@ -10,7 +10,7 @@ from blixard.model import command as c
 from blixard.model.record import VmRecord
 from blixard.model.subnet import in_turn
 from blixard.model.vm import NicSpec
-from blixard.reconcile.vm.addresses import due
+from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.state.cluster import ClusterState
 from tests.scheduler.test_nics import vm
 from tests.state.test_addresses import BASE, SUBNET, A, B, C, X, Y, at, on_nat, run
@@ -31,18 +31,18 @@ def made(state: ClusterState, *nics: NicSpec) -> tuple[ClusterState, VmRecord]:
 def test_a_guest_keeps_what_it_has_leased_also_where_another_nodes_guest_has_it() -> None:
     state = run(BASE, c.CreateVm(vm=at("n2", vm("two", on_nat(C, X)))))
     state, one = made(state, on_nat(A), on_nat(B), NicSpec(mac="52:54:00:00:00:09"))
-    found = due(state, one, seen(DomainState.RUNNING, a=X))
+    found = plan_addresses(state, one, seen(DomainState.RUNNING, a=X))
     assert found == c.GiveAddresses(uuid="u-one", expect_revision=1, addresses={A: X})
-    assert due(state, one, seen(DomainState.RUNNING)) is None, "it may be about to get one"
-    assert due(run(state, found), one, seen(DomainState.RUNNING, a=X)) == found
+    assert plan_addresses(state, one, seen(DomainState.RUNNING)) is None, "it may be about to get one"
+    assert plan_addresses(run(state, found), one, seen(DomainState.RUNNING, a=X)) == found
     given = run(state, found)
-    assert due(given, given.vms["u-one"], seen(DomainState.RUNNING, a=X)) is None
+    assert plan_addresses(given, given.vms["u-one"], seen(DomainState.RUNNING, a=X)) is None
 
 
 def test_two_guests_with_one_lease_come_to_have_two_addresses() -> None:
     state = run(BASE, c.CreateVm(vm=vm("twin", on_nat(C, FIRST))))
     state, one = made(state, on_nat(A))
-    found = due(state, one, seen(DomainState.RUNNING, a=FIRST))
+    found = plan_addresses(state, one, seen(DomainState.RUNNING, a=FIRST))
     assert found is not None
     assert found.addresses[A] not in {FIRST, ""}
 
@@ -51,7 +51,7 @@ def test_a_guest_that_is_off_gets_the_one_that_it_used_to_get() -> None:
     state = run(BASE, c.CreateVm(vm=at("n2", vm("two", on_nat(C, FIRST)))))
     state, one = made(state, on_nat(A))
     for off in (None, seen(DomainState.STOPPED)):
-        found = due(state, one, off)
+        found = plan_addresses(state, one, off)
         assert found is not None
         assert found.addresses == {A: FIRST}, "as another node's guest has"
 
@@ -64,7 +64,7 @@ def test_a_vm_from_another_subnet_gets_an_address_that_is_the_clusters_alone() -
         one, spec=replace(one.spec, nics=(replace(on_nat(A), address=""), on_nat(B, Y)))
     )
     for record in (moved, marked):
-        found = due(state, record, seen(DomainState.RUNNING))
+        found = plan_addresses(state, record, seen(DomainState.RUNNING))
         assert found is not None
         assert found.addresses.keys() == {A}
         assert found.addresses[A] not in {FIRST, Y}
@@ -72,7 +72,7 @@ def test_a_vm_from_another_subnet_gets_an_address_that_is_the_clusters_alone() -
 
 def test_nothing_is_given_where_it_cannot_be() -> None:
     state, one = made(BASE, on_nat(A))
-    assert due(replace(state, level=c.ADDRESSES_LEVEL - 1), one, None) is None
-    assert due(state, replace(one, deleting=True), None) is None
+    assert plan_addresses(replace(state, level=c.ADDRESSES_LEVEL - 1), one, None) is None
+    assert plan_addresses(state, replace(one, deleting=True), None) is None
     silent = replace(state.nodes["n1"], nat_subnet=UNSET)
-    assert due(replace(state, nodes=state.nodes.insert("n1", silent)), one, None) is None
+    assert plan_addresses(replace(state, nodes=state.nodes.insert("n1", silent)), one, None) is None

@@ -15,10 +15,10 @@ from blixard.aiokit.tasks import spawn
 from blixard.model import command as c
 from blixard.model.operation import OperationState
 from blixard.model.vm import Autostart, DesiredState, VmState
-from blixard.reconcile.host.autostart import Boot
-from blixard.reconcile.host.autostart_loop import BootLoop
-from blixard.reconcile.vm.worker import HELD
-from tests.support.moves import advance, begin
+from blixard.reconcile.host.autostart import BootRecord
+from blixard.reconcile.host.autostart_loop import AutostartLoop
+from blixard.reconcile.vm.worker import AUTOSTART_WAIT_MESSAGE
+from tests.support.moves import advance_migration, begin_migration
 from tests.support.node import InProcessNode
 
 STARTED = DesiredState.STARTED
@@ -41,7 +41,7 @@ class Boots:
         """Take the power away from all guests, which nobody reports."""
         await self.node.backend.open()
         for seen in await self.node.backend.observe_all():
-            await self.node.backend.pull_plug(seen.uuid)
+            await self.node.backend.force_off_externally(seen.uuid)
         await self.node.backend.close()
 
 
@@ -105,13 +105,13 @@ async def test_a_vm_that_was_moved_before_its_order_starts_at_its_new_node(boot:
     await boot()
     await node.start(serve=False)
     await node.propose(c.PutNode(node=replace(node.state.nodes["n1"], name="n5")), "n5")
-    await begin(node, "on", "0000000a")
-    await advance(node, "0000000a", "n5", step.PREPARING, step.TRANSFERRING)
-    await advance(node, "0000000a", "n1", step.TRANSFERRING, step.COMPLETING)
-    await advance(node, "0000000a", "n5", step.COMPLETING, step.COMPLETED)
+    await begin_migration(node, "on", "0000000a")
+    await advance_migration(node, "0000000a", "n5", step.PREPARING, step.TRANSFERRING)
+    await advance_migration(node, "0000000a", "n1", step.TRANSFERRING, step.COMPLETING)
+    await advance_migration(node, "0000000a", "n5", step.COMPLETING, step.COMPLETED)
     assert node.vm("on").node == "n5"
     await node.stop()
-    due = Boot(id="boot-1", due={vm.uuid: vm.power_generation})
+    due = BootRecord(id="boot-1", due={vm.uuid: vm.power_generation})
     (node.root / "boot.json").write_bytes(msgspec.json.encode(due))
     await node.start()
     await node.until(lambda: node.vm("on").power_generation > vm.power_generation)
@@ -121,12 +121,12 @@ async def test_a_guest_that_went_off_before_stays_off(boot: Boots) -> None:
     node = boot.node
     await node.apply("on", image="tiny", state=STARTED)
     await comes_to(node, on=VmState.RUNNING)
-    await node.backend.pull_plug(node.vm("on").uuid)
+    await node.backend.force_off_externally(node.vm("on").uuid)
     await comes_to(node, on=VmState.STOPPED)
     await boot()
     before = node.calls["observe"]
     await node.start()
-    await node.called("observe", before + 1)
+    await node.wait_called("observe", before + 1)
     await node.apply("other", image="tiny", state=STARTED)
     await comes_to(node, on=VmState.STOPPED, other=VmState.RUNNING)
 
@@ -166,10 +166,10 @@ async def test_a_crash_at_any_step_neither_loses_nor_repeats_a_start(
     goal = {"off": VmState.STOPPED, "first": VmState.RUNNING, "second": VmState.RUNNING}
     await comes_to(node, **goal)
     for step in ("_keep", "_is_refused"):
-        monkeypatch.setattr(BootLoop, step, crash.around(getattr(BootLoop, step)))
+        monkeypatch.setattr(AutostartLoop, step, crash.around(getattr(AutostartLoop, step)))
 
     async def on_again(starts: int) -> None:
-        await node.called("start", starts + 2)
+        await node.wait_called("start", starts + 2)
         await comes_to(node, **goal)
 
     async def crashed() -> None:
@@ -204,7 +204,7 @@ async def test_who_waits_says_so_and_can_be_told_otherwise(boot: Boots) -> None:
     for _ in range(2):  # after the boot, and again when the daemon alone starts anew
         await node.start()
         await comes_to(node, db=VmState.RUNNING)
-        await node.until(lambda: node.vm("app").report.message == HELD)
+        await node.until(lambda: node.vm("app").report.message == AUTOSTART_WAIT_MESSAGE)
         assert node.vm("app").state is VmState.STARTING
         await node.stop()
     await node.start()
@@ -217,21 +217,21 @@ async def test_who_waits_says_so_and_can_be_told_otherwise(boot: Boots) -> None:
 async def test_a_change_while_the_loop_decides_is_not_missed(
     boot: Boots, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node, real = boot.node, BootLoop._go_on
+    node, real = boot.node, AutostartLoop._advance
     await node.apply("db", image="tiny", state=STARTED, autostart_delay_seconds=3600)
     await node.apply("app", image="tiny", state=STARTED, autostart_order=1)
     await comes_to(node, db=VmState.RUNNING, app=VmState.RUNNING)
     await boot()
 
-    async def go_on(loop: BootLoop, due: Boot) -> tuple[Boot, float | None]:
+    async def go_on(loop: AutostartLoop, due: BootRecord) -> tuple[BootRecord, float | None]:
         left, wait = await real(loop, due)
         if wait is not None and wait > 3000:  # app waits an hour for db
-            await node.until(lambda: node.vm("app").report.message == HELD)
+            await node.until(lambda: node.vm("app").report.message == AUTOSTART_WAIT_MESSAGE)
             await node.apply("db", update_mask=("autostart_delay_seconds",))
             await comes_to(node, db=VmState.RUNNING)
         return left, wait
 
-    monkeypatch.setattr(BootLoop, "_go_on", go_on)
+    monkeypatch.setattr(AutostartLoop, "_advance", go_on)
     before = node.calls["start"]
     await node.start()
-    await node.called("start", before + 2)
+    await node.wait_called("start", before + 2)

@@ -10,13 +10,13 @@ from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.vm import Autostart, Power, PowerAction, VmSpec, VmState
 from blixard.reconcile.host.autostart import (
-    PATIENCE_SECONDS,
-    Boot,
-    Turn,
-    next_turn,
-    noted,
-    still_due,
-    without,
+    START_TIMEOUT_SECONDS,
+    BootRecord,
+    NextStarts,
+    plan_next_starts,
+    current_boot_record,
+    prune_finished,
+    without_vms,
 )
 
 SPEC = {"autostart", "autostart_order", "autostart_delay_seconds"}
@@ -66,24 +66,24 @@ def vm(
     ],
 )
 def test_what_was_on_is_due(record: VmRecord, due: bool) -> None:
-    before = Boot(id="1")
-    assert noted(before, "2", [record]) == Boot(id="2", due={"web1": 1} if due else {})
-    assert noted(before, "1", [record]) is before, "the daemon alone was started anew"
+    before = BootRecord(id="1")
+    assert current_boot_record(before, "2", [record]) == BootRecord(id="2", due={"web1": 1} if due else {})
+    assert current_boot_record(before, "1", [record]) is before, "the daemon alone was started anew"
 
 
 def test_an_older_version_did_not_say_whether_the_host_booted() -> None:
-    assert noted(None, "2", [vm()]) == Boot(id="2")
+    assert current_boot_record(None, "2", [vm()]) == BootRecord(id="2")
 
 
 def test_a_boot_during_a_boot_forgets_nobody() -> None:
     """They are off by then, and reported so."""
     late = vm("late", VmState.STOPPED)
-    assert noted(Boot(id="2", due={"late": 1}), "3", [late]).due == {"late": 1}
-    assert noted(Boot(id="2", due={"late": 0}), "3", [late]).due == {}, "stopped by a caller since"
+    assert current_boot_record(BootRecord(id="2", due={"late": 1}), "3", [late]).due == {"late": 1}
+    assert current_boot_record(BootRecord(id="2", due={"late": 0}), "3", [late]).due == {}, "stopped by a caller since"
 
 
 def test_who_is_ordered_waits_for_its_turn_and_who_is_off_for_nothing() -> None:
-    boot = Boot(id="2", due=dict.fromkeys(("new", "ordered", "stopped", "on", "gone", "going"), 0))
+    boot = BootRecord(id="2", due=dict.fromkeys(("new", "ordered", "stopped", "on", "gone", "going"), 0))
     boot.due["new"] = 1
     there = (
         vm("new"),
@@ -92,9 +92,9 @@ def test_who_is_ordered_waits_for_its_turn_and_who_is_off_for_nothing() -> None:
         vm("on", power=Power.RUNNING),
         vm("going", deleting=True),
     )
-    left = still_due(boot, {one.uuid: one for one in there})
-    assert left == Boot(id="2", due={"new": 1, "ordered": 0})
-    assert without(left, ()) is left
+    left = prune_finished(boot, {one.uuid: one for one in there})
+    assert left == BootRecord(id="2", due={"new": 1, "ordered": 0})
+    assert without_vms(left, ()) is left
 
 
 def ordered(name: str, **more: Any) -> VmRecord:
@@ -105,18 +105,18 @@ def ordered(name: str, **more: Any) -> VmRecord:
 def test_those_with_a_higher_order_wait() -> None:
     since: dict[tuple[str, bool], float] = {}
     apps = ordered("app1", autostart_order=2), ordered("app2", autostart_order=2)
-    boot = Boot(id="2", due={"db": 0, "app1": 0, "app2": 0})
+    boot = BootRecord(id="2", due={"db": 0, "app1": 0, "app2": 0})
     db = ordered("db", autostart_order=1)
 
-    def turn(record: VmRecord, at: float) -> Turn:
-        return next_turn(boot, (*apps, record), since, at)
+    def turn(record: VmRecord, at: float) -> NextStarts:
+        return plan_next_starts(boot, (*apps, record), since, at)
 
     assert turn(db, 100).vms == (db,)
-    boot = without(boot, {"db"})
-    assert turn(db, 101) == Turn(wait_seconds=PATIENCE_SECONDS)
+    boot = without_vms(boot, {"db"})
+    assert turn(db, 101) == NextStarts(wait_seconds=START_TIMEOUT_SECONDS)
     running = vm("db", autostart_order=1, autostart_delay_seconds=30)
-    assert turn(running, 110) == Turn(wait_seconds=30)
-    assert turn(running, 130) == Turn(wait_seconds=10)
+    assert turn(running, 110) == NextStarts(wait_seconds=30)
+    assert turn(running, 130) == NextStarts(wait_seconds=10)
     assert turn(running, 140).vms == apps
 
 
@@ -124,19 +124,19 @@ def test_those_with_a_higher_order_wait() -> None:
     ("record", "at"),
     [
         (vm("db", VmState.FAILED, autostart_delay_seconds=30), 100.0),
-        (ordered("db"), 100.0 + PATIENCE_SECONDS),
+        (ordered("db"), 100.0 + START_TIMEOUT_SECONDS),
     ],
 )
 def test_nobody_waits_for_ever(record: VmRecord, at: float) -> None:
-    boot, app = Boot(id="2", due={"app": 0}), ordered("app", autostart_order=2)
+    boot, app = BootRecord(id="2", due={"app": 0}), ordered("app", autostart_order=2)
     since: dict[tuple[str, bool], float] = {}
-    next_turn(boot, (record, app), since, 100.0)
-    assert next_turn(boot, (record, app), since, at).vms == (app,)
+    plan_next_starts(boot, (record, app), since, 100.0)
+    assert plan_next_starts(boot, (record, app), since, at).vms == (app,)
 
 
 def test_a_vm_that_an_operation_has_holds_up_nobody() -> None:
     """It is ordered to run when that is over."""
-    boot = Boot(id="2", due={"db": 1, "app": 0})
+    boot = BootRecord(id="2", due={"db": 1, "app": 0})
     moving, app = vm("db", moving="op-1"), ordered("app", autostart_order=2)
-    assert next_turn(boot, (moving, app), {}, 0.0).vms == (app,)
-    assert next_turn(without(boot, {"app"}), (moving, app), {}, 0.0) == Turn()
+    assert plan_next_starts(boot, (moving, app), {}, 0.0).vms == (app,)
+    assert plan_next_starts(without_vms(boot, {"app"}), (moving, app), {}, 0.0) == NextStarts()

@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.reconcile.cluster import clock_loop
 from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
-from blixard.reconcile.cluster.clock_skew import KNOWN_SECONDS, TOLERANCE_MS, Clocks, agreed_ms
+from blixard.reconcile.cluster.clock_skew import READING_TTL_SECONDS, TOLERANCE_MS, Clocks, quorum_time_ms
 from blixard.state.cluster import ClusterState
 from tests.support.memory_members import MemoryLog, MemoryMember
 
@@ -35,14 +35,14 @@ class Times:
         return Clocks(
             f"n{here}",
             lambda: self.of(here),
-            steady=lambda: self.seconds,
+            monotonic=lambda: self.seconds,
             voters=lambda: tuple(self.ahead_ms),
-            here=lambda: here,
+            local_id=lambda: here,
         )
 
     def heard(self, clocks: Clocks, *members: int) -> None:
         for member in members:
-            clocks.heard(member, self.of(member), self.seconds)
+            clocks.record_reading(member, self.of(member), self.seconds)
 
 
 @pytest.mark.parametrize(
@@ -62,25 +62,25 @@ class Times:
 def test_a_majority_of_the_voters_has_to_agree(
     known: tuple[int, ...], voters: int, agreed: int | None
 ) -> None:
-    assert agreed_ms(known, voters) == agreed
-    assert agreed_ms(reversed(known), voters) == agreed
+    assert quorum_time_ms(known, voters) == agreed
+    assert quorum_time_ms(reversed(known), voters) == agreed
 
 
 def test_who_differs_from_the_majority_is_wrong_and_goes_by_its_time() -> None:
     times = Times(6 * HOUR, 0, 1000)
     clocks = times.clocks()
-    assert clocks.trouble == ""
+    assert clocks.skew_error == ""
     times.heard(clocks, 2)
-    assert clocks.trouble == "", "one against one"
-    assert not clocks.certain
+    assert clocks.skew_error == "", "one against one"
+    assert not clocks.is_certain
     times.heard(clocks, 3)
-    assert "n1 is 6 h ahead of those of most voters" in clocks.trouble
+    assert "n1 is 6 h ahead of those of most voters" in clocks.skew_error
     assert abs(clocks.now_ms() - times.of(2)) <= 1000
-    assert [clocks.wrong(member) for member in (1, 2, 3)] == [True, False, False]
+    assert [clocks.is_skewed(member) for member in (1, 2, 3)] == [True, False, False]
     right = times.clocks(2)
     times.heard(right, 1, 3)
-    assert (right.trouble, right.now_ms()) == ("", times.of(2))
-    assert right.wrong(1)
+    assert (right.skew_error, right.now_ms()) == ("", times.of(2))
+    assert right.is_skewed(1)
     assert right.ahead_ms(1) == 6 * HOUR - 1000, "of those that agree, the one in the middle counts"
 
 
@@ -88,39 +88,39 @@ def test_a_clock_that_is_set_right_is_right_without_asking_anybody() -> None:
     times = Times(-6 * HOUR, 0, 0)
     clocks = times.clocks()
     times.heard(clocks, 2, 3)
-    assert "6 h behind" in clocks.trouble
+    assert "6 h behind" in clocks.skew_error
     times.ahead_ms[1] = 0
-    assert clocks.trouble == ""
+    assert clocks.skew_error == ""
 
 
 def test_differences_within_the_tolerance_are_nobodys_fault() -> None:
     times = Times(TOLERANCE_MS, 0, -2000)
     clocks = times.clocks()
     times.heard(clocks, 2, 3)
-    assert (clocks.trouble, clocks.now_ms()) == ("", times.of(1))
+    assert (clocks.skew_error, clocks.now_ms()) == ("", times.of(1))
     assert [clocks.ahead_ms(member) for member in (1, 2, 3)] == [TOLERANCE_MS, 0, -2000]
-    assert not any(map(clocks.wrong, (1, 2, 3)))
+    assert not any(map(clocks.is_skewed, (1, 2, 3)))
 
 
 def test_of_two_nobody_is_wrong_and_both_times_are_taken() -> None:
     times = Times(0, 6 * HOUR)
     clocks = times.clocks()
     times.heard(clocks, 2)
-    assert clocks.trouble == ""
-    assert not clocks.wrong(2)
+    assert clocks.skew_error == ""
+    assert not clocks.is_skewed(2)
     assert clocks.ahead_ms(2) == 6 * HOUR
-    assert clocks.times_ms() == (times.of(1), times.of(2))
-    assert clocks.certain
+    assert clocks.acceptable_times_ms() == (times.of(1), times.of(2))
+    assert clocks.is_certain
 
 
 def test_a_member_that_says_nothing_is_believed_for_a_while() -> None:
     times = Times(6 * HOUR, 0, 0)
     clocks = times.clocks()
     times.heard(clocks, 2, 3)
-    times.seconds += KNOWN_SECONDS
-    assert clocks.trouble
+    times.seconds += READING_TTL_SECONDS
+    assert clocks.skew_error
     times.seconds += 1
-    assert clocks.trouble == ""
+    assert clocks.skew_error == ""
     assert clocks.ahead_ms(2) is None
 
 
@@ -151,7 +151,7 @@ class Loops:
     """The clock loops of three voters over one log."""
 
     def __init__(self, times: Times, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(clock_loop, "EVERY_SECONDS", 0.01)
+        monkeypatch.setattr(clock_loop, "POLL_SECONDS", 0.01)
         self.times, self.log = times, MemoryLog()
         members = {
             f"n{number}": MemberRecord(name=f"n{number}", id=number, role=MemberRole.VOTER)
@@ -174,7 +174,7 @@ class Loops:
             node=member.name,
             clocks=self.clocks[member.id],
             state=lambda: self.log.state,
-            ask=ask,
+            read_clock=ask,
             membership=MemoryMember(self.log, member.id),
         )
         return ClockLoop(ports, on_failure=self.defects.append)
@@ -197,7 +197,7 @@ async def test_a_leader_with_a_wrong_clock_hands_over_to_one_whose_clock_is_righ
 ) -> None:
     loops = Loops(Times(6 * HOUR, 6 * HOUR, 0, 0, 0), monkeypatch)
     await loops.run(lambda: loops.log.leader == 5)
-    assert [bool(clocks.trouble) for clocks in loops.clocks.values()] == [True, True, *3 * [False]]
+    assert [bool(clocks.skew_error) for clocks in loops.clocks.values()] == [True, True, *3 * [False]]
     loops.log.down = {5}
     loops.log.lead(1)
     await loops.run(lambda: loops.log.leader == 4)
@@ -236,4 +236,4 @@ def test_guests_get_the_time_only_from_a_confirmed_clock(
     times = Times(*ahead_ms)
     clocks = times.clocks()
     times.heard(clocks, *heard)
-    assert clocks.trusted is trusted
+    assert clocks.is_trusted is trusted

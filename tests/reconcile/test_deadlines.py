@@ -17,13 +17,13 @@ from blixard.reconcile.migration import deadlines
 from blixard.reconcile.migration.deadlines import (
     Elapsed,
     Stopwatch,
-    expiry,
-    progress_in_queue,
-    progress_of,
+    expiry_command,
+    queued_progress_key,
+    progress_key,
 )
-from blixard.reconcile.migration.plan import end_state, runs_there, why_stay
-from blixard.scheduler.migration.plan import Move, plan_move
-from blixard.services.views.operations import view
+from blixard.reconcile.migration.plan import aborted_state, should_run_on_target, abort_reason
+from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
+from blixard.services.views.operations import operation_view
 from blixard.state.cluster import ClusterState
 from blixard.state.tables import vms as vm_table
 from tests.state.test_cordons import cluster, ordered, record
@@ -38,7 +38,7 @@ FOR_EVER = Elapsed(progress=inf, obstacle=inf)
 def migrating(phase: str, way: MigrationWay = MigrationWay.LIVE) -> ClusterState:
     """A state in which VM a migrates from n1 to n2."""
     state = cluster(record("a"))
-    begin = plan_move(state, Move(vm="a", target="n2"))
+    begin = plan_migration(state, MigrationRequest(vm="a", target="n2"))
     state = told(state, replace(begin, operation=replace(begin.operation, id="o1", way=way)))
     reports = (
         ("n2", S.TRANSFERRING, {}),
@@ -62,12 +62,12 @@ def silent(state: ClusterState, node: str) -> ClusterState:
 
 def after(state: ClusterState, elapsed: Elapsed) -> ClusterState:
     """The state once the leader has done what is due."""
-    command = expiry(state, migration(state), elapsed, 60)
+    command = expiry_command(state, migration(state), elapsed, 60)
     return state if command is None else told(state, command, proposer="n3")
 
 
 def shown(state: ClusterState) -> str:
-    return view(migration(state), state).message
+    return operation_view(migration(state), state).message
 
 
 def test_every_state_has_a_deadline() -> None:
@@ -90,7 +90,7 @@ def test_a_stalled_migration_ends_or_names_the_node_it_waits_for(
     assert not found.ended
     assert shown(state).startswith(f"waits for {vm.node} to ")
     assert shown(state).endswith("blixard vm stop a --force")
-    assert (why_stay(found, vm), end_state(found, vm)) == (found.overdue, S.FAILED)
+    assert (abort_reason(found, vm), aborted_state(found, vm)) == (found.overdue, S.FAILED)
     assert after(state, FOR_EVER) is state, "the leader says so once"
 
 
@@ -113,7 +113,7 @@ def test_a_silent_node_fails_a_migration_that_sends_nothing(phase: str, node: st
     state = silent(migrating(phase), node)
     assert f"node {node} has not answered" in shown(state)
     assert after(state, Elapsed(progress=0, obstacle=0)) is state
-    ended = migration(after(state, Elapsed(progress=0, obstacle=deadlines.SILENT_SECONDS)))
+    ended = migration(after(state, Elapsed(progress=0, obstacle=deadlines.UNREACHABLE_SECONDS)))
     assert (ended.state, f"node {node} has not answered" in ended.message) == (S.FAILED, True)
 
 
@@ -136,7 +136,7 @@ def test_a_migration_that_cannot_end_safely_says_what_to_do(
     state = after(state, FOR_EVER)
     assert not migration(state).ended
     assert f"waits for {node}" in shown(state)
-    assert view(migration(state), state).waits_for == node
+    assert operation_view(migration(state), state).waits_for == node
     assert remedy in shown(state)
 
 
@@ -157,13 +157,13 @@ def test_the_leader_confirms_a_cancel_that_the_source_does_not(phase: str) -> No
 def test_a_forced_stop_ends_every_kind_of_migration(way: MigrationWay) -> None:
     state = migrating("sending", way)
     state = told(state, ordered(state, "a", Power.STOPPED, stop_force=True))
-    assert why_stay(migration(state), state.vms["a"])
-    assert not runs_there(migration(state), state.vms["a"]), "a target need not resume it first"
+    assert abort_reason(migration(state), state.vms["a"])
+    assert not should_run_on_target(migration(state), state.vms["a"]), "a target need not resume it first"
 
 
 def test_an_expiry_that_is_overtaken_by_progress_is_refused() -> None:
     state = migrating("ready")
-    late = expiry(state, migration(state), FOR_EVER, 0)
+    late = expiry_command(state, migration(state), FOR_EVER, 0)
     assert late is not None
     assert refused(migrating("sending"), late).code is Code.CONFLICT
 
@@ -176,8 +176,8 @@ def test_a_migration_that_gets_through_is_not_overdue_any_more() -> None:
 
 def test_bytes_are_progress_and_excuses_are_not() -> None:
     sending = migration(migrating("sending"))
-    assert progress_of(replace(sending, message="n1 tries again")) == progress_of(sending)
-    assert progress_of(replace(sending, progress=Progress(bytes_done=1))) != progress_of(sending)
+    assert progress_key(replace(sending, message="n1 tries again")) == progress_key(sending)
+    assert progress_key(replace(sending, progress=Progress(bytes_done=1))) != progress_key(sending)
     stopwatch = Stopwatch()
     readings = [("a", 1.0), ("a", 4.0), ("b", 5.0), ("b", 7.0)]
     assert [stopwatch.unchanged_for("o1", *reading) for reading in readings] == [0, 3, 0, 2]
@@ -193,7 +193,7 @@ def test_a_queued_migration_progresses_with_the_one_ahead(
     queued = migration(migrating("preparing"))
     ahead = replace(migration(migrating("sending")), id="o0", target=target)
     marks = {
-        progress_in_queue(queued, (other, queued), cluster_limit=cluster_limit)
+        queued_progress_key(queued, (other, queued), cluster_limit=cluster_limit)
         for other in (ahead, replace(ahead, progress=Progress(bytes_done=1)))
     }
     assert (len(marks) == 2) is counts
@@ -203,7 +203,7 @@ def test_a_queued_migration_progresses_with_a_younger_one_that_got_the_slot() ->
     queued = migration(migrating("preparing"))
     younger = replace(queued, id="o2", created_at_ms=queued.created_at_ms + 1)
     marks = {
-        progress_in_queue(queued, (queued, replace(younger, message=message)), cluster_limit=False)
+        queued_progress_key(queued, (queued, replace(younger, message=message)), cluster_limit=False)
         for message in ("fetches 10%", "fetches 90%")
     }
     assert len(marks) == 2
@@ -211,4 +211,4 @@ def test_a_queued_migration_progresses_with_a_younger_one_that_got_the_slot() ->
 
 def test_not_even_force_migrates_to_a_silent_node() -> None:
     with pytest.raises(BlixardError, match="node n2 has not answered"):
-        plan_move(silent(cluster(record("a")), "n2"), Move(vm="a", target="n2", force=True))
+        plan_migration(silent(cluster(record("a")), "n2"), MigrationRequest(vm="a", target="n2", force=True))

@@ -12,7 +12,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
 from blixard.model.transfer import Priority
 from blixard.model.vm import DesiredState, Power, VmSpec, VmState, WaitCondition
-from blixard.reconcile.images.replicas import CopyPorts
+from blixard.reconcile.images.replicas import ImageReplicaPorts
 from tests.reconcile.conftest import CONTENT
 from tests.reconcile.test_image_loop import place
 from tests.support.image_nodes import ImageNode, StoreMover, image_nodes
@@ -25,8 +25,8 @@ SHA = hashlib.sha256(CONTENT).hexdigest()
 async def far(node: InProcessNode) -> AsyncIterator[ImageNode]:
     """n2, which alone has the image."""
     async with image_nodes(node, "n2") as made:
-        await made["n2"].copies.bring(SHA, Priority.REPLICA)
-        await node.runtime.core.image_ports.copies.give_up(SHA)
+        await made["n2"].replicas.fetch_and_record(SHA, Priority.REPLICA)
+        await node.runtime.node_ctx.image_ports.image_replicas.drop(SHA)
         assert node.state.images["tiny:1"].holders == ("n2",)
         yield made["n2"]
 
@@ -62,10 +62,10 @@ async def test_the_image_is_fetched_first(node: InProcessNode, far: ImageNode) -
 async def test_what_cannot_be_had_now_is_said_and_tried_again(
     node: InProcessNode, far: ImageNode
 ) -> None:
-    mover(node).away = {"n2"}
+    mover(node).unreachable = {"n2"}
     await create(node)
     await node.until(lambda: "none of n2 answers" in node.vm("web1").report.message)
-    mover(node).away = set()
+    mover(node).unreachable = set()
     await node.wait("web1", WaitCondition.RUNNING)
 
 
@@ -120,14 +120,14 @@ async def test_an_import_keeps_its_file_until_it_is_recorded(
     node: InProcessNode, far: ImageNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The drop that comes at the same time is refused, and asks nobody."""
-    ports: CopyPorts = node.runtime.core.image_ports.copies._ports
+    ports: ImageReplicaPorts = node.runtime.node_ctx.image_ports.image_replicas._ports
     refusals = []
     commit = node.node.consensus.propose
 
     async def racing(payload: bytes) -> object:
         if b"put_image" in payload:
             with pytest.raises(BlixardError) as refusal:
-                await node.runtime.core.image_ports.copies.give_up(SHA)
+                await node.runtime.node_ctx.image_ports.image_replicas.drop(SHA)
             refusals.append(refusal.value.message)
         return await commit(payload)
 
@@ -135,5 +135,5 @@ async def test_an_import_keeps_its_file_until_it_is_recorded(
     await node.upload(CONTENT, version="again")
     assert refusals
     assert "is in use on n1" in refusals[0]
-    assert await ports.images.is_sound(SHA)
+    assert await ports.images.is_intact(SHA)
     await place(node, Placing(replicas=1))

@@ -69,7 +69,7 @@ async def test_who_has_no_room_for_it_leaves_it(
     async def full() -> tuple[int, int]:
         return 100, 10
 
-    monkeypatch.setattr(nodes["n2"].store, "room", full)
+    monkeypatch.setattr(nodes["n2"].store, "usage", full)
     await place(node, Placing(pins=("n2", "n3")))
     await held_by(node, "n1", "n3")
     assert not nodes["n2"].mover.orders
@@ -78,10 +78,10 @@ async def test_who_has_no_room_for_it_leaves_it(
 async def test_a_transfer_that_fails_is_tried_again(
     node: InProcessNode, nodes: dict[str, ImageNode]
 ) -> None:
-    nodes["n2"].mover.away = {"n1"}
+    nodes["n2"].mover.unreachable = {"n1"}
     await place(node, Placing(pins=("n2",)))
     await until(lambda: len(nodes["n2"].mover.orders) > 2)
-    nodes["n2"].mover.away = set()
+    nodes["n2"].mover.unreachable = set()
     await held_by(node, "n1", "n2")
 
 
@@ -119,26 +119,26 @@ async def test_two_holders_that_go_at_once_leave_one_copy(
     await held_by(node, "n1", "n2", "n3")
     await place(node, Placing())
     await given_up(nodes["n2"])
-    assert not await nodes["n2"].store.is_sound(SHA)
-    nodes["n3"].mover.away = {"n1"}
+    assert not await nodes["n2"].store.is_intact(SHA)
+    nodes["n3"].mover.unreachable = {"n1"}
     with pytest.raises(BlixardError, match="nodes that share one and answer: none") as refusal:
         await given_up(nodes["n3"])
     assert refusal.value.code is Code.FAILED_PRECONDITION
-    assert await nodes["n3"].store.is_sound(SHA)
+    assert await nodes["n3"].store.is_intact(SHA)
     await held_by(node, "n1", "n3")
 
 
 async def test_a_copy_in_use_stays(node: InProcessNode, nodes: dict[str, ImageNode]) -> None:
-    async with nodes["n2"].copies.hold(SHA) as path:
+    async with nodes["n2"].replicas.hold(SHA) as path:
         assert path.read_bytes() == CONTENT
         with pytest.raises(BlixardError, match="is in use on n2"):
-            await nodes["n2"].copies.give_up(SHA)
+            await nodes["n2"].replicas.drop(SHA)
     await given_up(nodes["n2"])
     assert holders(node) == ("n1",)
 
 
 async def test_old_copies_go_by_the_rules(node: InProcessNode, nodes: dict[str, ImageNode]) -> None:
-    await nodes["n2"].copies.bring(SHA, Priority.PREFETCH)
+    await nodes["n2"].replicas.fetch_and_record(SHA, Priority.PREFETCH)
     await node.upload(CONTENT + b"2", version="2")
     await node.propose(c.SetImageRules(rules=ImageRules(versions=1, predict=False)))
     await until(lambda: len(holders(node)) == 1)
@@ -149,7 +149,7 @@ async def given_up(node: ImageNode) -> None:
     async with asyncio.timeout(30):
         while True:
             try:
-                return await node.copies.give_up(SHA)
+                return await node.replicas.drop(SHA)
             except BlixardError as error:
                 if "is in use" not in error.message:
                     raise
@@ -168,9 +168,9 @@ async def test_a_copy_that_has_just_gone_is_not_fetched_again(
 ) -> None:
     """The state says first that it is no copy any more, and then its file goes."""
     n2 = nodes["n2"]
-    await n2.copies.bring(SHA, Priority.REPLICA)
+    await n2.replicas.fetch_and_record(SHA, Priority.REPLICA)
     before, looks = await n2.store.list(), asyncio.Semaphore(0)
-    await n2.copies.give_up(SHA)
+    await n2.replicas.drop(SHA)
     n2.mover.orders.clear()
 
     async def as_before() -> tuple[StoredImage, ...]:

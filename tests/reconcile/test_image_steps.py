@@ -13,8 +13,8 @@ from blixard.model.image import ImageRules
 from blixard.model.transfer import Priority
 from blixard.reconcile.images import steps as s
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import names_of
-from blixard.state.images.sources import sources
+from blixard.state.images.replicas import records_with_sha256
+from blixard.state.images.sources import source_nodes
 from tests.reconcile.interleavings import Actor, Broken, Build, Program, World, Write, explore
 from tests.state.test_apply import SHA, image, vm
 from tests.state.test_replicas import spread, tell
@@ -23,15 +23,15 @@ __all__ = ["spread"]
 
 
 def drop(node: str) -> Actor:
-    return Actor(f"drop on {node}", node, lambda: s.give_up(node, SHA))
+    return Actor(f"drop on {node}", node, lambda: s.drop_replica(node, SHA))
 
 
 def prefetch(node: str) -> Actor:
-    return Actor(f"prefetch to {node}", node, lambda: s.take_in(node, SHA, Priority.PREFETCH))
+    return Actor(f"prefetch to {node}", node, lambda: s.add_replica(node, SHA, Priority.PREFETCH))
 
 
 def look(node: str) -> Actor:
-    return Actor(f"look on {node}", node, lambda: s.tell(node, SHA))
+    return Actor(f"look on {node}", node, lambda: s.record_replica(node, SHA))
 
 
 def boot(node: str) -> Actor:
@@ -40,7 +40,7 @@ def boot(node: str) -> Actor:
     def steps() -> Generator[Any, Any, None]:
         outcome = yield s.Propose(c.CreateVm(vm=replace(vm(), node=node)))
         if outcome.code is None:
-            yield from s.take_in(node, SHA, Priority.BOOT)
+            yield from s.add_replica(node, SHA, Priority.BOOT)
             yield Build()
 
     return Actor(f"boot on {node}", node, steps)
@@ -51,7 +51,7 @@ def upload(node: str) -> Actor:
 
     def steps() -> Generator[Any, Any, None]:
         yield Write()
-        yield from s.keep(node, SHA)
+        yield from s.hold_replica(node, SHA)
         yield s.Propose(c.PutImage(image=image(version="again", holders=(node,))))
 
     return Actor(f"import on {node}", node, steps)
@@ -62,7 +62,7 @@ def delete(node: str) -> Actor:
 
     def steps() -> Generator[Any, Any, None]:
         yield s.Propose(c.DropImage(name="tiny", version="1"))
-        if (yield s.Claim(SHA)) and not names_of((yield s.Look()), SHA):
+        if (yield s.Claim(SHA)) and not records_with_sha256((yield s.ReadState()), SHA):
             yield s.Remove(SHA)
 
     return Actor(f"delete on {node}", node, steps)
@@ -92,8 +92,8 @@ def test_no_copy_is_lost_that_is_needed(spread: ClusterState, race: str) -> None
     assert ends
     for end in ends:
         # What a crash leaves, the next look puts right.
-        for node in end.files - sources(names_of(end.state, SHA)):
-            if names_of(end.state, SHA):
+        for node in end.files - source_nodes(records_with_sha256(end.state, SHA)):
+            if records_with_sha256(end.state, SHA):
                 tell(end.state, node, c.HoldImage(sha256=SHA, node=node))
 
 

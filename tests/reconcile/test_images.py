@@ -11,21 +11,21 @@ from blixard.model import command as c
 from blixard.model.image import ImageFormat, ImageRules, Placing
 from blixard.model.record import ImageRecord, LaunchRecord, NodeRecord
 from blixard.model.transfer import Priority
-from blixard.reconcile.images.eviction import Drop, Held, Room, drops, fitting
+from blixard.reconcile.images.eviction import Eviction, StoredReplica, DiskSpace, plan_evictions, images_that_fit
 from blixard.reconcile.images.plan import (
     DAY_MS,
     TAKEOVER_MS,
-    contents,
-    order_of_fetching,
-    others_fetching,
-    wants,
+    records_by_sha256,
+    sources_by_distance,
+    other_fetching_nodes,
+    wanted_images,
 )
 from blixard.state.cluster import ClusterState
 from tests.state.test_apply import vm
 
 GIB = 1 << 30
 PLACES = {"n1": "eu/a", "n2": "eu/a", "n3": "eu/b", "n4": "us/a", "n5": "us/b"}
-ROOMY = Room(total_bytes=100 * GIB, free_bytes=80 * GIB)
+ROOMY = DiskSpace(total_bytes=100 * GIB, free_bytes=80 * GIB)
 DEFAULT = ImageRules()
 
 
@@ -68,7 +68,7 @@ def wanted(found: ClusterState, missing_ms: int = 0) -> dict[str, tuple[Priority
     return {
         node: (want.priority, want.reason)
         for node in sorted(found.nodes)
-        for want in wants(found, node, {content: missing_ms})
+        for want in wanted_images(found, node, {content: missing_ms})
         if want.sha256 == content
     }
 
@@ -136,7 +136,7 @@ def test_a_damaged_copy_is_no_copy() -> None:
         found,
         vms=found.vms.insert("u1", needed),
         vm_names=found.vm_names.insert(needed.name, "u1"),
-        residents=found.residents.insert("n2", found.removed_members.insert("u1")),  # type: ignore[arg-type]
+        vms_by_node=found.vms_by_node.insert("n2", found.removed_members.insert("u1")),  # type: ignore[arg-type]
     )
     assert wanted(found) == {
         "n2": (Priority.BOOT, "VM web1 needs it, and the copy here is damaged or gone")
@@ -159,17 +159,17 @@ def test_the_newest_version_comes_where_guests_were_started(
 
 def test_the_nearest_give_first() -> None:
     found = state(image(holders=("n1", "n4"), placing=Placing(pins=("*",))))
-    records = contents(found)[sha("debian1")]
-    assert order_of_fetching(found, records, "n5") == ["n4", "n1"]
-    assert order_of_fetching(found, records, "n2") == ["n1", "n4"]
-    assert others_fetching(found, records, "n2") == ["n3", "n5"]
+    records = records_by_sha256(found)[sha("debian1")]
+    assert sources_by_distance(found, records, "n5") == ["n4", "n1"]
+    assert sources_by_distance(found, records, "n2") == ["n1", "n4"]
+    assert other_fetching_nodes(found, records, "n2") == ["n3", "n5"]
     found = state(image(placing=Placing(replicas=4)))
-    records = contents(found)[sha("debian1")]
-    assert others_fetching(found, records, "n3") == ["n4", "n5"], "who makes copies, too"
+    records = records_by_sha256(found)[sha("debian1")]
+    assert other_fetching_nodes(found, records, "n3") == ["n4", "n5"], "who makes copies, too"
 
 
-def held(*images: ImageRecord, days: int = 50, gib: int = 1) -> list[Held]:
-    return [Held(one.sha256, gib * GIB, (100 - days) * DAY_MS) for one in images]
+def held(*images: ImageRecord, days: int = 50, gib: int = 1) -> list[StoredReplica]:
+    return [StoredReplica(one.sha256, gib * GIB, (100 - days) * DAY_MS) for one in images]
 
 
 BOTH = ("n1", "n2")
@@ -188,43 +188,43 @@ OLD, NEW = image(holders=BOTH), image(version="2", holders=BOTH)
     ],
 )
 def test_copies_go_by_age_and_by_version(rules: ImageRules, reason: str | None) -> None:
-    found = drops(state(OLD, NEW, rules=rules), "n1", held(OLD), ROOMY)
-    assert found == (() if reason is None else (Drop(OLD.sha256, reason),))
+    found = plan_evictions(state(OLD, NEW, rules=rules), "n1", held(OLD), ROOMY)
+    assert found == (() if reason is None else (Eviction(OLD.sha256, reason),))
 
 
 def test_what_is_used_or_asked_for_does_not_outlive_itself() -> None:
     rules = ImageRules(unused_days=7, versions=1)
     used = launched(state(OLD, rules=rules), "debian", "n1", 1, 6)
-    assert not drops(used, "n1", held(OLD), ROOMY)
+    assert not plan_evictions(used, "n1", held(OLD), ROOMY)
     for placing in (Placing(prefetch=("*",)), Placing(pins=("n1",))):
         asked = state(replace(OLD, placing=placing), NEW, rules=rules)
-        assert not drops(asked, "n1", held(OLD), ROOMY)
+        assert not plan_evictions(asked, "n1", held(OLD), ROOMY)
 
 
 def test_a_full_store_gives_up_what_was_used_longest_ago() -> None:
     images = [image(str(number), holders=BOTH) for number in range(4)]
     last = image("last")
     found = launched(state(*images, last), images[0].name, "n1", 1, 0)
-    copies = [Held(one.sha256, 3 * GIB, number) for number, one in enumerate([*images, last])]
-    room = Room(total_bytes=100 * GIB, free_bytes=4 * GIB)
-    gone = drops(found, "n1", copies, room)
+    copies = [StoredReplica(one.sha256, 3 * GIB, number) for number, one in enumerate([*images, last])]
+    room = DiskSpace(total_bytes=100 * GIB, free_bytes=4 * GIB)
+    gone = plan_evictions(found, "n1", copies, room)
     assert [one.sha256 for one in gone] == [images[1].sha256, images[2].sha256]
     assert {one.reason for one in gone} == {"the image store is full"}
-    assert not drops(found, "n1", copies, Room(100 * GIB, 5 * GIB)), "not full yet"
+    assert not plan_evictions(found, "n1", copies, DiskSpace(100 * GIB, 5 * GIB)), "not full yet"
 
 
 def test_room_is_made_for_what_is_urgent_alone() -> None:
     spare = image("spare", holders=BOTH)
     big = replace(image(), size_bytes=20 * GIB, holders=("n2",))
-    room = Room(total_bytes=100 * GIB, free_bytes=19 * GIB)
+    room = DiskSpace(total_bytes=100 * GIB, free_bytes=19 * GIB)
     pinned = state(replace(big, placing=Placing(pins=("n1",))), spare)
     later = state(replace(big, placing=Placing(prefetch=("n1",))), spare)
     for found, goes in ((pinned, True), (later, False)):
-        urgent = wants(found, "n1")
-        assert bool(drops(found, "n1", held(spare), room, urgent)) is goes
-        assert not fitting(urgent, room)
-    assert fitting(wants(pinned, "n1"), Room(100 * GIB, 20 * GIB))
-    assert not fitting(wants(later, "n1"), Room(100 * GIB, 29 * GIB)), "a tenth stays free"
+        urgent = wanted_images(found, "n1")
+        assert bool(plan_evictions(found, "n1", held(spare), room, urgent)) is goes
+        assert not images_that_fit(urgent, room)
+    assert images_that_fit(wanted_images(pinned, "n1"), DiskSpace(100 * GIB, 20 * GIB))
+    assert not images_that_fit(wanted_images(later, "n1"), DiskSpace(100 * GIB, 29 * GIB)), "a tenth stays free"
 
 
 def test_it_comes_to_rest() -> None:
@@ -237,11 +237,11 @@ def test_it_comes_to_rest() -> None:
     found = state(pinned, *images)
     here: dict[str, int] = {}
     for _ in range(40):
-        room = Room(12 * GIB, 12 * GIB - sum(here.values()))
-        wanted_now = wants(found, "n1")
-        copies = [Held(one, size, 0) for one, size in here.items()]
-        going = drops(found, "n1", copies, room, wanted_now)
-        coming = () if going else fitting(wanted_now, room)
+        room = DiskSpace(12 * GIB, 12 * GIB - sum(here.values()))
+        wanted_now = wanted_images(found, "n1")
+        copies = [StoredReplica(one, size, 0) for one, size in here.items()]
+        going = plan_evictions(found, "n1", copies, room, wanted_now)
+        coming = () if going else images_that_fit(wanted_now, room)
         if not going and not coming:
             break
         for drop in going:

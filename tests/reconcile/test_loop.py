@@ -14,9 +14,9 @@ from blixard.hypervisor.contract.backend import Domain, DomainState, Event
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmReport
 from blixard.model.vm import DesiredState, VmState, WaitCondition
-from blixard.reconcile.ports import PLACES
+from blixard.reconcile.ports import WORKER_CONCURRENCY
 from blixard.reconcile.vm import loop
-from blixard.reconcile.vm.worker import Worker
+from blixard.reconcile.vm.worker import VmWorker
 from tests.support.node import InProcessNode
 
 W = WaitCondition
@@ -45,7 +45,7 @@ async def quiet(node: InProcessNode) -> int:
             return before
 
 
-def waits(worker: Worker) -> bool:
+def waits(worker: VmWorker) -> bool:
     """Whether a worker has nothing under way, such as a report that a busy disk holds up."""
     coroutine: object = worker._task.get_coro()
     names = []
@@ -59,7 +59,7 @@ async def test_what_others_do_to_a_guest_is_reported(node: InProcessNode) -> Non
     await node.apply(image="tiny", state=STARTED)
     await settled(node, VmState.RUNNING)
     uuid = node.vm("web1").uuid
-    await node.backend.pull_plug(uuid)
+    await node.backend.force_off_externally(uuid)
     await settled(node, VmState.STOPPED)
     assert node.calls["start"] == 1, "an order is carried out once"
     await node.backend.start(uuid)
@@ -81,10 +81,10 @@ async def test_few_are_worked_on_at_a_time_and_the_rest_is_left_to_the_next_star
         await define(domain)
 
     monkeypatch.setattr(node.backend, "define", slow)
-    names = [f"burst{number}" for number in range(3 * PLACES)]
+    names = [f"burst{number}" for number in range(3 * WORKER_CONCURRENCY)]
     for name in names:
         await node.apply(name, image="tiny", state=STARTED, memory_mib=64)
-    await begun.reach(PLACES)
+    await begun.wait_for(WORKER_CONCURRENCY)
     work = node.runtime.vm_loops
     assert work is not None
     workers = list(work._vms._workers.values())
@@ -93,7 +93,7 @@ async def test_few_are_worked_on_at_a_time_and_the_rest_is_left_to_the_next_star
         while not all(worker._closing for worker in workers):
             await asyncio.sleep(0)  # until it has begun to stop
         released.set()
-    assert begun.value == PLACES
+    assert begun.value == WORKER_CONCURRENCY
 
     await node.start()
     for name in names:
@@ -105,7 +105,7 @@ async def test_a_report_is_not_followed_by_another_look(node: InProcessNode) -> 
     await settled(node, VmState.RUNNING)
     await quiet(node)
     uuid, before = node.vm("web1").uuid, node.calls["observe"]
-    await node.backend.pull_plug(uuid)
+    await node.backend.force_off_externally(uuid)
     await settled(node, VmState.STOPPED)
     await quiet(node)
     assert node.calls["observe"] == before + 1
@@ -116,7 +116,7 @@ async def test_a_definition_removed_behind_our_back_is_made_again(node: InProces
     await settled(node, VmState.RUNNING)
     record = node.vm("web1")
     await node.backend.undefine(record.uuid, str(node.root / "vms" / record.uuid))
-    await node.called("define", 2)
+    await node.wait_called("define", 2)
     await settled(node, VmState.STOPPED)
 
 
@@ -154,7 +154,7 @@ async def test_a_stop_given_up_says_so_while_the_guest_runs(node: InProcessNode)
     await settled(node, VmState.RUNNING)
     node.fail = failing("destroy", Code.INTERNAL, "cannot kill it")  # type: ignore[assignment]
     await node.apply(state=STOPPED, force=True)
-    await node.called("destroy")
+    await node.wait_called("destroy")
     await settled(node, VmState.RUNNING)
     await quiet(node)
     assert (node.calls["destroy"], node.vm("web1").report.message) == (1, "cannot kill it")
@@ -209,7 +209,7 @@ async def test_an_unreachable_hypervisor_hides_no_failure(node: InProcessNode) -
     node.fail = failing("observe")  # type: ignore[assignment]
     observed = node.calls["observe"]
     node.backend._events.put(Event(uuid="", resync=True))
-    await node.called("observe", observed + 3)
+    await node.wait_called("observe", observed + 3)
     assert node.vm("web1").report.message == "no boot"
     node.fail = lambda op, _: None
     await quiet(node)
@@ -237,7 +237,7 @@ async def test_a_guest_that_pauses_again_at_once_is_not_resumed_in_a_circle(
     node.backend._events.put(Event(uuid="", resync=True))
     await settled(node, VmState.PAUSED)
     await node.apply(state=STARTED)
-    await node.called("start", 2)
+    await node.wait_called("start", 2)
     await settled(node, VmState.PAUSED)
     await quiet(node)
     assert node.calls["start"] == 2
@@ -262,7 +262,7 @@ async def test_a_definition_that_never_takes_is_not_made_in_a_circle(node: InPro
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.05, 60.0))
         await node.apply(image="tiny")
-        await node.called("define", 3)
+        await node.wait_called("define", 3)
         await asyncio.sleep(0.2)
         assert node.calls["define"] == 3
 
@@ -270,7 +270,7 @@ async def test_a_definition_that_never_takes_is_not_made_in_a_circle(node: InPro
 async def test_deleting_while_creating(node: InProcessNode) -> None:
     node.fail = failing("define")  # type: ignore[assignment]
     await node.apply(image="tiny", state=STARTED)
-    await node.called("define")
+    await node.wait_called("define")
     await node.apply(state=ABSENT)
     await node.wait("web1", W.ABSENT)
     assert await node.backend.observe_all() == ()
@@ -311,7 +311,7 @@ async def test_interrupted_events_are_taken_up_again(
     await node.start_local_loops()
     await node.apply(image="tiny", state=STARTED)
     await settled(node, VmState.RUNNING)
-    await node.backend.pull_plug(node.vm("web1").uuid)
+    await node.backend.force_off_externally(node.vm("web1").uuid)
     await settled(node, VmState.STOPPED)
     assert broken == 0
 
@@ -348,7 +348,7 @@ async def test_a_restart_finishes_what_was_begun(
     done = node.calls[operation]
     await node.apply(image="tiny", user_data="" if phase in {"stopping", "deleting"} else DATA,
                      state=wish, force=True)  # fmt: skip
-    await node.called(operation, done + 1)
+    await node.wait_called(operation, done + 1)
     await node.stop()
     node.fail = lambda op, _: None
     await node.start()
@@ -395,7 +395,7 @@ async def test_a_hypervisor_that_is_back_is_asked_at_once(
     monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (60.0,))
     node.fail = failing("start")  # type: ignore[assignment]
     await node.apply(image="tiny", state=STARTED)
-    await node.called("start")
+    await node.wait_called("start")
     node.fail = lambda op, _: None
     node.backend._events.put(Event(uuid="", resync=True))
     await settled(node, VmState.RUNNING)
@@ -408,7 +408,7 @@ async def test_events_do_not_hurry_what_is_tried_again(
     monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.01, 60.0))
     node.fail = failing("start")  # type: ignore[assignment]
     await node.apply(image="tiny", state=STARTED)
-    await node.called("start", 2)
+    await node.wait_called("start", 2)
     for _ in range(20):
         node.backend._events.put(Event(uuid=node.vm("web1").uuid))
         await asyncio.sleep(0.005)
@@ -421,7 +421,7 @@ async def test_events_do_not_hurry_what_is_tried_again(
 @pytest.fixture
 def often(monkeypatch: pytest.MonkeyPatch) -> None:
     """What nobody announces is looked for at once; asked for before the node."""
-    monkeypatch.setattr(loop, "LOOK_SECONDS", 0.05)
+    monkeypatch.setattr(loop, "RESYNC_SECONDS", 0.05)
 
 
 @pytest.mark.usefixtures("often")

@@ -75,7 +75,7 @@ class Members:
 
 @pytest.fixture
 async def members(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Members]:
-    monkeypatch.setattr("blixard.reconcile.cluster.member_loop.LOOK_SECONDS", 0.01)
+    monkeypatch.setattr("blixard.reconcile.cluster.member_loop.POLL_SECONDS", 0.01)
     members = Members()
     for loop in members.loops.values():
         loop.start()

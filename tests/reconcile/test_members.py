@@ -8,21 +8,21 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.consensus.core.confchange import apply_change, restored
+from blixard.consensus.core.confchange import apply_change, restore
 from blixard.consensus.core.messages import ConfChange, ConfState
 from blixard.consensus.core.tracker import Tracker
-from blixard.consensus.raft.membership import Following, Standing
+from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.member import MemberRole
-from blixard.reconcile.cluster.members import CAUGHT_UP_ENTRIES, HandOver, Waiting, next_step
+from blixard.reconcile.cluster.members import CAUGHT_UP_ENTRIES, TransferLeadership, Wait, next_step
 
 VOTER, LEARNER, AGENT = MemberRole.VOTER, MemberRole.LEARNER, MemberRole.AGENT
 COMMIT = 5000
-HERE = Following(matched=COMMIT, active=True)
-SILENT = Following(matched=COMMIT, active=False)
+HERE = MemberProgress(matched=COMMIT, active=True)
+SILENT = MemberProgress(matched=COMMIT, active=False)
 
 
-def standing(configuration: ConfState, leader: int = 1) -> Standing:
-    return Standing(
+def standing(configuration: ConfState, leader: int = 1) -> RaftStatus:
+    return RaftStatus(
         node=leader,
         leader=leader,
         term=1,
@@ -35,14 +35,14 @@ def standing(configuration: ConfState, leader: int = 1) -> Standing:
 def after(configuration: ConfState, change: ConfChange) -> ConfState:
     """What the core makes of a change."""
     tracker = Tracker(1, 1, 1)
-    tracker.install(*restored(tracker, configuration, COMMIT))
+    tracker.install(*restore(tracker, configuration, COMMIT))
     return apply_change(tracker, change, COMMIT).conf_state
 
 
 def walk(
     roles: Mapping[int, MemberRole],
     configuration: ConfState,
-    following: Mapping[int, Following],
+    following: Mapping[int, MemberProgress],
     leader: int,
 ) -> tuple[ConfState, int, object]:
     """Follow the plan to its end: the configuration, who leads, and what is left to wait for."""
@@ -55,9 +55,9 @@ def walk(
             if node != leader
         }
         step = next_step(roles, standing(configuration, leader), others)
-        if step is None or isinstance(step, Waiting):
+        if step is None or isinstance(step, Wait):
             return configuration, leader, step
-        if isinstance(step, HandOver):
+        if isinstance(step, TransferLeadership):
             assert step.to in configuration.voters
             leader = step.to
         else:
@@ -73,12 +73,12 @@ def test_a_host_joins_without_a_vote_and_gets_it_when_it_has_caught_up() -> None
     assert isinstance(step, ConfChange)
     joined = after(alone, step)
     assert joined == ConfState(voters=(1,), learners=(2,))
-    far = Following(matched=COMMIT - CAUGHT_UP_ENTRIES - 1, active=True)
-    new = Following(matched=0, active=True)
+    far = MemberProgress(matched=COMMIT - CAUGHT_UP_ENTRIES - 1, active=True)
+    new = MemberProgress(matched=0, active=True)
     for seen in ({}, {2: far}, {2: SILENT}, {2: new}):
-        assert isinstance(next_step(roles, standing(joined), seen), Waiting)
+        assert isinstance(next_step(roles, standing(joined), seen), Wait)
     short = msgspec.structs.replace(standing(joined), commit=5)
-    assert isinstance(next_step(roles, short, {2: new}), Waiting), "it may not even run"
+    assert isinstance(next_step(roles, short, {2: new}), Wait), "it may not even run"
     step = next_step(roles, standing(joined), {2: HERE})
     assert isinstance(step, ConfChange)
     assert after(joined, step) == ConfState(voters=(1, 2))
@@ -87,8 +87,8 @@ def test_a_host_joins_without_a_vote_and_gets_it_when_it_has_caught_up() -> None
 def test_a_leader_that_goes_hands_over_first_and_waits_for_somebody_to_take_over() -> None:
     both = ConfState(voters=(1, 2))
     roles = {1: LEARNER, 2: VOTER}
-    assert next_step(roles, standing(both), {2: HERE}) == HandOver(2)
-    assert isinstance(next_step(roles, standing(both), {2: SILENT}), Waiting)
+    assert next_step(roles, standing(both), {2: HERE}) == TransferLeadership(2)
+    assert isinstance(next_step(roles, standing(both), {2: SILENT}), Wait)
     assert walk(roles, both, {1: HERE, 2: HERE}, 1) == (ConfState((2,), (1,)), 2, None)
 
 
@@ -105,13 +105,13 @@ def test_nobody_goes_while_the_rest_could_not_decide() -> None:
     three = ConfState(voters=(1, 2, 3))
     seen = {1: HERE, 2: HERE, 3: SILENT}
     _, _, left = walk({1: VOTER, 3: VOTER}, three, seen, 1)
-    assert left == Waiting("1 of the 2 voters that are left do not answer")
+    assert left == Wait("1 of the 2 voters that are left do not answer")
 
 
 def test_a_new_leader_that_has_heard_nobody_takes_nobody_for_dead() -> None:
     three = ConfState(voters=(1, 2, 3))
     seen = {2: SILENT, 3: SILENT}
-    assert isinstance(next_step({1: VOTER, 2: LEARNER, 3: VOTER}, standing(three), seen), Waiting)
+    assert isinstance(next_step({1: VOTER, 2: LEARNER, 3: VOTER}, standing(three), seen), Wait)
 
 
 def test_agents_have_no_place_in_the_log_and_leave_it_by_themselves() -> None:
@@ -121,7 +121,7 @@ def test_agents_have_no_place_in_the_log_and_leave_it_by_themselves() -> None:
     assert isinstance(step, ConfChange)
     demoted = after(three, step)
     assert demoted == ConfState(voters=(1, 2), learners=(3,))
-    assert isinstance(next_step(roles, standing(demoted), {2: HERE, 3: HERE}), Waiting)
+    assert isinstance(next_step(roles, standing(demoted), {2: HERE, 3: HERE}), Wait)
     step = next_step(roles, standing(demoted), {2: HERE, 3: SILENT})
     assert isinstance(step, ConfChange)
     assert after(demoted, step) == ConfState(voters=(1, 2))
@@ -134,7 +134,7 @@ def test_a_state_without_members_changes_nothing() -> None:
 
 def test_a_joint_configuration_is_left_to_the_core() -> None:
     joint = ConfState(voters=(1, 2), voters_outgoing=(1,), auto_leave=True)
-    assert isinstance(next_step({1: VOTER}, standing(joint), {2: HERE}), Waiting)
+    assert isinstance(next_step({1: VOTER}, standing(joint), {2: HERE}), Wait)
 
 
 numbers = st.integers(1, 7)

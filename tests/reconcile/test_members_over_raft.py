@@ -113,7 +113,7 @@ class Hosts(Cluster):
     async def becomes(self, voters: tuple[int, ...], learners: tuple[int, ...] = ()) -> None:
         async with asyncio.timeout(SECONDS):
             engine = next(self.engines[number] for number in voters if number in self.engines)
-            async for standing in engine.standings():
+            async for standing in engine.watch_status():
                 if standing.configuration == ConfState(voters, learners):
                     return
 

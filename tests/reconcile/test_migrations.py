@@ -13,7 +13,7 @@ from blixard.model.operation import (
     OperationState,
 )
 from blixard.model.vm import Power, PowerAction
-from blixard.reconcile.migration.plan import Step, next_step, runs_there, why_stay
+from blixard.reconcile.migration.plan import Step, next_step, should_run_on_target, abort_reason
 from tests.state.test_apply import vm
 
 S = OperationState
@@ -35,7 +35,7 @@ VM = vm(moving="o1")
         (S.PREPARING, Step.NOTHING, Step.RECEIVE),
         (S.TRANSFERRING, Step.SEND, Step.WATCH),
         (S.SWITCHING, Step.SEND, Step.WATCH),
-        (S.COMPLETING, Step.NOTHING, Step.GO_ON),
+        (S.COMPLETING, Step.NOTHING, Step.RESUME),
     ],
 )
 def test_each_end_has_its_part(state: OperationState, source: Step, target: Step) -> None:
@@ -51,7 +51,7 @@ def test_each_end_has_its_part(state: OperationState, source: Step, target: Step
 def test_who_has_something_left_removes_it(state: OperationState) -> None:
     one = replace(MOVE, state=state, left_on=("n2",))
     steps = [next_step(one, gone, node) for gone in (VM, None) for node in ("n1", "n2")]
-    assert steps == [Step.NOTHING, Step.TIDY] * 2
+    assert steps == [Step.NOTHING, Step.CLEAN_UP] * 2
 
 
 def test_what_is_cancelled_before_it_begins_is_given_up() -> None:
@@ -63,14 +63,14 @@ def test_what_is_cancelled_before_it_begins_is_given_up() -> None:
 
 
 def test_why_a_vm_stays() -> None:
-    assert why_stay(MOVE, VM) == ""
-    assert why_stay(replace(MOVE, cancel=True), VM) == "cancelled by order"
-    assert why_stay(MOVE, replace(VM, deleting=True)) == "VM web1 is to be deleted"
+    assert abort_reason(MOVE, VM) == ""
+    assert abort_reason(replace(MOVE, cancel=True), VM) == "cancelled by order"
+    assert abort_reason(MOVE, replace(VM, deleting=True)) == "VM web1 is to be deleted"
     ordered = replace(VM, power=Power.RUNNING, power_generation=1)
-    assert why_stay(MOVE, ordered) == "VM web1 got another order meanwhile: running"
+    assert abort_reason(MOVE, ordered) == "VM web1 got another order meanwhile: running"
     reset = replace(ordered, action=PowerAction.RESET)
-    assert why_stay(MOVE, reset) == "VM web1 got another order meanwhile: reset"
-    assert why_stay(replace(MOVE, way=MigrationWay.OFFLINE), ordered) == ""
+    assert abort_reason(MOVE, reset) == "VM web1 got another order meanwhile: reset"
+    assert abort_reason(replace(MOVE, way=MigrationWay.OFFLINE), ordered) == ""
 
 
 @pytest.mark.parametrize(
@@ -86,6 +86,6 @@ def test_what_the_target_lets_run(
 ) -> None:
     one = replace(MOVE, way=way)
     powers = (Power.RUNNING, Power.PAUSED, Power.STOPPED)
-    found = [runs_there(one, replace(VM, power=power)) for power in powers]
+    found = [should_run_on_target(one, replace(VM, power=power)) for power in powers]
     assert found == [runs, stands, off]
-    assert not runs_there(one, replace(VM, power=Power.RUNNING, deleting=True))
+    assert not should_run_on_target(one, replace(VM, power=Power.RUNNING, deleting=True))

@@ -22,11 +22,11 @@ A, B, X = "52:54:00:00:00:01", "52:54:00:00:00:02", "10.9.0.10"
 @pytest.fixture
 async def hosts(tmp_path: Path) -> AsyncIterator[Hosts]:
     hosts = Hosts(tmp_path)
-    hosts.done(c.ActivateLevel(level=c.FEATURE_LEVEL))
+    hosts.commit(c.ActivateLevel(level=c.FEATURE_LEVEL))
     await hosts.start()
     for name, subnet in SUBNETS.items():
         hosts[name].backend._networks = NetworkTable(nat_subnet=subnet)
-        hosts.done(c.PutNode(node=replace(hosts.state.nodes[name], nat_subnet=subnet)), name)
+        hosts.commit(c.PutNode(node=replace(hosts.state.nodes[name], nat_subnet=subnet)), name)
     yield hosts
     await hosts.stop()
 
@@ -35,17 +35,17 @@ async def on_nat(hosts: Hosts, name: str, node: str, mac: str) -> VmRecord:
     """A VM that runs, and has X: its node gave that out before others knew of it."""
     vm = await hosts.vm(name, node=node)
     spec = replace(vm.spec, nics=(NicSpec(network="nat", mac=mac),))
-    hosts.done(c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=spec))
+    hosts.commit(c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=spec))
     vm = hosts.state.vms[vm.uuid]
     given = c.GiveAddresses(uuid=vm.uuid, expect_revision=vm.revision, addresses={mac: X})
-    hosts.done(given, node)
+    hosts.commit(given, node)
     await hosts.until(lambda: hosts.state.vms[vm.uuid].report.addresses == (X,))
     return hosts.state.vms[vm.uuid]
 
 
 async def moved(hosts: Hosts, vm: VmRecord, target: str) -> tuple[tuple[str, ...], str]:
     """What was said of the move, and the address that the guest has after it."""
-    one = await hosts.over(hosts.move(vm.name, target))
+    one = await hosts.wait_finished(hosts.migrate(vm.name, target))
     assert hosts.state.vms[vm.uuid].node == target, one
 
     def is_settled() -> bool:

@@ -65,5 +65,5 @@ async def test_no_guest_starts_before_a_majority_was_heard(
     assert permits(node) == set()
     assert node.calls["observe"] == before
     heard.set()
-    await node.called("observe", before + 1)
+    await node.wait_called("observe", before + 1)
     assert permits(node) == {uuid}

@@ -14,19 +14,19 @@ from blixard.model.record import VmRecord, VmReport
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState
 from blixard.reconcile.vm.plan import (
     ACPI_REPEAT_SECONDS,
-    Plan,
+    PlannedStep,
     Step,
-    Stopping,
-    booted,
-    defined,
-    disobeyed,
-    failed,
+    GracefulStop,
+    boot_report,
+    defined_report,
+    has_power_mismatch,
+    failure_report,
     is_off,
-    off_for_restart,
-    plan,
-    press,
-    report,
-    reset,
+    restart_stopped_report,
+    plan_step,
+    after_button_press,
+    observation_report,
+    reset_report,
 )
 
 D = DomainState
@@ -67,8 +67,8 @@ PAUSED = Power.PAUSED
 RESUME, RESTART, RESET = PowerAction.RESUME, PowerAction.RESTART, PowerAction.RESET
 HALF = VmReport(state=VmState.STOPPED, power_generation=1)
 BEFORE = VmReport(state=VmState.RUNNING, power_generation=0)
-GOING = Stopping(order=(2, False), pressed=NOW - 1, until=NOW + 59)
-OLDER = replace(GOING, order=(1, False))
+GOING = GracefulStop(request_key=(2, False), pressed_at=NOW - 1, deadline=NOW + 59)
+OLDER = replace(GOING, request_key=(1, False))
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ OLDER = replace(GOING, order=(1, False))
         (record(ON), seen(D.STOPPING), None, Step.WAIT, ACPI_REPEAT_SECONDS),
         (record(ON), seen(D.RUNNING), None, Step.NOTHING, None),
         (record(ON), seen(D.RUNNING), OLDER, Step.WAIT, 59.0),
-        (record(ON), seen(D.RUNNING), replace(OLDER, until=NOW), Step.NOTHING, None),
+        (record(ON), seen(D.RUNNING), replace(OLDER, deadline=NOW), Step.NOTHING, None),
         (record(ON), seen(D.STOPPED), OLDER, Step.START, None),
         (record(ON, settled=True), seen(D.STOPPED), None, Step.NOTHING, None),
         (record(OFF, settled=True), seen(D.RUNNING), None, Step.NOTHING, None),
@@ -93,9 +93,9 @@ OLDER = replace(GOING, order=(1, False))
         (record(OFF, stop_timeout_seconds=1), seen(D.RUNNING), None, Step.SHUTDOWN, 1.0),
         (record(OFF), seen(D.RUNNING), OLDER, Step.SHUTDOWN, ACPI_REPEAT_SECONDS),
         (record(OFF), seen(D.RUNNING), GOING, Step.WAIT, ACPI_REPEAT_SECONDS - 1),
-        (record(OFF), seen(D.RUNNING), replace(GOING, pressed=NOW - 5), Step.SHUTDOWN, 5.0),
-        (record(OFF), seen(D.RUNNING), replace(GOING, until=NOW + 2), Step.WAIT, 2.0),
-        (record(OFF), seen(D.RUNNING), replace(GOING, until=NOW), Step.DESTROY, None),
+        (record(OFF), seen(D.RUNNING), replace(GOING, pressed_at=NOW - 5), Step.SHUTDOWN, 5.0),
+        (record(OFF), seen(D.RUNNING), replace(GOING, deadline=NOW + 2), Step.WAIT, 2.0),
+        (record(OFF), seen(D.RUNNING), replace(GOING, deadline=NOW), Step.DESTROY, None),
         (record(OFF, stop_force=True), seen(D.RUNNING), GOING, Step.DESTROY, None),
         (record(PAUSED), seen(D.RUNNING), None, Step.PAUSE, None),
         (record(PAUSED), seen(D.PAUSED), None, Step.NOTHING, None),
@@ -118,7 +118,7 @@ OLDER = replace(GOING, order=(1, False))
         (
             record(ON, action=RESTART, reported=BEFORE),
             seen(D.RUNNING),
-            replace(GOING, until=NOW),
+            replace(GOING, deadline=NOW),
             Step.DESTROY,
             None,
         ),
@@ -133,7 +133,7 @@ OLDER = replace(GOING, order=(1, False))
             record(ON, action=RESTART, reported=BEFORE),
             seen(D.STOPPED),
             None,
-            Step.NOTE_OFF,
+            Step.REPORT_OFF,
             None,
         ),
         (record(ON, action=RESTART, reported=HALF), seen(D.STOPPED), None, Step.START, None),
@@ -147,7 +147,7 @@ OLDER = replace(GOING, order=(1, False))
         (
             record(ON, deleting=True),
             seen(D.RUNNING),
-            Stopping(order=(2, True), pressed=NOW - 60, until=NOW),
+            GracefulStop(request_key=(2, True), pressed_at=NOW - 60, deadline=NOW),
             Step.REMOVE,
             None,
         ),
@@ -156,11 +156,11 @@ OLDER = replace(GOING, order=(1, False))
 def test_next_step(
     vm: VmRecord,
     observed: Observation | None,
-    stopping: Stopping | None,
+    stopping: GracefulStop | None,
     step: Step,
     wake: float | None,
 ) -> None:
-    assert plan(vm, observed, stopping, NOW) == Plan(step=step, wake_seconds=wake)
+    assert plan_step(vm, observed, stopping, NOW) == PlannedStep(step=step, wake_seconds=wake)
 
 
 SMALL, LARGE = 512, 1024
@@ -183,49 +183,49 @@ def test_a_disk_grows_before_a_start_and_after_what_is_urgent(
     vm: VmRecord, observed: Observation, step: Step
 ) -> None:
     wanted = replace(vm, disk_bytes=LARGE)
-    assert plan(wanted, replace(observed, disk_bytes=SMALL), None, NOW).step is step
+    assert plan_step(wanted, replace(observed, disk_bytes=SMALL), None, NOW).step is step
     for size in (LARGE, None):
-        assert plan(wanted, replace(observed, disk_bytes=size), None, NOW).step != Step.GROW_DISK
+        assert plan_step(wanted, replace(observed, disk_bytes=size), None, NOW).step != Step.GROW_DISK
 
 
 def test_pressing_again_keeps_the_deadline_and_a_newer_order_sets_its_own() -> None:
-    first = press(record(OFF), None, NOW)
-    assert first.until == NOW + 60
-    assert press(record(OFF), first, NOW + 5) == replace(first, pressed=NOW + 5)
+    first = after_button_press(record(OFF), None, NOW)
+    assert first.deadline == NOW + 60
+    assert after_button_press(record(OFF), first, NOW + 5) == replace(first, pressed_at=NOW + 5)
     newer = record(OFF, power_generation=3, stop_timeout_seconds=7)
-    assert press(newer, first, NOW + 5).until == NOW + 12
+    assert after_button_press(newer, first, NOW + 5).deadline == NOW + 12
 
 
 def test_a_failed_start_stays_visible_until_the_guest_runs() -> None:
     vm = record(ON)
-    vm = replace(vm, report=failed(vm, "no boot"))
-    off = report(vm, seen(D.STOPPED, reason="destroyed"), done=True)
+    vm = replace(vm, report=failure_report(vm, "no boot"))
+    off = observation_report(vm, seen(D.STOPPED, reason="destroyed"), done=True)
     assert (off.state, off.message, off.power_generation) == (VmState.FAILED, "no boot", 2)
-    on = report(vm, seen(D.RUNNING), done=True)
+    on = observation_report(vm, seen(D.RUNNING), done=True)
     assert (on.state, on.message) == (VmState.RUNNING, "")
-    assert defined(vm).state is VmState.STOPPED
+    assert defined_report(vm).state is VmState.STOPPED
 
 
 @pytest.mark.parametrize("state", [VmState.RUNNING, VmState.PAUSED])
 def test_a_guest_that_is_on_has_not_failed_for_what_it_cannot_take_up(state: VmState) -> None:
     on = VmReport(state=state, power_generation=2, addresses=("10.0.2.15",), boot_revision=1)
-    assert failed(record(ON, reported=on), "no port left") == replace(on, message="no port left")
-    ordered = failed(record(ON, reported=replace(on, power_generation=1)), "no port left")
+    assert failure_report(record(ON, reported=on), "no port left") == replace(on, message="no port left")
+    ordered = failure_report(record(ON, reported=replace(on, power_generation=1)), "no port left")
     assert (ordered.state, ordered.power_generation) == (VmState.FAILED, 2)
 
 
 def test_an_order_is_reported_as_fulfilled_only_when_it_is() -> None:
-    assert report(record(ON), seen(D.RUNNING), done=False).power_generation == 1
-    assert report(record(ON), seen(D.RUNNING), done=True).power_generation == 2
+    assert observation_report(record(ON), seen(D.RUNNING), done=False).power_generation == 1
+    assert observation_report(record(ON), seen(D.RUNNING), done=True).power_generation == 2
 
 
 def test_a_boot_notes_what_it_booted_and_where_its_log_begins() -> None:
     vm = record(ON, config_revision=4)
-    up = booted(vm, seen(D.RUNNING, revision=4, addresses=("10.0.2.15",)), 77)
+    up = boot_report(vm, seen(D.RUNNING, revision=4, addresses=("10.0.2.15",)), 77)
     assert (up.boot_revision, up.console_offset, up.power_generation) == (4, 77, 2)
-    saved = booted(vm, seen(D.RUNNING, revision=4, boot_revision=3), 77)
+    saved = boot_report(vm, seen(D.RUNNING, revision=4, boot_revision=3), 77)
     assert saved.boot_revision == 3, "it goes on with what it was saved with"
-    gone = booted(vm, seen(D.FAILED, reason="crashed"), 77)
+    gone = boot_report(vm, seen(D.FAILED, reason="crashed"), 77)
     assert (gone.state, gone.message, gone.boot_revision) == (VmState.FAILED, "crashed", 0)
     assert gone.power_generation == 2, "a guest that went off at once is not booted again"
 
@@ -233,7 +233,7 @@ def test_a_boot_notes_what_it_booted_and_where_its_log_begins() -> None:
 def test_a_reset_begins_the_log_anew_and_takes_up_no_config() -> None:
     old = VmReport(state=VmState.RUNNING, power_generation=1, boot_revision=1, console_offset=5)
     vm = record(ON, action=RESET, reported=old, config_revision=2)
-    new = reset(vm, seen(D.RUNNING, revision=2), 99)
+    new = reset_report(vm, seen(D.RUNNING, revision=2), 99)
     assert (new.power_generation, new.boot_revision, new.console_offset) == (2, 1, 99)
 
 
@@ -251,10 +251,10 @@ def test_a_running_guest_is_brought_to_a_new_definition_unless_it_is_to_stop(
     vm: VmRecord, state: DomainState, running: int | None, expected: Step
 ) -> None:
     found = seen(state, revision=2, running_revision=running)
-    assert plan(vm, found, None, NOW).step is expected
+    assert plan_step(vm, found, None, NOW).step is expected
     stale = replace(found, revision=1)
     first = expected if expected is Step.SHUTDOWN else Step.DEFINE
-    assert plan(vm, stale, None, NOW).step is first, "off, or else what it is to become"
+    assert plan_step(vm, stale, None, NOW).step is first, "off, or else what it is to become"
 
 
 @pytest.mark.parametrize(
@@ -262,7 +262,7 @@ def test_a_running_guest_is_brought_to_a_new_definition_unless_it_is_to_stop(
     [
         (record(OFF), None, Step.SHUTDOWN),
         (record(OFF), GOING, Step.WAIT),
-        (record(OFF), replace(GOING, until=NOW), Step.DESTROY),
+        (record(OFF), replace(GOING, deadline=NOW), Step.DESTROY),
         (record(OFF, stop_force=True), None, Step.DESTROY),
         (record(ON, action=RESTART, stop_force=True, reported=BEFORE), None, Step.DESTROY),
         (record(ON), OLDER, Step.DEFINE),
@@ -270,10 +270,10 @@ def test_a_running_guest_is_brought_to_a_new_definition_unless_it_is_to_stop(
     ],
 )
 def test_a_guest_goes_off_whatever_its_definition_is(
-    vm: VmRecord, stopping: Stopping | None, expected: Step
+    vm: VmRecord, stopping: GracefulStop | None, expected: Step
 ) -> None:
     """One whose QEMU hangs cannot be defined anew."""
-    assert plan(vm, seen(D.RUNNING, revision=9), stopping, NOW).step is expected
+    assert plan_step(vm, seen(D.RUNNING, revision=9), stopping, NOW).step is expected
 
 
 @pytest.mark.parametrize(
@@ -293,28 +293,28 @@ def test_volumes_are_released_once_neither_definition_nor_guest_has_them(
 ) -> None:
     vm = record(ON, settled=True, config_revision=2, detaching=("data",))
     found = seen(state, revision=2, running_revision=running)
-    assert plan(vm, found, None, NOW).step is expected
-    assert plan(vm, replace(found, revision=1), None, NOW).step is Step.DEFINE
+    assert plan_step(vm, found, None, NOW).step is expected
+    assert plan_step(vm, replace(found, revision=1), None, NOW).step is Step.DEFINE
     kept = replace(vm, detaching=UNSET)
-    assert plan(kept, found, None, NOW).step is not Step.RELEASE
+    assert plan_step(kept, found, None, NOW).step is not Step.RELEASE
 
 
 def test_a_guest_that_was_saved_has_its_volumes_still() -> None:
     vm = record(OFF, settled=True, config_revision=2, detaching=("data",))
     saved = seen(D.STOPPED, revision=2, saved=True)
-    assert plan(vm, saved, None, NOW).step is Step.NOTHING
-    assert plan(vm, replace(saved, saved=False), None, NOW).step is Step.RELEASE
+    assert plan_step(vm, saved, None, NOW).step is Step.NOTHING
+    assert plan_step(vm, replace(saved, saved=False), None, NOW).step is Step.RELEASE
 
 
 def test_a_domain_that_cannot_be_renamed_now_starts_under_its_old_name() -> None:
     vm = record(ON, name="web2")
-    assert plan(vm, seen(D.STOPPED), None, NOW).step is Step.RENAME
-    assert plan(vm, seen(D.STOPPED, keeps_name=True), None, NOW).step is Step.START
+    assert plan_step(vm, seen(D.STOPPED), None, NOW).step is Step.RENAME
+    assert plan_step(vm, seen(D.STOPPED, keeps_name=True), None, NOW).step is Step.START
 
 
 def test_being_off_for_a_restart_is_not_its_end() -> None:
     vm = record(ON, action=RESTART, reported=BEFORE)
-    new = off_for_restart(vm, seen(D.STOPPED))
+    new = restart_stopped_report(vm, seen(D.STOPPED))
     assert (new.state, new.power_generation) == (VmState.STOPPED, 1)
     assert not replace(vm, report=new).settled
 
@@ -338,22 +338,22 @@ def test_being_off_for_a_restart_is_not_its_end() -> None:
 def test_a_guest_that_runs_against_its_order(
     vm: VmRecord, state: DomainState, expected: bool
 ) -> None:
-    assert disobeyed(vm, seen(state)) is expected
+    assert has_power_mismatch(vm, seen(state)) is expected
 
 
 def test_a_guest_that_is_off_has_no_addresses_and_needs_no_reboot() -> None:
     old = VmReport(state=VmState.RUNNING, power_generation=2, boot_revision=1, addresses=("a",))
-    new = report(record(ON, reported=old), seen(D.STOPPED), done=True)
+    new = observation_report(record(ON, reported=old), seen(D.STOPPED), done=True)
     assert (new.addresses, new.boot_revision) == ((), 0)
 
 
 def test_a_guest_agent_is_reported_while_the_guest_is_on() -> None:
-    on = report(record(ON), seen(D.RUNNING, agent_connected=True), done=True)
+    on = observation_report(record(ON), seen(D.RUNNING, agent_connected=True), done=True)
     assert on.agent_connected is True
     for observed in (seen(D.RUNNING), seen(D.STOPPED, agent_connected=True)):
-        assert report(record(ON, reported=on), observed, done=True).agent_connected is UNSET
+        assert observation_report(record(ON, reported=on), observed, done=True).agent_connected is UNSET
     ordered = record(ON, reported=replace(on, power_generation=1))
-    assert failed(ordered, "no disk").agent_connected is UNSET
+    assert failure_report(ordered, "no disk").agent_connected is UNSET
 
 
 class World:
@@ -362,7 +362,7 @@ class World:
     def __init__(self, vm: VmRecord, domain: Observation | None, deaf: bool) -> None:
         self.vm: VmRecord | None = vm
         self.domain, self.deaf = domain, deaf
-        self.stopping: Stopping | None = None
+        self.stopping: GracefulStop | None = None
         self.now = NOW
         self.starts = self.resets = 0
 
@@ -382,12 +382,12 @@ class World:
             return False
         if domain is None or is_off(domain):
             self.stopping = None
-        planned = plan(vm, domain, self.stopping, self.now)
+        planned = plan_step(vm, domain, self.stopping, self.now)
         new: VmReport | None = None
         match planned.step:
             case Step.NOTHING | Step.WAIT:
                 assert domain is not None
-                new = report(vm, domain, done=planned.step is Step.NOTHING)
+                new = observation_report(vm, domain, done=planned.step is Step.NOTHING)
             case Step.DEFINE:
                 old = domain or seen(D.STOPPED, disk_bytes=vm.disk_bytes)
                 self.domain = replace(old, revision=vm.config_revision)
@@ -396,14 +396,14 @@ class World:
                 self.set(D.RUNNING)
                 assert self.domain is not None
                 self.domain = replace(self.domain, running_revision=self.domain.revision)
-                new = booted(vm, self.domain, 0)
-            case Step.NOTE_OFF:
+                new = boot_report(vm, self.domain, 0)
+            case Step.REPORT_OFF:
                 assert domain is not None
-                new = off_for_restart(vm, domain)
+                new = restart_stopped_report(vm, domain)
             case Step.PAUSE | Step.RESUME:
                 self.set(D.PAUSED if planned.step is Step.PAUSE else D.RUNNING)
                 assert self.domain is not None
-                new = report(vm, self.domain, done=True)
+                new = observation_report(vm, self.domain, done=True)
             case Step.GROW_DISK:
                 assert domain is not None
                 self.domain = replace(domain, disk_bytes=vm.disk_bytes)
@@ -421,9 +421,9 @@ class World:
                 self.resets += 1
                 self.set(D.RUNNING)
                 assert self.domain is not None
-                new = reset(vm, self.domain, 0)
+                new = reset_report(vm, self.domain, 0)
             case Step.SHUTDOWN:
-                self.stopping = press(vm, self.stopping, self.now)
+                self.stopping = after_button_press(vm, self.stopping, self.now)
                 if not self.deaf:
                     self.set(D.STOPPED)
             case Step.DESTROY:
@@ -524,9 +524,9 @@ def test_interrupted_after_any_prefix_it_reaches_the_same_end(
 def test_a_clone_gets_its_disk_first(found: D | None) -> None:
     clone = record(clone_of="u0")
     look = None if found is None else seen(found)
-    assert plan(clone, look, None, NOW).step is Step.CLONE
-    assert plan(replace(clone, deleting=True), look, None, NOW).step is Step.REMOVE
-    assert plan(replace(clone, clone_of=UNSET), None, None, NOW).step is Step.DEFINE
+    assert plan_step(clone, look, None, NOW).step is Step.CLONE
+    assert plan_step(replace(clone, deleting=True), look, None, NOW).step is Step.REMOVE
+    assert plan_step(replace(clone, clone_of=UNSET), None, None, NOW).step is Step.DEFINE
 
 
 @pytest.mark.parametrize(
@@ -544,10 +544,10 @@ def test_a_domain_is_renamed_when_it_is_off_and_before_it_starts(
     state: D, power: Power, settled: bool, step: Step
 ) -> None:
     renamed = record(power, settled=settled, name="shop")
-    assert plan(renamed, seen(state), None, NOW).step is step
+    assert plan_step(renamed, seen(state), None, NOW).step is step
     first = step if step is Step.SHUTDOWN else Step.DEFINE
-    assert plan(renamed, seen(state, revision=0), None, NOW).step is first
-    assert plan(renamed, seen(state, name="shop"), None, NOW).step is not Step.RENAME
+    assert plan_step(renamed, seen(state, revision=0), None, NOW).step is first
+    assert plan_step(renamed, seen(state, name="shop"), None, NOW).step is not Step.RENAME
 
 
 @pytest.mark.parametrize(
@@ -563,4 +563,4 @@ def test_a_domain_is_renamed_when_it_is_off_and_before_it_starts(
 def test_a_domain_for_another_accelerator_is_redefined_before_a_boot(
     vm: VmRecord, state: DomainState, saved: bool, step: Step
 ) -> None:
-    assert plan(vm, seen(state, saved=saved, other_accelerator=True), None, NOW).step is step
+    assert plan_step(vm, seen(state, saved=saved, other_accelerator=True), None, NOW).step is step

@@ -23,12 +23,12 @@ from blixard.model.operation import (
 from blixard.model.record import VmReport
 from blixard.model.vm import Power, VmState
 from blixard.reconcile.drain.plan import (
-    ENDING_SECONDS,
-    PATIENCE_SECONDS,
+    END_TIMEOUT_SECONDS,
+    BLOCKED_TIMEOUT_SECONDS,
     STALLED_SECONDS,
-    next_turn,
+    plan_next_step,
 )
-from blixard.reconcile.drain.steps import ATTEMPTS, Caps, Now
+from blixard.reconcile.drain.steps import ATTEMPTS_MAX, ConcurrencyLimits, LeaderInputs
 from blixard.state.cluster import ClusterState
 from tests.state.test_cordons import cluster, ordered, record
 from tests.state.test_operations import told
@@ -46,7 +46,7 @@ class Leader:
         self.state = told(
             state, c.BeginPlan(operation=replace(one, plan=replace(one.plan, **plan)))
         )
-        self.now = Now(age_ms=0)
+        self.now = LeaderInputs(age_ms=0)
         self.stuck = False
 
     @property
@@ -67,11 +67,11 @@ class Leader:
 
     def go_on(self, **now: Any) -> OperationRecord:
         """Do all that there is to do now."""
-        self.now = Now(**{"age_ms": self.now.age_ms} | now)
+        self.now = LeaderInputs(**{"age_ms": self.now.age_ms} | now)
         while not self.one.ended:
-            body, self.stuck, refused = next_turn(self.state, self.one, self.now)
+            body, self.stuck, refused = plan_next_step(self.state, self.one, self.now)
             if refused:
-                self.now = with_(self.now, refused={**self.now.refused, **refused})
+                self.now = with_(self.now, refusals={**self.now.refusals, **refused})
                 continue
             if body is None:
                 break
@@ -124,15 +124,15 @@ def test_so_many_move_at_a_time_as_may() -> None:
 
 def test_nodes_have_limits_of_their_own() -> None:
     leader = drain(step("a"), step("b"), step("c"), at_once=9)
-    leader.go_on(caps=Caps(node=2))
+    leader.go_on(limits=ConcurrencyLimits(node=2))
     assert leader.moves.keys() == {"a", "b"}
-    assert drain(step("a"), step("b")).go_on(caps=Caps(cluster=1)).message.startswith("moves a to")
+    assert drain(step("a"), step("b")).go_on(limits=ConcurrencyLimits(cluster=1)).message.startswith("moves a to")
 
 
 def test_a_move_that_fails_is_tried_elsewhere() -> None:
     leader = drain(replace(step("a"), target="n2"))
     targets = []
-    for _ in range(ATTEMPTS):
+    for _ in range(ATTEMPTS_MAX):
         leader.go_on()
         targets.append(leader.moves["a"].target)
         leader.end("a", _S.FAILED, "no way")
@@ -147,7 +147,7 @@ def test_a_move_that_fails_is_tried_elsewhere() -> None:
 
 def test_whatever_runs_comes_to_its_end_where_another_vm_cannot_go() -> None:
     leader = drain(step("a"), step("b"), step("c"), at_once=2)
-    for _ in range(ATTEMPTS):
+    for _ in range(ATTEMPTS_MAX):
         leader.go_on()
         leader.end("a", _S.FAILED, "no way")
     one = leader.go_on()
@@ -161,7 +161,7 @@ def test_whatever_runs_comes_to_its_end_where_another_vm_cannot_go() -> None:
 @pytest.mark.parametrize("unmovable", [Unmovable.SHUT_DOWN, Unmovable.LEAVE])
 def test_what_cannot_move_after_all_has_its_rule(unmovable: Unmovable) -> None:
     leader = drain(step("a"), unmovable=unmovable)
-    for _ in range(ATTEMPTS):
+    for _ in range(ATTEMPTS_MAX):
         leader.go_on()
         leader.end("a", _S.FAILED, "no way")
     one = leader.go_on(stop_timeout_seconds=9)
@@ -206,7 +206,7 @@ def test_it_waits_for_room_and_gives_up() -> None:
     one = leader.go_on()
     assert leader.stuck
     assert one.message.startswith("waits: no other node can take VM a")
-    assert leader.go_on(stuck_seconds=PATIENCE_SECONDS).state is _S.FAILED
+    assert leader.go_on(blocked_seconds=BLOCKED_TIMEOUT_SECONDS).state is _S.FAILED
 
 
 def test_it_waits_for_what_passes_as_long_as_it_takes() -> None:
@@ -214,7 +214,7 @@ def test_it_waits_for_what_passes_as_long_as_it_takes() -> None:
     vm = leader.state.vms["a"]
     again = c.ChangeVm(uuid="a", expect_revision=vm.revision, spec=vm.spec, power=Power.RUNNING)
     leader.state = told(leader.state, again)
-    one = leader.go_on(stuck_seconds=PATIENCE_SECONDS)
+    one = leader.go_on(blocked_seconds=BLOCKED_TIMEOUT_SECONDS)
     assert (one.message, leader.stuck) == (
         "waits: VM a is starting: wait until that is done",
         False,
@@ -280,7 +280,7 @@ def test_vms_come_back_and_who_cannot_is_named() -> None:
     leader = Leader(state, one)
     leader.go_on()
     leader.end("a", _S.COMPLETED)
-    for _ in range(ATTEMPTS):
+    for _ in range(ATTEMPTS_MAX):
         leader.go_on()
         leader.end("b", _S.FAILED, "no way")
     one = leader.go_on()
@@ -299,7 +299,7 @@ def test_a_node_that_falls_silent_is_not_empty() -> None:
     leader = drain(step("a"), unmovable=Unmovable.SHUT_DOWN)
     leader.state = told(leader.state, c.NoteSilence(node="n1", silent=True))
     leader.go_on()
-    one = leader.go_on(stuck_seconds=PATIENCE_SECONDS)
+    one = leader.go_on(blocked_seconds=BLOCKED_TIMEOUT_SECONDS)
     assert (one.state, "has not answered since" in one.message) == (_S.FAILED, True)
     assert leader.state.vms["a"].power is Power.RUNNING
 
@@ -310,7 +310,7 @@ def test_nobody_waits_for_ever_for_a_node_that_died() -> None:
     leader.state = told(leader.state, c.NoteSilence(node="n1", silent=True))
     assert "(node n1 has not answered since" in leader.go_on().message
     assert leader.stuck
-    one = leader.go_on(stuck_seconds=PATIENCE_SECONDS)
+    one = leader.go_on(blocked_seconds=BLOCKED_TIMEOUT_SECONDS)
     assert (one.state, "VM b is still there: node n1 has" in one.message) == (_S.FAILED, True)
     assert leader.moves.keys() == {"a", "b"}, "they have deadlines of their own"
 
@@ -322,7 +322,7 @@ def test_a_hypervisor_that_hangs_does_not_keep_a_drain_from_its_end() -> None:
     leader.go_on(age_ms=5)
     assert leader.stuck
     assert leader.one.state is _S.TRANSFERRING
-    one = leader.go_on(stuck_seconds=ENDING_SECONDS)
+    one = leader.go_on(blocked_seconds=END_TIMEOUT_SECONDS)
     why = f"its move to {move.target} (operation {move.id}) has not ended yet"
     assert (one.state, f"VM a is still there: {why}" in one.message) == (_S.FAILED, True)
     leader.end("a", _S.CANCELLED)
@@ -366,7 +366,7 @@ def test_a_guest_that_never_goes_off_fails_the_drain(silent: bool) -> None:
     delete = c.DeleteVm(uuid="a", stop_force=False, stop_timeout_seconds=5)
     leader.state = told(leader.state, delete, c.NoteSilence(node="n1", silent=silent))
     assert leader.go_on().message.startswith("waits until no guest is on n1")
-    assert leader.go_on(stuck_seconds=PATIENCE_SECONDS).ended is silent
+    assert leader.go_on(blocked_seconds=BLOCKED_TIMEOUT_SECONDS).ended is silent
     ended = leader.go_on(stalled_seconds=STALLED_SECONDS)
     assert (ended.state, "guests are still on n1: a" in ended.message) == (_S.FAILED, True)
 

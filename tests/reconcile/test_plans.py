@@ -22,10 +22,10 @@ from blixard.model.operation import (
 from blixard.model.placement import NodeState
 from blixard.model.record import Outcome
 from blixard.model.vm import Power, VmState
-from blixard.reconcile.drain import loop as plan_loop
+from blixard.reconcile.drain import loop as drain_loop
 from blixard.state.cluster import ClusterState
 from blixard.state.migration.drain import node_state
-from tests.support.hosts_in_memory import Hosts, Log
+from tests.support.hosts_in_memory import Hosts, SharedLog
 
 _S = OperationState
 
@@ -45,7 +45,7 @@ def states(one: OperationRecord) -> list[StepState]:
 
 async def test_a_node_is_emptied(hosts: Hosts) -> None:
     vms = [await hosts.vm(f"web{number}") for number in range(5)]
-    one = await hosts.over(hosts.drain("n1"))
+    one = await hosts.wait_finished(hosts.drain("n1"))
     assert one.state is _S.COMPLETED, one
     assert one.message == "5 VMs moved"
     assert states(one) == [StepState.DONE] * 5
@@ -60,8 +60,8 @@ async def test_it_goes_on_under_another_leader(hosts: Hosts) -> None:
     key = hosts.drain("n1", at_once=1)
     await hosts.until(lambda: StepState.DONE in states(hosts.state.operations[key]))
     await hosts["n1"].plans.close()
-    hosts.lead("n3")
-    one = await hosts.over(key)
+    hosts.set_leader("n3")
+    one = await hosts.wait_finished(key)
     assert one.state is _S.COMPLETED, one
     moves = [move for move in hosts.state.operations.values() if move.part_of == key]
     assert sorted(move.name for move in moves) == [vm.name for vm in vms], "each moves once"
@@ -72,8 +72,8 @@ async def test_a_drain_that_is_cancelled_leaves_the_node_as_it_was(hosts: Hosts)
         await hosts.vm(f"web{number}")
     key = hosts.drain("n1", at_once=1)
     await hosts.until(lambda: StepState.DONE in states(hosts.state.operations[key]))
-    hosts.done(c.CancelOperation(id=key))
-    one = await hosts.over(key)
+    hosts.commit(c.CancelOperation(id=key))
+    one = await hosts.wait_finished(key)
     assert (one.state, one.message) == (_S.CANCELLED, "cancelled by order")
     assert hosts.state.vms_on("n1"), "nothing new has begun"
     assert node_state(hosts.state, "n1") is NodeState.ACTIVE
@@ -83,13 +83,13 @@ async def test_a_drain_that_is_cancelled_leaves_the_node_as_it_was(hosts: Hosts)
 async def test_a_guest_that_is_shut_down_starts_with_its_node(hosts: Hosts) -> None:
     vm = await hosts.vm()
     step = StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.SHUT_DOWN)
-    one = await hosts.over(hosts.plan(OperationKind.DRAIN_NODE, step, source="n1"))
+    one = await hosts.wait_finished(hosts.start_operation(OperationKind.DRAIN_NODE, step, source="n1"))
     assert (one.state, one.message) == (
         _S.COMPLETED,
         "0 VMs moved; web1 is off until n1 takes VMs again",
     )
-    assert await hosts.seen(vm.uuid) == {"n1": DomainState.STOPPED}
-    hosts.done(c.UncordonNode(node="n1"))
+    assert await hosts.domain_states(vm.uuid) == {"n1": DomainState.STOPPED}
+    hosts.commit(c.UncordonNode(node="n1"))
     await hosts.until(lambda: hosts.state.vms[vm.uuid].report.state is VmState.RUNNING)
     assert await hosts.running(vm.uuid) == ["n1"]
 
@@ -99,10 +99,10 @@ async def test_a_guest_that_is_just_being_shut_down_starts_again_where_that_is_c
 ) -> None:
     vm = await hosts.vm()
     step = StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.SHUT_DOWN)
-    key = hosts.plan(OperationKind.DRAIN_NODE, step, source="n1")
+    key = hosts.start_operation(OperationKind.DRAIN_NODE, step, source="n1")
     await hosts.until(lambda: hosts.state.vms[vm.uuid].power is Power.STOPPED)
-    hosts.done(c.CancelOperation(id=key))
-    assert (await hosts.over(key)).state is _S.CANCELLED
+    hosts.commit(c.CancelOperation(id=key))
+    assert (await hosts.wait_finished(key)).state is _S.CANCELLED
     await hosts.until(lambda: hosts.state.vms[vm.uuid].settled)
     assert await hosts.running(vm.uuid) == ["n1"]
 
@@ -110,28 +110,28 @@ async def test_a_guest_that_is_just_being_shut_down_starts_again_where_that_is_c
 async def test_a_leader_rests_after_a_drain_in_which_a_move_was_refused(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    propose = Log.propose
+    propose = SharedLog.propose
 
-    def refuse(log: Log, body: c.Body, proposer: str) -> Outcome:
+    def refuse(log: SharedLog, body: c.Body, proposer: str) -> Outcome:
         if isinstance(body, c.BeginMigration):
             return Outcome(code=Code.FAILED_PRECONDITION, message="no")
         return propose(log, body, proposer)
 
     await hosts.vm()
-    monkeypatch.setattr(plan_loop, "AGAIN_SECONDS", 0.3)
-    monkeypatch.setattr(Log, "propose", refuse)
+    monkeypatch.setattr(drain_loop, "REFUSAL_BACKOFF_SECONDS", 0.3)
+    monkeypatch.setattr(SharedLog, "propose", refuse)
     key = hosts.drain("n1")
     await hosts.until(lambda: hosts.state.operations[key].message == "waits: no")
-    hosts.done(c.CancelOperation(id=key))
-    assert (await hosts.over(key)).state is _S.CANCELLED
-    await asyncio.sleep(plan_loop.AGAIN_SECONDS)  # it could be tried again now
+    hosts.commit(c.CancelOperation(id=key))
+    assert (await hosts.wait_finished(key)).state is _S.CANCELLED
+    await asyncio.sleep(drain_loop.REFUSAL_BACKOFF_SECONDS)  # it could be tried again now
     looks = 0
 
     def look(state: ClusterState) -> None:
         nonlocal looks
         looks += 1
 
-    monkeypatch.setattr(plan_loop, "under_way", look)
+    monkeypatch.setattr(drain_loop, "active_batch", look)
     for _ in range(1000):
         await asyncio.sleep(0)
     assert looks < 10
@@ -139,8 +139,8 @@ async def test_a_leader_rests_after_a_drain_in_which_a_move_was_refused(
 
 async def test_a_vm_on_its_way_to_the_node_is_sent_on(hosts: Hosts) -> None:
     vm = await hosts.vm(node="n2")
-    hosts.move("web1", "n1")
+    hosts.migrate("web1", "n1")
     step = StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE)
-    one = await hosts.over(hosts.plan(OperationKind.DRAIN_NODE, step, source="n1"))
+    one = await hosts.wait_finished(hosts.start_operation(OperationKind.DRAIN_NODE, step, source="n1"))
     assert one.state is _S.COMPLETED
     assert await hosts.running(vm.uuid) != ["n1"]

@@ -12,8 +12,8 @@ from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.snapshot import RevertOrder
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState
-from blixard.reconcile.vm.plan import Step, booted, is_off, plan, report
-from blixard.reconcile.vm.revert import gave_up, noted, plan_revert, reverted
+from blixard.reconcile.vm.plan import Step, boot_report, is_off, plan_step, observation_report
+from blixard.reconcile.vm.revert import revert_failed_report, marked_report, plan_revert, reverted_report
 
 D = DomainState
 ON, OFF, PAUSED = Power.RUNNING, Power.STOPPED, Power.PAUSED
@@ -52,16 +52,16 @@ def seen(state: DomainState = D.RUNNING, **more: object) -> Observation:
     [
         (ordered(), seen(), Step.MARK_REVERT),
         (ordered(), seen(reverting=4), Step.MARK_REVERT),
-        (ordered(), seen(reverting=6), Step.NOTE_REVERT),
+        (ordered(), seen(reverting=6), Step.REPORT_REVERT),
         (ordered(), seen(D.STOPPED), Step.MARK_REVERT),
         (ordered(), seen(revision=0), None),
         (ordered(phase=1), seen(reverting=6), Step.REVERT),
         (ordered(phase=1), seen(revision=THEN, reverting=6), Step.REVERT),
-        (ordered(phase=1), seen(revision=THEN), Step.NOTE_REVERTED),
-        (ordered(phase=1), seen(D.STOPPED, revision=THEN), Step.NOTE_REVERTED),
+        (ordered(phase=1), seen(revision=THEN), Step.REPORT_REVERTED),
+        (ordered(phase=1), seen(D.STOPPED, revision=THEN), Step.REPORT_REVERTED),
         (ordered(OFF, phase=1), seen(revision=THEN), Step.DESTROY),
-        (ordered(OFF, phase=1), seen(D.STOPPED, revision=THEN), Step.NOTE_REVERTED),
-        (ordered(PAUSED, phase=1), seen(D.PAUSED, revision=THEN), Step.NOTE_REVERTED),
+        (ordered(OFF, phase=1), seen(D.STOPPED, revision=THEN), Step.REPORT_REVERTED),
+        (ordered(PAUSED, phase=1), seen(D.PAUSED, revision=THEN), Step.REPORT_REVERTED),
         (ordered(OFF, memory=False, phase=1), seen(D.STOPPED), None),
         (ordered(phase=2), seen(), None),
         (ordered(), None, None),
@@ -75,7 +75,7 @@ def test_the_next_step(vm: VmRecord, domain: Observation | None, step: Step | No
 
 
 def test_the_first_order_is_not_the_end_of_it() -> None:
-    new = noted(ordered(), seen(reverting=6), 99)
+    new = marked_report(ordered(), seen(reverting=6), 99)
     assert (new.power_generation, new.console_offset) == (5, 99)
     assert "s1" in new.message
     assert not replace(ordered(), report=new).settled
@@ -83,14 +83,14 @@ def test_the_first_order_is_not_the_end_of_it() -> None:
 
 def test_a_guest_from_an_older_config_needs_a_reboot() -> None:
     vm = ordered(phase=1)
-    done = replace(vm, report=reverted(vm, seen(revision=THEN)))
+    done = replace(vm, report=reverted_report(vm, seen(revision=THEN)))
     assert (done.settled, done.report.boot_revision, done.reboot_required) == (True, THEN, True)
-    off = reverted(vm, seen(D.STOPPED))
+    off = reverted_report(vm, seen(D.STOPPED))
     assert (off.boot_revision, off.power_generation) == (0, 6)
 
 
 def test_what_cannot_be_done_is_given_up() -> None:
-    new = gave_up(ordered(phase=1), "damaged")
+    new = revert_failed_report(ordered(phase=1), "damaged")
     assert (new.power_generation, new.message, new.state) == (6, "damaged", VmState.RUNNING)
 
 
@@ -106,15 +106,15 @@ class World:
     def step(self, *, tells: bool = True) -> bool:
         """One look and step; False at rest."""
         vm, domain = self.vm, self.domain
-        planned = plan_revert(vm, domain) or plan(vm, domain, None, 0.0)
+        planned = plan_revert(vm, domain) or plan_step(vm, domain, None, 0.0)
         new: VmReport | None = None
         match planned.step:
             case Step.NOTHING:
-                new = report(vm, domain, done=True)
+                new = observation_report(vm, domain, done=True)
             case Step.MARK_REVERT:
                 self.domain = replace(domain, reverting=vm.power_generation)
-            case Step.NOTE_REVERT:
-                new = noted(vm, domain, 0)
+            case Step.REPORT_REVERT:
+                new = marked_report(vm, domain, 0)
             case Step.REVERT:
                 self.reverts += 1
                 state = self.memory_was
@@ -122,8 +122,8 @@ class World:
                     state = D.RUNNING
                 running = THEN if state is not D.STOPPED else None
                 self.domain = seen(state, revision=THEN, running_revision=running, disk_bytes=512)
-            case Step.NOTE_REVERTED:
-                new = reverted(vm, domain)
+            case Step.REPORT_REVERTED:
+                new = reverted_report(vm, domain)
             case Step.DESTROY:
                 self.domain = replace(domain, state=D.STOPPED, running_revision=None)
             case Step.DEFINE:
@@ -135,7 +135,7 @@ class World:
             case Step.START:
                 self.starts += 1
                 self.domain = replace(domain, state=D.RUNNING, running_revision=domain.revision)
-                new = booted(vm, self.domain, 0)
+                new = boot_report(vm, self.domain, 0)
             case other:
                 raise AssertionError(other)
         if new is not None and tells:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from blixard.model import command as c
 from blixard.model.record import NodeRecord
-from blixard.reconcile.cluster.liveness_loop import SILENT_SECONDS, due
+from blixard.reconcile.cluster.liveness_loop import UNREACHABLE_SECONDS, liveness_changes
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import silent_since, why_unknown
+from blixard.state.liveness import unreachable_since, unreachable_reason
 
 WINDOW_MS = 3_600_000
 
@@ -28,28 +28,28 @@ def cluster() -> ClusterState:
 
 def test_who_is_silent_for_long_is_noted_once() -> None:
     state, unheard = cluster(), dict[str, float]()
-    assert due(state, "n1", unheard, {"n2"}, 10.0) == ()
-    assert due(state, "n1", unheard, {"n2"}, 9.9 + SILENT_SECONDS) == ()
-    (note,) = due(state, "n1", unheard, {"n2"}, 10.0 + SILENT_SECONDS)
+    assert liveness_changes(state, "n1", unheard, {"n2"}, 10.0) == ()
+    assert liveness_changes(state, "n1", unheard, {"n2"}, 9.9 + UNREACHABLE_SECONDS) == ()
+    (note,) = liveness_changes(state, "n1", unheard, {"n2"}, 10.0 + UNREACHABLE_SECONDS)
     assert note == c.NoteSilence(node="n3", silent=True)
     state = told(state, "n1", note, at_ms=1_766_458_445_000)
-    assert due(state, "n1", unheard, {"n2"}, 99.0 + SILENT_SECONDS) == ()
-    assert why_unknown(state, "n3") == "node n3 has not answered since 2025-12-23 02:54:05 UTC"
+    assert liveness_changes(state, "n1", unheard, {"n2"}, 99.0 + UNREACHABLE_SECONDS) == ()
+    assert unreachable_reason(state, "n3") == "node n3 has not answered since 2025-12-23 02:54:05 UTC"
     assert told(state, "n1", note, at_ms=1_766_458_999_000).nodes is state.nodes
 
-    (back,) = due(state, "n1", unheard, {"n2", "n3"}, 100.0 + SILENT_SECONDS)
+    (back,) = liveness_changes(state, "n1", unheard, {"n2", "n3"}, 100.0 + UNREACHABLE_SECONDS)
     assert back == c.NoteSilence(node="n3", silent=False)
-    assert not silent_since(told(state, "n1", back), "n3")
+    assert not unreachable_since(told(state, "n1", back), "n3")
 
 
 def test_who_was_heard_in_between_begins_anew() -> None:
     state, unheard = cluster(), dict[str, float]()
-    due(state, "n1", unheard, {"n2"}, 0.0)
-    due(state, "n1", unheard, {"n2", "n3"}, SILENT_SECONDS - 1)
-    assert due(state, "n1", unheard, {"n2"}, SILENT_SECONDS + 1) == ()
+    liveness_changes(state, "n1", unheard, {"n2"}, 0.0)
+    liveness_changes(state, "n1", unheard, {"n2", "n3"}, UNREACHABLE_SECONDS - 1)
+    assert liveness_changes(state, "n1", unheard, {"n2"}, UNREACHABLE_SECONDS + 1) == ()
 
 
 def test_a_node_that_starts_says_that_it_is_there() -> None:
     state = told(cluster(), "n1", c.NoteSilence(node="n3", silent=True))
-    assert silent_since(state, "n3")
-    assert not silent_since(told(state, "n3", c.PutNode(node=NodeRecord(name="n3"))), "n3")
+    assert unreachable_since(state, "n3")
+    assert not unreachable_since(told(state, "n3", c.PutNode(node=NodeRecord(name="n3"))), "n3")

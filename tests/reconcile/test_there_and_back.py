@@ -12,10 +12,10 @@ from blixard.model import command as c
 from blixard.model.operation import OperationRecord, OperationState, StepState
 from blixard.model.placement import NodeState
 from blixard.model.requests import Returning
-from blixard.scheduler.drain.batch import Planned, Terms
+from blixard.scheduler.drain.batch import BatchPlan, BatchOptions
 from blixard.scheduler.drain.drain import plan_drain
 from blixard.scheduler.drain.move_back import plan_return
-from blixard.services.views.operations import view
+from blixard.services.views.operations import operation_view
 from blixard.state.migration.drain import node_state
 from tests.support.hosts_in_memory import Hosts
 
@@ -28,32 +28,32 @@ async def hosts(tmp_path: Path) -> AsyncIterator[Hosts]:
     await hosts.stop()
 
 
-async def carried_out(hosts: Hosts, planned: Planned) -> tuple[OperationRecord, dict[str, str]]:
+async def carried_out(hosts: Hosts, planned: BatchPlan) -> tuple[OperationRecord, dict[str, str]]:
     """The operation once it is over, and the targets that were planned, by the VM."""
     assert isinstance(planned.body, c.BeginPlan)
     key = f"{len(hosts.state.operations) + 1:08x}"
     one = replace(planned.body.operation, id=key)
     assert one.plan
-    hosts.done(c.BeginPlan(operation=one))
-    return await hosts.over(key), {step.vm: step.target for step in one.plan.steps}
+    hosts.commit(c.BeginPlan(operation=one))
+    return await hosts.wait_finished(key), {step.vm: step.target for step in one.plan.steps}
 
 
 async def test_vms_go_where_it_was_planned_and_come_back(hosts: Hosts) -> None:
     vms = [await hosts.vm(f"web{number}") for number in range(5)]
     reason = "new kernel"
-    one, planned = await carried_out(hosts, plan_drain(hosts.state, "n1", Terms(), reason=reason))
+    one, planned = await carried_out(hosts, plan_drain(hosts.state, "n1", BatchOptions(), reason=reason))
     assert one.state is OperationState.COMPLETED, one
     assert {vm.uuid: hosts.state.vms[vm.uuid].node for vm in vms} == planned
     assert set(planned.values()) == {"n2", "n3"}
     assert node_state(hosts.state, "n1") is NodeState.DRAINED
     assert hosts.state.cordons["n1"].reason == reason
-    hosts.done(c.UncordonNode(node="n1"))
-    back = plan_return(hosts.state, "n1", Terms(), Returning.ALL)
+    hosts.commit(c.UncordonNode(node="n1"))
+    back = plan_return(hosts.state, "n1", BatchOptions(), Returning.ALL)
     one, _ = await carried_out(hosts, back)
     assert one.state is OperationState.COMPLETED, one
-    seen = view(one, hosts.state)
+    seen = operation_view(one, hosts.state)
     assert {step.state for step in seen.steps} == {StepState.DONE}
     assert seen.progress.bytes_done == seen.progress.bytes_total
     for vm in vms:
         assert await hosts.running(vm.uuid) == ["n1"]
-    assert plan_return(hosts.state, "n1", Terms(), Returning.ALL) == Planned(None)
+    assert plan_return(hosts.state, "n1", BatchOptions(), Returning.ALL) == BatchPlan(None)

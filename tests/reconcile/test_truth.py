@@ -7,7 +7,7 @@ import pytest
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.model.record import VmReport
 from blixard.model.vm import VmState
-from blixard.reconcile.vm.status import told
+from blixard.reconcile.vm.status import derive_status
 from tests.reconcile.test_plan import OFF, ON, record, seen
 
 D = DomainState
@@ -47,12 +47,12 @@ def settled(state: VmState, message: str = "") -> VmReport:
     ],
 )
 def test_told(vm, observed, wanted) -> None:
-    assert told(vm, observed) == wanted
+    assert derive_status(vm, observed) == wanted
 
 
 def test_changes_by_others_are_told_beside_the_reason() -> None:
     note = "its definition was changed outside Blixard (memory, vCPUs)"
     vm, changed = record(ON, settled=True), ("memory", "vcpus")
-    assert told(vm, seen(D.RUNNING, changed=changed)) == (VmState.RUNNING, note)
+    assert derive_status(vm, seen(D.RUNNING, changed=changed)) == (VmState.RUNNING, note)
     paused = seen(D.PAUSED, changed=changed, reason="disk error")
-    assert told(vm, paused) == (VmState.PAUSED, f"disk error; {note}")
+    assert derive_status(vm, paused) == (VmState.PAUSED, f"disk error; {note}")

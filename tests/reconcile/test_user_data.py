@@ -78,7 +78,7 @@ async def test_text_in_an_old_log_is_sealed_at_the_next_start(tmp_path: Path) ->
 
 
 async def test_a_box_that_does_not_open_fails_the_vm_and_says_why(node: InProcessNode) -> None:
-    box = node.pipeline._core.secrets
+    box = node.pipeline._node_ctx.secrets
     elsewhere = box.seal(SECRET, "vm/another/user_data")
     await propose(node, CreateVm(vm=record(node, sealed_user_data=elsewhere)))
     await node.until(lambda: node.vm("old1").state is VmState.FAILED)
@@ -90,7 +90,7 @@ async def test_a_box_that_does_not_open_fails_the_vm_and_says_why(node: InProces
 
 async def test_only_the_owning_node_seals_and_only_once(node: InProcessNode) -> None:
     await propose(node, CreateVm(vm=record(node, power=Power.STOPPED, power_generation=0)))
-    sealed = node.pipeline._core.secrets.seal(SECRET, "vm/x/user_data")
+    sealed = node.pipeline._node_ctx.secrets.seal(SECRET, "vm/x/user_data")
     body = c.SealVm(uuid=record(node).uuid, user_data=sealed)
     for proposer, code in (("n1", Code.FAILED_PRECONDITION), ("n2", Code.PERMISSION_DENIED)):
         command = c.Command(level=1, at_ms=1, proposer=proposer, body=body)

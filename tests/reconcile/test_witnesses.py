@@ -40,7 +40,7 @@ def put(node: str, manifest: str, version: str = "1", **more: Any) -> c.PutImage
 def imports(node: str) -> Actor:
     def steps() -> Generator[Any, Any, None]:
         yield Write()
-        yield s.Propose(put(node, (yield from s.keep(node, SHA))))
+        yield s.Propose(put(node, (yield from s.hold_replica(node, SHA))))
 
     return Actor(f"import on {node}", node, steps)
 
@@ -81,7 +81,7 @@ def test_two_liars_do(empty: ClusterState) -> None:
 
 
 def test_one_witness_is_too_few(empty: ClusterState, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(witnesses, "NEEDED", 1)
+    monkeypatch.setattr(witnesses, "WITNESSES_REQUIRED", 1)
     with pytest.raises(Broken, match="n3 has other bytes"):
         ends_of(empty, {"n1"}, lies("n1", put("n1", FORGED)), prefetch("n3"))
 
@@ -89,7 +89,7 @@ def test_one_witness_is_too_few(empty: ClusterState, monkeypatch: pytest.MonkeyP
 def test_the_first_node_that_fetches_confirms(empty: ClusterState) -> None:
     for end in ends_of(empty, set(), imports("n1"), prefetch("n2")):
         if records := end.state.images_sorted():
-            order = s.fetch_order(end.state, "n3", SHA, Priority.BOOT)
+            order = s.build_fetch_request(end.state, "n3", SHA, Priority.BOOT)
             assert order.is_confirmed == (records[0].holders == ("n1", "n2"))
 
 
@@ -106,16 +106,16 @@ def test_older_levels_have_no_witnesses(empty: ClusterState) -> None:
     assert state.images["tiny:1"].witnesses is UNSET
     # An old image keeps its manifest, and gets its witnesses from now on.
     state = after(state, c.WITNESSES_LEVEL, ("n1", put("n1", TRUE, "0")), ("n2", hold("n2", OLD)))
-    order = s.fetch_order(state, "n3", SHA, Priority.BOOT)
+    order = s.build_fetch_request(state, "n3", SHA, Priority.BOOT)
     assert (order.manifest_digest, order.is_confirmed) == (OLD, False)
     state = after(state, c.WITNESSES_LEVEL, ("n3", hold("n3", OLD)), ("n1", hold("n1", OLD)))
     assert state.images["tiny:1"].witnesses == ("n2", "n3")
-    assert s.fetch_order(state, "n1", SHA, Priority.BOOT).is_confirmed
+    assert s.build_fetch_request(state, "n1", SHA, Priority.BOOT).is_confirmed
 
 
 def test_older_members_are_told_of_no_manifest_that_they_cannot_read(empty: ClusterState) -> None:
     state = after(empty, c.PLACING_LEVEL, ("n1", c.PutImage(image=image(holders=("n1",)))))
-    steps = s.tell("n2", SHA)
+    steps = s.record_replica("n2", SHA)
     next(steps)
     steps.send(TRUE)
     assert steps.send(replace(state, level=c.WITNESSES_LEVEL - 1)) == s.Propose(hold("n2", ""))

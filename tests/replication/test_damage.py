@@ -10,12 +10,12 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.daemon.telemetry.gauges import update_standbys
+from blixard.daemon.telemetry.gauges import update_replication_gauges
 from blixard.model import command as c
 from blixard.model.standby import Protect, ReportStandbys
 from blixard.model.vm import Power, VmState
 from blixard.observability.metrics import Metrics
-from blixard.reconcile.replication import plan as standby_plan
+from blixard.reconcile.replication import plan as replication_plan
 from blixard.replication import health
 from blixard.services.views import records as views
 from blixard.state.vm.disk_damage import known_damage
@@ -27,26 +27,26 @@ __all__ = ["guest"]
 
 
 def replica_file(guest: Guest, pattern: str) -> Path:
-    (path,) = guest.hosts[guest.copy.node].layout.standby.glob(f"*/{pattern}")
+    (path,) = guest.hosts[guest.copy.node].layout.replicas.glob(f"*/{pattern}")
     return path
 
 
 async def merge(guest: Guest) -> None:
-    store = guest.hosts[guest.copy.node].standbys
-    async with store.opened(guest.uuid) as copy:
+    store = guest.hosts[guest.copy.node].replicas
+    async with store.open_replica(guest.uuid) as copy:
         await store.load(copy)
         await copy.merge()
 
 
 async def stop(guest: Guest) -> None:
     guest.change(power=Power.STOPPED, stop_timeout_seconds=60)
-    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+    await guest.until(lambda: replication_plan.is_current(guest.vm, guest.copy))
 
 
 def damaged_vms(guest: Guest) -> dict[str, float]:
     metrics = Metrics(version="0", node="n1")
-    update_standbys(metrics, guest.hosts.state, "n1", 0)
-    (family,) = metrics.standbys.damaged.collect()
+    update_replication_gauges(metrics, guest.hosts.state, "n1", 0)
+    (family,) = metrics.replication.damaged.collect()
     return {sample.labels["part"]: sample.value for sample in family.samples}
 
 
@@ -73,13 +73,13 @@ async def test_a_replica_damaged_while_its_node_was_down_is_reported_kept_and_re
     assert (guest.vm.has_copy, disk.exists(), holder.damage_found.value) == (False, True, 1)
     assert damaged_vms(guest) == {"disk": 0, "replica": 1}
 
-    guest.hosts.done(ReportStandbys(uuid=guest.uuid, epoch=0, standbys=(good,)))
+    guest.hosts.commit(ReportStandbys(uuid=guest.uuid, epoch=0, standbys=(good,)))
     await guest.until(lambda: guest.copy.is_damaged)
 
     await source.start()
-    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+    await guest.until(lambda: replication_plan.is_current(guest.vm, guest.copy))
     assert await guest.recovered() == guest.disks()
-    assert not holder.standbys.damaged
+    assert not holder.replicas.damaged
 
 
 async def test_the_periodic_scrub_finds_a_flipped_bit(guest: Guest) -> None:
@@ -89,7 +89,7 @@ async def test_the_periodic_scrub_finds_a_flipped_bit(guest: Guest) -> None:
     record = health.read(disk.parent)
     health.write(disk.parent, replace(record, verified_at=record.verified_at - 3600))
     await guest.renew()
-    await asyncio.wait_for(holder.damage_found.reach(1), 30)
+    await asyncio.wait_for(holder.damage_found.wait_for(1), 30)
     await guest.until(lambda: guest.copy.is_whole and not disk.exists())
     assert await guest.recovered() == guest.disks()
 
@@ -109,7 +109,7 @@ async def test_a_failover_to_a_replica_with_a_flipped_bit_fails(guest: Guest) ->
     holder = guest.hosts[guest.copy.node]
     flip_in(replica_file(guest, "disk-*"), b"a" * 99)
     body = c.RecoverVm(uuid=guest.uuid, expect_revision=guest.vm.revision, node=holder.name)
-    guest.hosts.done(body)
+    guest.hosts.commit(body)
     await guest.until(lambda: guest.vm.state is VmState.FAILED and guest.copy.is_damaged)
     assert "has wrong data at byte 0" in guest.vm.report.message
     assert not holder.layout.vm(guest.uuid).disk.exists()
@@ -144,7 +144,7 @@ async def test_a_failover_keeps_the_damaged_disk_and_replication_resumes(guest: 
     assert views.volume(hosts.state.volumes["data"], guest.vm).state == "failed"
     assert damaged_vms(guest) == {"disk": 1, "replica": 0}
 
-    hosts.done(
+    hosts.commit(
         c.RecoverVm(uuid=guest.uuid, expect_revision=guest.vm.revision, node=guest.copy.node)
     )
     await runs(guest)

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from blixard.model import command as c
 from blixard.model.record import VmReport
-from blixard.scheduler.placement import scores as ranking
-from blixard.scheduler.vm.disks import check_at_hand
-from blixard.services.images.distribution import ordered
+from blixard.scheduler.placement import scores
+from blixard.scheduler.vm.disks import check_image_available
+from blixard.services.images.distribution import prefetch_selectors
 from blixard.services.views import records as views
 from tests.replication.test_protecting import Guest, guest
 from tests.support.hosts_in_memory import IMAGE
@@ -19,16 +19,16 @@ __all__ = ["guest"]
 
 async def test_a_vm_of_a_second_name_for_the_same_bytes_gets_its_replica(guest: Guest) -> None:
     hosts = guest.hosts
-    hosts.done(c.PutImage(image=replace(IMAGE, name="second", holders=("n1",))))
+    hosts.commit(c.PutImage(image=replace(IMAGE, name="second", holders=("n1",))))
     uuid = "33333333-3333-3333-3333-333333333333"
     spec = replace(guest.vm.spec, name="web2", image="second:1")
     vm = replace(guest.vm, name="web2", uuid=uuid, spec=spec, image="second:1")
-    hosts.done(c.CreateVm(vm=replace(vm, report=VmReport(), standbys=UNSET)))
+    hosts.commit(c.CreateVm(vm=replace(vm, report=VmReport(), standbys=UNSET)))
     await guest.until(lambda: hosts.state.vms[uuid].has_copy)
 
     state, second = hosts.state, hosts.state.images["second:1"]
     assert views.image(second, state).holders == ("n1", "n2", "n3")
-    assert not ordered(state, second, ["n2"])
-    assert "fetches" not in ranking.described(state, state.vms[uuid], "n2")
+    assert not prefetch_selectors(state, second, ["n2"])
+    assert "fetches" not in scores.describe_rank(state, state.vms[uuid], "n2")
     closed = replace(state.nodes["n2"], image_sharing=False)
-    check_at_hand(replace(state, nodes=state.nodes.insert("n2", closed)), second, "n2", "image")
+    check_image_available(replace(state, nodes=state.nodes.insert("n2", closed)), second, "n2", "image")

@@ -6,15 +6,15 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.contract.migration import Berth, Sockets
+from blixard.hypervisor.contract.migration import TargetLayout, MigrationSockets
 from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, SnapshotState, VmState
 from blixard.scheduler.backup.restores import check_no_newer_replica
-from blixard.scheduler.vm.disks import media
-from blixard.state.replication.last_copies import last_copies
+from blixard.scheduler.vm.disks import resolve_media
+from blixard.state.replication.last_copies import vms_with_last_replica_on
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm.disk_damage import known_damage
 from tests.replication.test_damage import overwrite_header, stop
@@ -36,19 +36,19 @@ async def test_known_damage_protects_the_replica(guest: Guest) -> None:
     vm, state, replica = guest.vm, guest.hosts.state, guest.copy
 
     with pytest.raises(BlixardError, match="would drop its good replica"):
-        guest.hosts.move("web1", replica.node, force=True)
+        guest.hosts.migrate("web1", replica.node, force=True)
 
     detached = replace(vm.spec, disks=())
     with pytest.raises(BlixardError, match="would delete its good replica"):
-        media(state, detached, vm, node="n1", tenant=vm.owner)
-    media(state, replace(detached, protect=Protect()), vm, node="n1", tenant=vm.owner)
+        resolve_media(state, detached, vm, node="n1", tenant=vm.owner)
+    resolve_media(state, replace(detached, protect=Protect()), vm, node="n1", tenant=vm.owner)
 
     with pytest.raises(BlixardError, match="newer than the backup"):
         check_no_newer_replica(vm, replica.taken_at_ms - 1)
     check_no_newer_replica(vm, replica.taken_at_ms)
 
     stopped = replace(vm, report=replace(vm.report, state=VmState.STOPPED))
-    assert "damaged header" in last_copies(vm_table.put(state, stopped), replica.node)["web1"]
+    assert "damaged header" in vms_with_last_replica_on(vm_table.put(state, stopped), replica.node)["web1"]
 
 
 async def test_an_offline_migration_onto_the_replica_checks_the_disks(guest: Guest) -> None:
@@ -56,7 +56,7 @@ async def test_an_offline_migration_onto_the_replica_checks_the_disks(guest: Gue
     await stop(guest)
     good, hosts = guest.disks(), guest.hosts
     overwrite_header(hosts["n1"].layout.volume(VOLUME.uuid))
-    ended = await hosts.over(hosts.move("web1", guest.copy.node))
+    ended = await hosts.wait_finished(hosts.migrate("web1", guest.copy.node))
     assert ended.state is OperationState.FAILED
     assert "blixard vm recover web1" in ended.message
     assert await guest.recovered() == good
@@ -68,29 +68,29 @@ async def test_a_guest_that_crashes_during_a_migration_is_checked_before_its_res
     await with_volume(guest)
     good, hosts = guest.disks(), guest.hosts
 
-    async def crash(uuid: str, berth: Berth, sockets: Sockets, **_: object) -> bool:
+    async def crash(uuid: str, berth: TargetLayout, sockets: MigrationSockets, **_: object) -> bool:
         await crash_with_damage(guest)
         return False
 
     monkeypatch.setattr(hosts["n1"].backend, "send", crash)
     (target,) = {"n2", "n3"} - {guest.copy.node}
-    ended = await hosts.over(hosts.move("web1", target))
+    ended = await hosts.wait_finished(hosts.migrate("web1", target))
     assert "blixard vm recover web1" in ended.message
-    assert await hosts["n1"].seen(guest.uuid) is DomainState.FAILED
+    assert await hosts["n1"].domain_state(guest.uuid) is DomainState.FAILED
     assert await guest.recovered() == good
 
 
 async def test_a_revert_checks_the_disks_first(guest: Guest) -> None:
     await with_volume(guest)
     hosts = guest.hosts
-    hosts.done(
+    hosts.commit(
         c.CreateVmSnapshot(uuid=guest.uuid, expect_revision=guest.vm.revision, name="before")
     )
     await guest.until(lambda: guest.vm.kept_snapshots[0].state is SnapshotState.READY)
     await stop(guest)
     overwrite_header(hosts["n1"].layout.volume(VOLUME.uuid))
     revision = guest.vm.revision
-    hosts.done(
+    hosts.commit(
         c.RevertVm(
             uuid=guest.uuid, expect_revision=revision, snapshot="before", power=Power.RUNNING
         )

@@ -24,11 +24,11 @@ from blixard.model.record import VmRecord
 from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.volume import MIB, VolumeRecord
-from blixard.reconcile.replication import plan as standby_plan
+from blixard.reconcile.replication import plan as replication_plan
 from blixard.reconcile.replication import source_loop
 from blixard.replication import sending
-from blixard.replication.store import StandbyStore
-from blixard.services.views.replication import protection
+from blixard.replication.store import ReplicaStore
+from blixard.services.views.replication import replication_status
 from tests.support.hosts_in_memory import Hosts
 
 VOLUME = VolumeRecord(
@@ -59,7 +59,7 @@ class Guest:
 
     def change(self, *, spec: dict[str, Any] | None = None, **body: Any) -> None:
         new = replace(self.vm.spec, **spec or {})
-        self.hosts.done(
+        self.hosts.commit(
             c.ChangeVm(uuid=self.uuid, expect_revision=self.vm.revision, spec=new, **body)
         )
 
@@ -75,28 +75,28 @@ class Guest:
         await self.until(holds)
 
     async def renew(self) -> None:
-        await self.hosts[self.vm.node].protect.send_last_changes(self.uuid)
+        await self.hosts[self.vm.node].source_loop.send_last_changes(self.uuid)
 
     def disks(self, layout: Layout | None = None) -> list[tuple[int, dict[int, bytes]]]:
         layout = layout or self.hosts[self.vm.node].layout
         volumes = (self.hosts.state.volumes[disk.volume].uuid for disk in self.vm.spec.disks)
         paths = (layout.vm(self.uuid).disk, *map(layout.volume, volumes))
-        return [(disk.size_bytes, disk.blocks()) for disk in map(content.Content, paths)]
+        return [(disk.size_bytes, disk.blocks()) for disk in map(content.DiskContent, paths)]
 
     async def recovered(self, node: str = "") -> list[tuple[int, dict[int, bytes]]]:
         """What would come of the holder's files if its host ended now."""
         host, layout = self.hosts[node or self.copy.node], Layout(self._scratch / "elsewhere")
         shutil.rmtree(layout.vms.parent, ignore_errors=True)
-        async with host.standbys.opened(self.uuid):
-            shutil.copytree(host.layout.standby, layout.standby)
-        store = StandbyStore(layout, host.backend, lambda _: self._scratch / "tiny")
-        await store.hand_over(self.vm, [VOLUME.uuid])
+        async with host.replicas.open_replica(self.uuid):
+            shutil.copytree(host.layout.replicas, layout.replicas)
+        store = ReplicaStore(layout, host.backend, lambda _: self._scratch / "tiny")
+        await store.promote(self.vm, [VOLUME.uuid])
         return self.disks(layout)
 
 
 @pytest.fixture
 async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Guest]:
-    monkeypatch.setattr(standby_plan, "RETRY_SECONDS", (0.02,))
+    monkeypatch.setattr(replication_plan, "RETRY_SECONDS", (0.02,))
     (tmp_path / "tiny").write_bytes(b"i" * 512)
     hosts = Hosts(tmp_path)
     await hosts.start()
@@ -116,10 +116,10 @@ class Between:
     def __init__(self, guest: Guest, holder: str, after: int, then: str) -> None:
         self._holder, self._after, self._then = holder, after, then
         self._defects = guest.hosts[holder].defects
-        self._ways = guest.hosts[holder].ways
+        self._ways = guest.hosts[holder].replica_transport
         self.reached = asyncio.Event()
         self._tasks: list[asyncio.Future[Any]] = []
-        guest.hosts[guest.vm.node].ways.tamper = self._put
+        guest.hosts[guest.vm.node].replica_transport.tamper = self._put
 
     def _put(self, holder: str, sender: socket.socket) -> socket.socket:
         if holder != self._holder or self._tasks:
@@ -188,7 +188,7 @@ async def test_a_stop_sends_the_last_changes_first_and_then_nothing(guest: Guest
     guest.change(power=Power.STOPPED, stop_timeout_seconds=60)
     await guest.until(lambda: guest.vm.state is VmState.STOPPED)
     told = guest.copy
-    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+    await guest.until(lambda: replication_plan.is_current(guest.vm, guest.copy))
     assert told.checkpoint
     assert guest.sent[-1][0] < 1024 < guest.sent[-2][0]
     attempts = len(guest.sent)
@@ -198,7 +198,7 @@ async def test_a_stop_sends_the_last_changes_first_and_then_nothing(guest: Guest
     await asyncio.sleep(0)
     await guest.renew()
     assert len(guest.sent) == attempts
-    seen = protection(guest.vm, guest.hosts.state, told.taken_at_ms + 10**10)
+    seen = replication_status(guest.vm, guest.hosts.state, told.taken_at_ms + 10**10)
     assert seen is not None
     assert (seen.age_seconds, seen.late) == (0, False)
     assert await guest.recovered() == guest.disks()
@@ -206,10 +206,10 @@ async def test_a_stop_sends_the_last_changes_first_and_then_nothing(guest: Guest
 
 async def test_the_replica_of_a_stopped_vm_is_late_while_its_node_is_silent(guest: Guest) -> None:
     guest.change(power=Power.STOPPED, stop_timeout_seconds=60)
-    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+    await guest.until(lambda: replication_plan.is_current(guest.vm, guest.copy))
     for silent, age in ((True, 5), (False, 0)):
-        guest.hosts.done(c.NoteSilence(node=guest.copy.node, silent=silent))
-        seen = protection(guest.vm, guest.hosts.state, guest.copy.taken_at_ms + 5000)
+        guest.hosts.commit(c.NoteSilence(node=guest.copy.node, silent=silent))
+        seen = replication_status(guest.vm, guest.hosts.state, guest.copy.taken_at_ms + 5000)
         assert seen is not None
         assert (seen.late, seen.age_seconds) == (silent, age)
 
@@ -237,9 +237,9 @@ async def test_a_host_that_goes_down_sends_what_its_guest_writes_as_it_shuts_dow
 
     host.faults.ignores_power_button = writes_and_heeds
     await host.vms.close()
-    await host.protect.shut_guests_down()
-    assert await host.seen(guest.uuid) is DomainState.STOPPED
-    await host.protect.close()
+    await host.source_loop.shut_guests_down()
+    assert await host.domain_state(guest.uuid) is DomainState.STOPPED
+    await host.source_loop.close()
     assert await guest.recovered() == guest.disks()
     assert guest.vm.state is VmState.RUNNING, "else it would stay off after the boot"
 
@@ -247,13 +247,13 @@ async def test_a_host_that_goes_down_sends_what_its_guest_writes_as_it_shuts_dow
 async def test_a_guest_that_does_not_shut_down_holds_its_host_up_for_a_while_only(
     guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(source_loop, "GUESTS_SECONDS", 0.05)
+    monkeypatch.setattr(source_loop, "GUEST_SHUTDOWN_SECONDS", 0.05)
     host = guest.hosts["n1"]
     host.faults.ignores_power_button = lambda _uuid: True
     guest.write(MIB, b"so far")
     await host.vms.close()
-    await host.protect.shut_guests_down()
-    assert await host.seen(guest.uuid) is DomainState.RUNNING
+    await host.source_loop.shut_guests_down()
+    assert await host.domain_state(guest.uuid) is DomainState.RUNNING
     assert await guest.recovered() == guest.disks()
 
 
@@ -263,7 +263,7 @@ async def test_a_power_button_that_fails_keeps_no_other_guest_from_shutting_down
 ) -> None:
     host = guest.hosts["n1"]
     await guest.hosts.vm("second", disk_mib=64, protect=guest.vm.spec.protect)
-    await guest.until(lambda: len(host.protect.guests()) == 2)
+    await guest.until(lambda: len(host.source_loop.guests_to_shut_down()) == 2)
     shutdown, pressed, other = host.backend.shutdown, [], asyncio.Event()
 
     async def first_fails(uuid: str) -> None:
@@ -277,8 +277,8 @@ async def test_a_power_button_that_fails_keeps_no_other_guest_from_shutting_down
 
     monkeypatch.setattr(host.backend, "shutdown", first_fails)
     await host.vms.close()
-    await host.protect.shut_guests_down()
-    assert [await host.seen(one) for one in pressed] == [DomainState.RUNNING, DomainState.STOPPED]
+    await host.source_loop.shut_guests_down()
+    assert [await host.domain_state(one) for one in pressed] == [DomainState.RUNNING, DomainState.STOPPED]
 
 
 @pytest.mark.parametrize("anew", [False, True])
@@ -287,20 +287,20 @@ async def test_after_a_cut_only_the_rest_is_sent(guest: Guest, anew: bool) -> No
     guest.write(0, b"b" * (8 * MIB))
     guest.hosts["n1"].faults.loses_checkpoints = lambda uuid: anew
     Between(guest, holder.name, 5 * MIB + MIB // 2, "cut")
-    admit = holder.ways.admit
+    admit = holder.replica_transport.admit
 
     async def once(*asked: Any) -> Any:
-        holder.ways.admit = None
+        holder.replica_transport.admit = None
         assert admit is not None
         return await admit(*asked)
 
-    holder.ways.admit = once
+    holder.replica_transport.admit = once
     await guest.renew()
     assert guest.copy.error
     assert await guest.recovered() == before
     guest.hosts["n1"].faults.loses_checkpoints = lambda uuid: False
     guest.write(0, b"c" * MIB)
-    holder.ways.admit = admit
+    holder.replica_transport.admit = admit
     await guest.renew()
     assert not guest.copy.error
     assert 4 * MIB < max(count for count, whole in guest.sent if whole) < 4.1 * MIB
@@ -310,7 +310,7 @@ async def test_after_a_cut_only_the_rest_is_sent(guest: Guest, anew: bool) -> No
 async def test_data_that_changes_on_its_way_is_not_kept(
     guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(standby_plan, "RETRY_SECONDS", (3600,))
+    monkeypatch.setattr(replication_plan, "RETRY_SECONDS", (3600,))
     before = guest.disks()
     guest.write(0, b"b" * (4 * MIB))
     Between(guest, guest.copy.node, MIB + MIB // 2, "flip")
@@ -325,7 +325,7 @@ async def test_a_frozen_holder_holds_up_no_other(
     guest.change(spec={"protect": Protect(copies=2, every_seconds=3600)})
     await guest.whole(2)
     monkeypatch.setattr(sending, "STALL_SECONDS", 0.3)
-    monkeypatch.setattr(standby_plan, "RETRY_SECONDS", (600.0,))  # a second try has another error
+    monkeypatch.setattr(replication_plan, "RETRY_SECONDS", (600.0,))  # a second try has another error
     frozen, other = (one.node for one in guest.vm.kept_standbys)
     before = guest.disks()
     guest.write(0, b"b" * (8 * MIB))
@@ -347,23 +347,23 @@ async def test_a_full_holder_keeps_its_copy_and_says_so(guest: Guest) -> None:
     guest.write(0, b"b" * (4 * MIB))
     guest.hosts["n1"].faults.loses_checkpoints = lambda uuid: True
     await guest.renew()
-    seen = protection(guest.vm, guest.hosts.state, guest.copy.taken_at_ms + 10**8)
+    seen = replication_status(guest.vm, guest.hosts.state, guest.copy.taken_at_ms + 10**8)
     assert seen is not None
     assert seen.late
     assert seen.message.startswith(
         f"{holder.name}: its disk is full: writing: No space left on device"
     )
-    admit, holder.ways.admit = holder.ways.admit, None
-    async with holder.standbys.opened(guest.uuid):
+    admit, holder.replica_transport.admit = holder.replica_transport.admit, None
+    async with holder.replicas.open_replica(guest.uuid):
         holder.faults.failure = lambda call, uuid: None
     assert await guest.recovered() == before
-    holder.ways.admit = admit
+    holder.replica_transport.admit = admit
     await guest.renew()
     assert not guest.copy.error
 
 
 async def test_a_copy_that_was_damaged_begins_anew(guest: Guest) -> None:
-    (delta,) = guest.hosts[guest.copy.node].layout.standby.glob("*/delta-*")
+    (delta,) = guest.hosts[guest.copy.node].layout.replicas.glob("*/delta-*")
     delta.unlink()
     await guest.renew()
     assert guest.sent[-1][0] > MIB
@@ -373,14 +373,14 @@ async def test_a_copy_that_was_damaged_begins_anew(guest: Guest) -> None:
 async def test_after_a_hard_end_all_is_sent_anew(guest: Guest) -> None:
     guest.write(2 * MIB, b"b" * MIB)
     await guest.hosts["n1"].backend.crash(guest.uuid)
-    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+    await guest.until(lambda: replication_plan.is_current(guest.vm, guest.copy))
     assert guest.sent[-1][0] > 2 * MIB
     assert await guest.recovered() == guest.disks()
 
 
 async def test_copies_count_in_a_quota(guest: Guest) -> None:
     quota = QuotaRecord(tenant=guest.vm.owner, limits=Amounts(disk_mib=3 * 64))
-    guest.hosts.done(c.PutQuota(quota=quota))
+    guest.hosts.commit(c.PutQuota(quota=quota))
     guest.change(spec={"protect": Protect(copies=2, every_seconds=3600)})
     spec = replace(guest.vm.spec, protect=Protect(copies=3, every_seconds=3600))
     more = c.ChangeVm(uuid=guest.uuid, expect_revision=guest.vm.revision, spec=spec)
@@ -396,12 +396,12 @@ async def test_copies_follow_a_move(guest: Guest, to_holder: bool) -> None:
     holder = guest.copy.node
     target = holder if to_holder else ({"n2", "n3"} - {holder}).pop()
     guest.write(MIB, b"before the move")
-    await guest.hosts.over(guest.hosts.move("web1", target))
+    await guest.hosts.wait_finished(guest.hosts.migrate("web1", target))
     await guest.whole()
     assert (guest.copy.node == holder) is not to_holder
     assert (guest.sent[0][0] > MIB) is to_holder
     assert await guest.recovered() == guest.disks()
-    admit = guest.hosts[guest.copy.node].ways.admit
+    admit = guest.hosts[guest.copy.node].replica_transport.admit
     assert admit is not None
     for peer, epoch in (("n1", 0), ("n1", 1), (target, 0)):
         with pytest.raises(BlixardError, match="does not have the VM's permit"):
@@ -420,27 +420,27 @@ async def test_copies_follow_volumes_growth_and_a_new_name(guest: Guest) -> None
     assert await guest.recovered() == guest.disks()
     guest.change(spec={"disks": ()})
     await guest.until(lambda: not guest.copy.volumes)
-    assert len(list(guest.hosts[guest.copy.node].layout.standby.glob("*/disk-*"))) == 1
+    assert len(list(guest.hosts[guest.copy.node].layout.replicas.glob("*/disk-*"))) == 1
 
 
 @pytest.mark.parametrize("deleted", [False, True])
 async def test_copies_go_when_they_are_not_wanted(guest: Guest, deleted: bool) -> None:
     holder = guest.hosts[guest.copy.node]
     if deleted:
-        guest.hosts.done(c.DeleteVm(uuid=guest.uuid, stop_force=True, stop_timeout_seconds=0))
+        guest.hosts.commit(c.DeleteVm(uuid=guest.uuid, stop_force=True, stop_timeout_seconds=0))
     else:
         guest.change(spec={"protect": Protect()})
-    await guest.until(lambda: not guest.hosts.state.holdings)
+    await guest.until(lambda: not guest.hosts.state.replicas_by_node)
     assert deleted or not await guest.hosts["n1"].backend.chains(guest.uuid)
     async with asyncio.timeout(30):
-        while await holder.standbys.uuids():
+        while await holder.replicas.uuids():
             await asyncio.sleep(0.01)  # nobody is told of it
 
 
 async def test_a_silent_holder_is_replaced_before_its_copy_goes(guest: Guest) -> None:
     old, seen = guest.copy.node, []
-    guest.hosts[old].ways.admit = None
-    guest.hosts.done(c.NoteSilence(node=old, silent=True))  # in 1970, by this log's clock
+    guest.hosts[old].replica_transport.admit = None
+    guest.hosts.commit(c.NoteSilence(node=old, silent=True))  # in 1970, by this log's clock
 
     def replaced() -> bool:
         seen.append(any(one.is_whole for one in guest.vm.kept_standbys))
@@ -457,10 +457,10 @@ async def test_a_silent_holder_is_replaced_before_its_copy_goes(guest: Guest) ->
 
 async def test_a_copy_that_is_lost_while_the_vm_is_off_is_made_anew(guest: Guest) -> None:
     guest.change(power=Power.STOPPED, stop_timeout_seconds=60)
-    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+    await guest.until(lambda: replication_plan.is_current(guest.vm, guest.copy))
     holder, lost = guest.hosts[guest.copy.node], guest.copy
     await holder.stop()
-    shutil.rmtree(holder.layout.standby)
+    shutil.rmtree(holder.layout.replicas)
     await holder.start()
     await guest.until(lambda: guest.copy.is_whole and guest.copy != lost)
     assert await guest.recovered() == guest.disks()

@@ -17,7 +17,7 @@ from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.reconcile.replication import old_disk_loop, source_loop
 from blixard.reconcile.vm import worker
-from blixard.scheduler.replication.failover import plan_recovery
+from blixard.scheduler.replication.failover import plan_failover
 from tests.replication.test_protecting import VOLUME, Guest, guest
 
 __all__ = ["guest"]
@@ -40,12 +40,12 @@ async def away(guest: Guest, monkeypatch: pytest.MonkeyPatch) -> None:
     """The daemon of the VM's node ends without a last word; the guest runs on."""
     monkeypatch.setattr(source_loop, "LAST_CHANGES_SECONDS", 0)
     await guest.hosts[guest.vm.node].stop()
-    guest.hosts.done(c.NoteSilence(node=guest.vm.node, silent=True))
+    guest.hosts.commit(c.NoteSilence(node=guest.vm.node, silent=True))
 
 
 def recover(guest: Guest) -> None:
     state = guest.hosts.state
-    guest.hosts.done(plan_recovery(state, guest.vm, node="", host_is_off=True, force=False).body)
+    guest.hosts.commit(plan_failover(state, guest.vm, node="", host_is_off=True, force=False).body)
 
 
 async def runs(guest: Guest) -> None:
@@ -54,7 +54,7 @@ async def runs(guest: Guest) -> None:
 
 async def back(guest: Guest) -> OldDiskRecord:
     """The old disk, once n1 has set it aside."""
-    guest.hosts.done(c.NoteSilence(node="n1", silent=False))
+    guest.hosts.commit(c.NoteSilence(node="n1", silent=False))
     await guest.hosts["n1"].start()
     await guest.until(lambda: not any(one.awaited for one in guest.hosts.state.old_disks.values()))
     (old,) = guest.hosts.state.old_disks.values()
@@ -75,20 +75,20 @@ async def test_the_old_guest_is_ended_and_its_disks_are_kept_until_they_are_dele
     assert (guest.vm.node, guest.disks()) == (holder, copied)
 
     old = await back(guest)
-    assert list(await hosts.seen(guest.uuid)) == [holder]
+    assert list(await hosts.domain_states(guest.uuid)) == [holder]
     assert guest.uuid not in hosts["n1"].permits.epochs
 
     def kept() -> list[tuple[int, dict[int, bytes]]]:
         return [
-            (disk.size_bytes, disk.blocks()) for disk in map(content.Content, map(Path, old.paths))
+            (disk.size_bytes, disk.blocks()) for disk in map(content.DiskContent, map(Path, old.paths))
         ]
 
     assert (kept(), old.size_bytes > 0) == (last, True)
     await guest.whole()
     for target in ("n1", holder):
-        assert (await hosts.over(hosts.move("web1", target))).state == "completed"
+        assert (await hosts.wait_finished(hosts.migrate("web1", target))).state == "completed"
         assert (guest.disks(), kept()) == (copied, last)
-    hosts.done(c.DeleteOldDisk(id=old.id))
+    hosts.commit(c.DeleteOldDisk(id=old.id))
     await guest.until(lambda: not hosts.state.old_disks)
     assert not list(hosts["n1"].root.rglob("old-*"))
 
@@ -137,7 +137,7 @@ async def test_a_copy_that_is_newer_than_its_record_is_taken_and_said(
     await guest.renew()
     newer, copied = guest.copy, guest.disks()
     await away(guest, monkeypatch)
-    guest.hosts.done(ReportStandbys(uuid=guest.uuid, epoch=0, standbys=(recorded,)))
+    guest.hosts.commit(ReportStandbys(uuid=guest.uuid, epoch=0, standbys=(recorded,)))
     recover(guest)
     await runs(guest)
     assert (guest.disks(), guest.vm.recovery.copy_at_ms) == (copied, newer.taken_at_ms)
@@ -152,7 +152,7 @@ async def test_a_lost_disk_is_not_made_anew_and_the_copy_stays(guest: Guest) -> 
     assert "blixard vm recover web1" in guest.vm.report.message
     assert not host.layout.vm(guest.uuid).disk.exists()
     body = c.RecoverVm(uuid=guest.uuid, expect_revision=guest.vm.revision, node=guest.copy.node)
-    guest.hosts.done(body)
+    guest.hosts.commit(body)
     await runs(guest)
     assert guest.disks() == copied
     await guest.until(lambda: not guest.hosts.state.old_disks)
@@ -162,7 +162,7 @@ async def test_a_running_vm_whose_domain_and_disk_are_gone_is_not_called_running
     guest: Guest,
 ) -> None:
     host = guest.hosts["n1"]
-    async with host.hands.on(guest.uuid):  # nobody sees the guest end
+    async with host.vm_locks.lock(guest.uuid):  # nobody sees the guest end
         await host.backend.undefine(guest.uuid, str(host.layout.vm(guest.uuid).directory))
     await guest.until(lambda: guest.vm.state is VmState.FAILED)
     assert "blixard vm recover web1" in guest.vm.report.message
@@ -171,13 +171,13 @@ async def test_a_running_vm_whose_domain_and_disk_are_gone_is_not_called_running
 async def test_no_disk_is_made_for_one_that_goes_a_moment_after_its_domain(
     guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    host, check_disk = guest.hosts["n1"], worker.check_disk
+    host, check_disk = guest.hosts["n1"], worker.check_root_disk_exists
     disk = host.layout.vm(guest.uuid).disk
 
     async def finds_it_still(*_: object) -> None:
-        monkeypatch.setattr(worker, "check_disk", check_disk)
+        monkeypatch.setattr(worker, "check_root_disk_exists", check_disk)
 
-    monkeypatch.setattr(worker, "check_disk", finds_it_still)
+    monkeypatch.setattr(worker, "check_root_disk_exists", finds_it_still)
     await host.backend.undefine(guest.uuid, str(disk.parent))
     guest.change(power=Power.RUNNING)
     await guest.until(lambda: guest.vm.state is VmState.FAILED)
@@ -190,13 +190,13 @@ async def test_a_copy_that_is_gone_starts_no_guest(
 ) -> None:
     holder = guest.hosts[guest.copy.node]
     await away(guest, monkeypatch)
-    shutil.rmtree(holder.layout.standby / guest.uuid)
+    shutil.rmtree(holder.layout.replicas / guest.uuid)
     recover(guest)
     await guest.until(lambda: guest.vm.state is VmState.FAILED)
     assert guest.vm.report.message.startswith("its copy cannot become its disk: ")
     assert not holder.layout.vm(guest.uuid).disk.exists()
     assert (await back(guest)).paths, "the one disk that is left stays"
-    guest.hosts.done(c.DeleteVm(uuid=guest.uuid, stop_force=True, stop_timeout_seconds=0))
+    guest.hosts.commit(c.DeleteVm(uuid=guest.uuid, stop_force=True, stop_timeout_seconds=0))
     await guest.until(lambda: not guest.hosts.state.vms)
     assert guest.hosts.state.old_disks
 
@@ -208,11 +208,11 @@ async def test_what_a_move_has_brought_to_the_holder_makes_way_for_the_copy(
     hosts, copied, holder = guest.hosts, guest.disks(), guest.copy.node
     monkeypatch.setattr(source_loop, "LAST_CHANGES_SECONDS", 0)
     await hosts["n1"].stop()
-    key = hosts.move("web1", holder)
+    key = hosts.migrate("web1", holder)
     await guest.until(lambda: hosts.state.operations[key].state == "transferring")
-    hosts.done(c.NoteSilence(node="n1", silent=True))
+    hosts.commit(c.NoteSilence(node="n1", silent=True))
     recover(guest)
     await runs(guest)
-    assert ((await hosts.over(key)).state, guest.disks()) == ("failed", copied)
+    assert ((await hosts.wait_finished(key)).state, guest.disks()) == ("failed", copied)
     assert len((await back(guest)).paths) == 2
     assert await hosts.running(guest.uuid) == [holder]

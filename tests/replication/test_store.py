@@ -11,7 +11,7 @@ import pytest
 
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.fake import FakeBackend
-from blixard.hypervisor.fake.content import Content
+from blixard.hypervisor.fake.content import DiskContent
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
@@ -20,8 +20,8 @@ from blixard.model.record import VmRecord
 from blixard.model.vm import VmSpec
 from blixard.replication import boot, index, pieces
 from blixard.replication.copy import DELTAS_MAX
-from blixard.replication.index import ROOT, Kept, Point
-from blixard.replication.store import StandbyStore
+from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
+from blixard.replication.store import ReplicaStore
 from tests.images.conftest import small_disk
 
 __all__ = ["small_disk"]
@@ -46,15 +46,15 @@ class Holder:
         self.layout = Layout(root)
         self.backend = FakeBackend(root / "fake")
         (root / "image").write_bytes(b"i" * BLOCK_BYTES)
-        self.store = StandbyStore(self.layout, self.backend, lambda _: root / "image")
-        self.directory = self.layout.standby / VM.uuid
+        self.store = ReplicaStore(self.layout, self.backend, lambda _: root / "image")
+        self.directory = self.layout.replicas / VM.uuid
 
     async def send(
         self, name: str, blocks: Blocks, *, new: bool = False, only: int = 99, fails: bool = False
     ) -> None:
         """A checkpoint, of whose blocks `only` so many arrive."""
-        state = boot.packed(BootState(variables=name.encode()))
-        told = Point(
+        state = boot.encode_boot_state(BootState(variables=name.encode()))
+        told = ReplicaCheckpoint(
             checkpoint=name,
             taken_at_ms=1,
             epoch=0,
@@ -62,7 +62,7 @@ class Holder:
             image=VM.image_sha256,
             image_format="raw",
             boot=boot.digest(state),
-            disks=dict.fromkeys(blocks, Kept(file="", size_bytes=VM.disk_bytes)),
+            disks=dict.fromkeys(blocks, DiskFile(file="", size_bytes=VM.disk_bytes)),
         )
         parts = [
             (key, Extent(number * BLOCK_BYTES, BLOCK_BYTES), byte * BLOCK_BYTES)
@@ -70,21 +70,21 @@ class Holder:
             for number, byte in of.items()
         ]
         plan = {key: [extent for of, extent, _ in parts if of == key] for key in blocks}
-        async with self.store.opened(VM.uuid) as copy:
+        async with self.store.open_replica(VM.uuid) as copy:
             copy.load()
-            point = copy.point_for(told, set(blocks) if new else set())
-            async with copy.arrival(point, plan, state) as arrival:
+            point = copy.assign_files(told, set(blocks) if new else set())
+            async with copy.receive_checkpoint(point, plan, state) as arrival:
                 for key, extent, data in parts[:only]:
-                    await arrival.put(*pieces.made_of(key, [(extent, data)]))
+                    await arrival.put(*pieces.build_piece(key, [(extent, data)]))
                 if fails:
                     raise OSError(errno.ENOSPC, "No space left on device")
 
     async def recovered(self) -> tuple[str, dict[str, dict[int, bytes]]]:
-        point = await self.store.hand_over(VM, [VOLUME])
+        point = await self.store.promote(VM, [VOLUME])
         assert self.layout.vm(VM.uuid).nvram.read_text() == point.checkpoint
-        paths = {ROOT: self.layout.vm(VM.uuid).disk, VOLUME: self.layout.volume(VOLUME)}
+        paths = {ROOT_DISK_KEY: self.layout.vm(VM.uuid).disk, VOLUME: self.layout.volume(VOLUME)}
         return point.checkpoint, {
-            key: {at // BLOCK_BYTES: block[:1] for at, block in Content(path).blocks().items()}
+            key: {at // BLOCK_BYTES: block[:1] for at, block in DiskContent(path).blocks().items()}
             for key, path in paths.items()
             if path.exists()
         }
@@ -94,21 +94,21 @@ class Holder:
 async def holder(tmp_path: Path) -> AsyncIterator[Holder]:
     made = Holder(tmp_path)
     await made.backend.open()
-    await made.send("first", {ROOT: {1: b"a", 2: b"a"}, VOLUME: {0: b"v"}}, new=True)
+    await made.send("first", {ROOT_DISK_KEY: {1: b"a", 2: b"a"}, VOLUME: {0: b"v"}}, new=True)
     yield made
     await made.backend.close()
 
 
-FIRST = ("first", {ROOT: {1: b"a", 2: b"a"}, VOLUME: {0: b"v"}})
+FIRST = ("first", {ROOT_DISK_KEY: {1: b"a", 2: b"a"}, VOLUME: {0: b"v"}})
 
 
 async def test_deltas_are_few_and_the_newest_wins(holder: Holder) -> None:
     for number in range(2 * DELTAS_MAX + 3):
-        await holder.send(f"c{number}", {ROOT: {2: bytes([65 + number]), 0: b"\0"}, VOLUME: {}})
+        await holder.send(f"c{number}", {ROOT_DISK_KEY: {2: bytes([65 + number]), 0: b"\0"}, VOLUME: {}})
         assert 0 < len(list(holder.directory.glob("delta-*"))) <= DELTAS_MAX
     assert await holder.recovered() == (
         "c18",
-        {ROOT: {0: b"", 1: b"a", 2: b"S"}, VOLUME: {0: b"v"}},
+        {ROOT_DISK_KEY: {0: b"", 1: b"a", 2: b"S"}, VOLUME: {0: b"v"}},
     )
 
 
@@ -117,7 +117,7 @@ async def test_deltas_are_few_and_the_newest_wins(holder: Holder) -> None:
 async def test_a_checkpoint_that_is_cut_off_leaves_the_one_before(
     holder: Holder, new: bool, fails: bool
 ) -> None:
-    sending = holder.send("cut", {ROOT: {1: b"x", 3: b"x"}}, new=new, only=1, fails=fails)
+    sending = holder.send("cut", {ROOT_DISK_KEY: {1: b"x", 3: b"x"}}, new=new, only=1, fails=fails)
     if fails:
         before = set(holder.directory.iterdir())
         with pytest.raises(BlixardError) as raised:
@@ -133,23 +133,23 @@ async def test_a_checkpoint_that_is_cut_off_leaves_the_one_before(
 async def test_what_is_owed_makes_it_whole(
     holder: Holder, new: bool, kept: dict[int, bytes]
 ) -> None:
-    await holder.send("cut", {ROOT: {1: b"x", 3: b"x"}}, new=new, only=1)
+    await holder.send("cut", {ROOT_DISK_KEY: {1: b"x", 3: b"x"}}, new=new, only=1)
     arriving = index.read(holder.directory).arriving
     assert arriving is not None
-    assert arriving.owed == {ROOT: [Extent(3 * BLOCK_BYTES, BLOCK_BYTES)]}
-    await holder.send("rest", {ROOT: {3: b"y"}})
-    assert await holder.recovered() == ("rest", {ROOT: {1: b"x", 3: b"y", **kept}})
+    assert arriving.owed == {ROOT_DISK_KEY: [Extent(3 * BLOCK_BYTES, BLOCK_BYTES)]}
+    await holder.send("rest", {ROOT_DISK_KEY: {3: b"y"}})
+    assert await holder.recovered() == ("rest", {ROOT_DISK_KEY: {1: b"x", 3: b"y", **kept}})
 
 
 async def test_old_deltas_do_not_reach_a_disk_that_began_anew(holder: Holder) -> None:
-    await holder.send("changed", {ROOT: {5: b"x"}, VOLUME: {}})
-    await holder.send("anew", {ROOT: {6: b"y"}}, new=True)
+    await holder.send("changed", {ROOT_DISK_KEY: {5: b"x"}, VOLUME: {}})
+    await holder.send("anew", {ROOT_DISK_KEY: {6: b"y"}}, new=True)
     assert len(list(holder.directory.glob("d*"))) == 1
-    assert await holder.recovered() == ("anew", {ROOT: {6: b"y"}})
+    assert await holder.recovered() == ("anew", {ROOT_DISK_KEY: {6: b"y"}})
 
 
 async def test_a_damaged_delta_is_never_handed_over(holder: Holder) -> None:
-    await holder.send("changed", {ROOT: {5: b"x"}})
+    await holder.send("changed", {ROOT_DISK_KEY: {5: b"x"}})
     (delta,) = holder.directory.glob("delta-*")
     delta.write_bytes(delta.read_bytes()[:-1] + b"y")
     with pytest.raises(BlixardError, match="the copy is damaged"):
@@ -162,7 +162,7 @@ async def test_a_damaged_delta_is_never_handed_over(holder: Holder) -> None:
 async def test_handing_over_goes_on_after_a_failure_at_any_rename(
     holder: Holder, monkeypatch: pytest.MonkeyPatch, step: int, other_disk: bool
 ) -> None:
-    await holder.send("changed", {ROOT: {2: b"x"}, VOLUME: {1: b"w"}})
+    await holder.send("changed", {ROOT_DISK_KEY: {2: b"x"}, VOLUME: {1: b"w"}})
     rename, count = Path.rename, iter(range(1, 100))
 
     def failing(path: Path, target: Any) -> Path:
@@ -173,13 +173,13 @@ async def test_handing_over_goes_on_after_a_failure_at_any_rename(
         return rename(path, target)
 
     monkeypatch.setattr(Path, "rename", failing)
-    expected = ("changed", {ROOT: {1: b"a", 2: b"x"}, VOLUME: {0: b"v", 1: b"w"}})
+    expected = ("changed", {ROOT_DISK_KEY: {1: b"a", 2: b"x"}, VOLUME: {0: b"v", 1: b"w"}})
     if step < 8:
         with pytest.raises(BlixardError, match="Input/output error"):
             await holder.recovered()
     assert await holder.recovered() == expected
     holder.layout.vm(VM.uuid).nvram.write_text("the guest's own")
-    await holder.store.hand_over(VM, [VOLUME])
+    await holder.store.promote(VM, [VOLUME])
     assert holder.layout.vm(VM.uuid).nvram.read_text() == "the guest's own"
 
 
@@ -200,7 +200,7 @@ async def test_changes_that_would_fill_the_disk_are_refused_before_they_come(
     await holder.send("first", FIRST[1], new=True)
     (small_disk / "guests").write_bytes(b"g" * (5 << 19))
     with pytest.raises(BlixardError, match=r"the changes need 2\S* MiB") as raised:
-        await holder.send("large", {ROOT: dict.fromkeys(range(16), b"x")})
+        await holder.send("large", {ROOT_DISK_KEY: dict.fromkeys(range(16), b"x")})
     assert raised.value.code is Code.RESOURCE_EXHAUSTED
     assert await holder.recovered() == FIRST
     await holder.backend.close()

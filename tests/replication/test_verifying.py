@@ -17,11 +17,11 @@ from blixard.hypervisor.libvirt.checkpoints import qemu_nbd, stored_disk
 from blixard.hypervisor.libvirt.checkpoints.calls import CheckpointCalls
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError
-from blixard.reconcile.replication.scrub import due_at
+from blixard.reconcile.replication.scrub import next_scrub_at
 from blixard.replication import boot, health, index, pieces
-from blixard.replication.health import Health
-from blixard.replication.index import ROOT, Damaged, Kept, Point
-from blixard.replication.store import StandbyStore
+from blixard.replication.health import ReplicaHealth
+from blixard.replication.index import ROOT_DISK_KEY, ReplicaDamagedError, DiskFile, ReplicaCheckpoint
+from blixard.replication.store import ReplicaStore
 from tests.replication.test_store import VM, VOLUME
 
 TIB = 1 << 40
@@ -39,7 +39,7 @@ class Files(CheckpointCalls):
         """Need no read sessions, because no domain has these files."""
 
     def write_disk(self, path: str, size_bytes: int, *, base: Any = None) -> Any:
-        return qemu_nbd.written(Path(path), size_bytes, base)
+        return qemu_nbd.open_writer(Path(path), size_bytes, base)
 
 
 class Replica:
@@ -47,19 +47,19 @@ class Replica:
 
     def __init__(self, root: Path, image: Path) -> None:
         self.layout = Layout(root)
-        self.directory = self.layout.standby / VM.uuid
+        self.directory = self.layout.replicas / VM.uuid
         self.image = image
         self.found: list[None] = []
         self.restart()
 
     def restart(self) -> None:
-        self.store = StandbyStore(self.layout, Files(), lambda _: self.image)
+        self.store = ReplicaStore(self.layout, Files(), lambda _: self.image)
         self.store.on_damage = lambda: self.found.append(None)
 
     async def send(self, writes: Writes, *, new: bool = False, size: int = 64 << 20) -> None:
         """Deliver a checkpoint. Each extent is filled with the given byte."""
-        state = boot.packed(BootState(variables=b"variables"))
-        told = Point(
+        state = boot.encode_boot_state(BootState(variables=b"variables"))
+        told = ReplicaCheckpoint(
             checkpoint=os.urandom(4).hex(),
             taken_at_ms=1,
             epoch=0,
@@ -67,19 +67,19 @@ class Replica:
             image=VM.image_sha256,
             image_format="raw",
             boot=boot.digest(state),
-            disks=dict.fromkeys(writes, Kept(file="", size_bytes=size)),
+            disks=dict.fromkeys(writes, DiskFile(file="", size_bytes=size)),
         )
         plan = {key: list(parts) for key, parts in writes.items()}
-        async with self.store.opened(VM.uuid) as copy:
+        async with self.store.open_replica(VM.uuid) as copy:
             await self.store.load(copy)
-            point = copy.point_for(told, set(writes) if new else set())
-            async with copy.arrival(point, plan, state) as arrival:
+            point = copy.assign_files(told, set(writes) if new else set())
+            async with copy.receive_checkpoint(point, plan, state) as arrival:
                 for key, parts in writes.items():
                     for extent, byte in parts.items():
-                        await arrival.put(*pieces.made_of(key, [(extent, byte * extent.length)]))
+                        await arrival.put(*pieces.build_piece(key, [(extent, byte * extent.length)]))
 
     async def merge(self) -> None:
-        async with self.store.opened(VM.uuid) as copy:
+        async with self.store.open_replica(VM.uuid) as copy:
             await self.store.load(copy)
             await copy.merge()
 
@@ -91,7 +91,7 @@ class Replica:
         return steps
 
     def disk(self, key: str) -> Path:
-        return self.directory / cast("Point", index.read(self.directory).whole).disks[key].file
+        return self.directory / cast("ReplicaCheckpoint", index.read(self.directory).whole).disks[key].file
 
     def only(self, pattern: str) -> Path:
         (path,) = self.directory.glob(pattern)
@@ -113,9 +113,9 @@ async def replica(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> R
         root = tmp_path_factory.mktemp("replica")
         (root / "image").write_bytes(b"i" * (2 * BLOCK_BYTES))
         made = Replica(root, root / "image")
-        first = {ROOT: {block(0, zero=True): b"", block(4): b"r"}, VOLUME: {block(0, 8): b"v"}}
+        first = {ROOT_DISK_KEY: {block(0, zero=True): b"", block(4): b"r"}, VOLUME: {block(0, 8): b"v"}}
         await made.send(first, new=True)
-        await made.send({ROOT: {block(5): b"d"}, VOLUME: {}})
+        await made.send({ROOT_DISK_KEY: {block(5): b"d"}, VOLUME: {}})
         _TEMPLATES.append(made)
     copied = Replica(tmp_path, _TEMPLATES[0].image)
     shutil.copytree(_TEMPLATES[0].directory, copied.directory)
@@ -152,10 +152,10 @@ HARMS: dict[str, Callable[[Replica], None]] = {
     "disk missing": lambda r: r.disk(VOLUME).unlink(),
     "data bit": lambda r: flip_in(r.disk(VOLUME), b"v" * 99),
     "header": lambda r: flip(r.disk(VOLUME), 0),
-    "image path": lambda r: flip_in(r.disk(ROOT), b"/image"),
+    "image path": lambda r: flip_in(r.disk(ROOT_DISK_KEY), b"/image"),
     "table points elsewhere": lambda r: flip_table_entry(r.disk(VOLUME), 1, 4),
-    "zeroed block shows the image": lambda r: flip_table_entry(r.disk(ROOT), 0, 7),
-    "image block reads as zeros": lambda r: flip_table_entry(r.disk(ROOT), 1, 7),
+    "zeroed block shows the image": lambda r: flip_table_entry(r.disk(ROOT_DISK_KEY), 0, 7),
+    "image block reads as zeros": lambda r: flip_table_entry(r.disk(ROOT_DISK_KEY), 1, 7),
     "delta missing": lambda r: r.only("delta-*").unlink(),
     "delta truncated": lambda r: truncate(r.only("delta-*"), 1),
     "delta bit": lambda r: flip_in(r.only("delta-*"), b"d" * 99),
@@ -169,14 +169,14 @@ async def test_a_damaged_replica_is_not_handed_over_and_stays_marked(
     replica: Replica, harm: str
 ) -> None:
     HARMS[harm](replica)
-    root_disk = replica.disk(ROOT)
-    with pytest.raises(Damaged):
-        await replica.store.hand_over(VM, [VOLUME])
+    root_disk = replica.disk(ROOT_DISK_KEY)
+    with pytest.raises(ReplicaDamagedError):
+        await replica.store.promote(VM, [VOLUME])
     assert not replica.layout.vm(VM.uuid).disk.exists()
     assert root_disk.exists(), "what is left may be the last data of the VM"
     replica.restart()
-    with pytest.raises(Damaged):
-        await replica.store.whole(VM.uuid)
+    with pytest.raises(ReplicaDamagedError):
+        await replica.store.complete_checkpoint(VM.uuid)
     assert len(replica.found) == 1
 
 
@@ -185,42 +185,42 @@ async def test_nothing_is_merged_into_a_replica_with_a_broken_structure(
     replica: Replica, harm: str
 ) -> None:
     HARMS[harm](replica)
-    before = replica.disk(ROOT).read_bytes()
-    with pytest.raises(Damaged):
+    before = replica.disk(ROOT_DISK_KEY).read_bytes()
+    with pytest.raises(ReplicaDamagedError):
         await replica.merge()
-    assert replica.disk(ROOT).read_bytes() == before
+    assert replica.disk(ROOT_DISK_KEY).read_bytes() == before
 
 
 async def test_a_scrub_continues_across_renewals_and_restarts(replica: Replica) -> None:
-    await replica.send({ROOT: {}, VOLUME: {block(16 * n): b"x" for n in range(1, 40, 4)}})
+    await replica.send({ROOT_DISK_KEY: {}, VOLUME: {block(16 * n): b"x" for n in range(1, 40, 4)}})
     assert await replica.store.scrub(VM.uuid, 1) > 0
-    await replica.send({ROOT: {block(4): b"n"}, VOLUME: {block(0): b"n"}}, size=128 << 20)
+    await replica.send({ROOT_DISK_KEY: {block(4): b"n"}, VOLUME: {block(0): b"n"}}, size=128 << 20)
     replica.restart()
     assert len(await replica.scrub(1)) > 1
     assert not replica.found
     flip_in(replica.disk(VOLUME), b"x" * 99)
     await replica.scrub()
-    with pytest.raises(Damaged, match="has wrong data at byte"):
-        await replica.store.whole(VM.uuid)
+    with pytest.raises(ReplicaDamagedError, match="has wrong data at byte"):
+        await replica.store.complete_checkpoint(VM.uuid)
 
 
 async def test_a_file_that_changed_outside_blixard_is_due_for_a_scrub(replica: Replica) -> None:
     before = health.read(replica.directory)
-    assert due_at(before, before.verified_at, 60) == before.verified_at + 60
+    assert next_scrub_at(before, before.verified_at, 60) == before.verified_at + 60
     replica.disk(VOLUME).touch()
     await replica.merge()
-    assert due_at(health.read(replica.directory), before.verified_at, 60) == before.verified_at
+    assert next_scrub_at(health.read(replica.directory), before.verified_at, 60) == before.verified_at
 
 
 def test_an_interval_of_zero_leaves_only_requested_scrubs() -> None:
-    assert due_at(Health(verified_at=5.0), 9.0, 0) == math.inf
-    assert due_at(Health(), 9.0, 0) == due_at(Health(verified_at=99.0), 9.0, 0) == 9.0
+    assert next_scrub_at(ReplicaHealth(verified_at=5.0), 9.0, 0) == math.inf
+    assert next_scrub_at(ReplicaHealth(), 9.0, 0) == next_scrub_at(ReplicaHealth(verified_at=99.0), 9.0, 0) == 9.0
 
 
 async def test_the_cost_follows_the_data_of_a_sparse_disk(replica: Replica) -> None:
     last = block(TIB // BLOCK_BYTES - 1)
-    await replica.send({ROOT: {last: b"e"}}, new=True, size=TIB)
-    await replica.send({ROOT: {block(0, 1 << 20, zero=True): b""}}, size=TIB)
+    await replica.send({ROOT_DISK_KEY: {last: b"e"}}, new=True, size=TIB)
+    await replica.send({ROOT_DISK_KEY: {block(0, 1 << 20, zero=True): b""}}, size=TIB)
     assert await replica.scrub() == [3 * BLOCK_BYTES], "the image's two blocks, and the last"
     assert replica.only("sums-*").stat().st_blocks * 512 <= BLOCK_BYTES
     assert not replica.found
@@ -230,16 +230,16 @@ async def test_a_replica_of_version_0_10_is_renewed_gets_checksums_and_is_handed
     replica: Replica,
 ) -> None:
     replica.as_of_version_0_10()
-    await replica.send({ROOT: {block(6): b"n"}, VOLUME: {}})
+    await replica.send({ROOT_DISK_KEY: {block(6): b"n"}, VOLUME: {}})
     await replica.scrub()
     assert health.read(replica.directory).covered == index.read(replica.directory).disk_files
-    offset = replica.disk(ROOT).read_bytes().index(b"r" * 99)
-    flip(replica.disk(ROOT), offset)
-    with pytest.raises(Damaged):
-        await replica.store.hand_over(VM, [VOLUME])
-    flip(replica.disk(ROOT), offset)
-    await replica.store.hand_over(VM, [VOLUME])
-    async with stored_disk.opened(replica.layout.vm(VM.uuid).disk) as disk:
+    offset = replica.disk(ROOT_DISK_KEY).read_bytes().index(b"r" * 99)
+    flip(replica.disk(ROOT_DISK_KEY), offset)
+    with pytest.raises(ReplicaDamagedError):
+        await replica.store.promote(VM, [VOLUME])
+    flip(replica.disk(ROOT_DISK_KEY), offset)
+    await replica.store.promote(VM, [VOLUME])
+    async with stored_disk.open_disk(replica.layout.vm(VM.uuid).disk) as disk:
         data = await disk.read(0, 7 * BLOCK_BYTES)
     assert data[::BLOCK_BYTES] == b"\0i\0\0rdn"
 
@@ -250,8 +250,8 @@ async def test_a_truncated_replica_of_version_0_10_is_found_without_checksums(
     replica.as_of_version_0_10()
     truncate(replica.disk(VOLUME), 4 * BLOCK_BYTES)
     await replica.store.check(VM.uuid, request_scrub=False)
-    with pytest.raises(Damaged, match="fails qemu-img check"):
-        await replica.store.whole(VM.uuid)
+    with pytest.raises(ReplicaDamagedError, match="fails qemu-img check"):
+        await replica.store.complete_checkpoint(VM.uuid)
 
 
 async def test_a_check_that_cannot_run_is_no_damage(
@@ -260,4 +260,4 @@ async def test_a_check_that_cannot_run_is_no_damage(
     monkeypatch.setattr("blixard.hypervisor.disks.check.QEMU_IMG", "false")
     with pytest.raises(BlixardError, match="ended with status 1"):
         await replica.scrub()
-    assert await replica.store.whole(VM.uuid) is not None
+    assert await replica.store.complete_checkpoint(VM.uuid) is not None

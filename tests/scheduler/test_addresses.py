@@ -11,7 +11,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmReport
 from blixard.model.subnet import in_turn
 from blixard.model.vm import NicSpec
-from blixard.scheduler.vm.addresses import complete
+from blixard.scheduler.vm.addresses import assign_addresses
 from blixard.state.cluster import ClusterState
 from blixard.state.scope import Scope
 from tests.scheduler.test_nics import vm
@@ -21,7 +21,7 @@ N1, N2, FAR = (BASE.nodes[name] for name in ("n1", "n2", "far"))
 
 
 def only(state: ClusterState, *nics: NicSpec, node: str = "n1") -> tuple[object, ...]:
-    return tuple(nic.address for nic in complete(state, state.nodes[node], None, nics))
+    return tuple(nic.address for nic in assign_addresses(state, state.nodes[node], None, nics))
 
 
 def test_an_address_follows_from_the_mac_and_evades_those_of_all_nodes() -> None:
@@ -35,11 +35,11 @@ def test_an_address_follows_from_the_mac_and_evades_those_of_all_nodes() -> None
 def test_an_interface_that_stays_on_nat_keeps_its_address() -> None:
     state = run(BASE, c.CreateVm(vm=vm("one", on_nat(A, X), on_nat(B))))
     one = state.vms["u-one"]
-    kept = complete(state, N1, one, (on_nat(A), on_nat(B)))
+    kept = assign_addresses(state, N1, one, (on_nat(A), on_nat(B)))
     assert kept == one.spec.nics, "also one that its node gives an address"
-    (user,) = complete(state, N1, one, (NicSpec(mac=A),))
+    (user,) = assign_addresses(state, N1, one, (NicSpec(mac=A),))
     assert user.address is UNSET
-    first, second = complete(state, N1, one, (on_nat(A), on_nat(B, X)))
+    first, second = assign_addresses(state, N1, one, (on_nat(A), on_nat(B, X)))
     assert second.address == X
     assert first.address not in {X, UNSET}
 
@@ -67,7 +67,7 @@ def test_a_full_subnet_gives_what_is_free_on_the_node_and_then_nothing() -> None
     (spare,) = only(state, on_nat(A))
     assert spare in {"10.9.0.13", "10.9.0.14"}
     state = run(state, c.CreateVm(vm=vm("one", on_nat(A, str(spare)))))
-    state = run(state, c.CreateVm(vm=vm("two", *complete(state, N1, None, (on_nat(B),)))))
+    state = run(state, c.CreateVm(vm=vm("two", *assign_addresses(state, N1, None, (on_nat(B),)))))
     assert only(state, on_nat(C)) == (UNSET,), "DHCP may find one, or none"
 
 
@@ -93,10 +93,10 @@ def test_an_address_that_is_no_guests_is_refused_with_those_that_are(address: st
 
 def test_an_address_of_another_vm_is_refused_by_its_name_where_that_is_seen() -> None:
     state = run(BASE, c.CreateVm(vm=replace(vm("other", on_nat(A, X)), tenant="t1")))
-    for seen, words in ((state, "VM other has it"), (Scope(["t2"]).of(state), "it is taken")):
+    for seen, words in ((state, "VM other has it"), (Scope(["t2"]).view(state), "it is taken")):
         with pytest.raises(BlixardError) as caught:
             only(seen, on_nat(B, X), node="n2")
         assert caught.value.code is Code.ALREADY_EXISTS
         assert words in caught.value.message
-    assert complete(state, N1, state.vms["u-other"], (on_nat(A, X),)) == (on_nat(A, X),)
+    assert assign_addresses(state, N1, state.vms["u-other"], (on_nat(A, X),)) == (on_nat(A, X),)
     assert only(state, on_nat(B, Y)) == (Y,)

@@ -11,8 +11,8 @@ from blixard.model.command import FEATURE_LEVEL, Body, Command, CreateVm
 from blixard.model.errors import Code
 from blixard.model.operation import MigrationWay
 from blixard.model.placement import CordonRecord, PlacementSpec, Strategy
-from blixard.scheduler.migration.plan import Move, choose_target, plan_move
-from blixard.state.apply import Applied, apply
+from blixard.scheduler.migration.plan import MigrationRequest, choose_target, plan_migration
+from blixard.state.apply import ApplyResult, apply
 from blixard.state.cluster import ClusterState
 from blixard.state.tables import vms as vm_table
 from tests.scheduler.test_placement import cluster, having, new_vm, refusal
@@ -102,7 +102,7 @@ def test_those_that_are_together_follow_each_other_out_of_a_cordoned_node() -> N
         "placement.together shop keeps VM web on node a, which has db; force overrides that"
     )
     assert target(state, "web", force=True) == "b"
-    assert target(state, "web", going={"u-db"}) == "c"
+    assert target(state, "web", migrating_vms={"u-db"}) == "c"
     away = cordoned(state, "a")
     assert target(away, "web") == "c"
     away = vm_table.put(away, replace(away.vms["u-web"], node="c"))
@@ -114,7 +114,7 @@ def test_those_that_are_together_go_home_one_by_one() -> None:
     for vm in list(state.vms.values()):
         state = vm_table.put(state, replace(vm, home="b"))
     assert target(state, "web") == "b"
-    refused = choose_target(state, state.vms["u-web"], MigrationWay.RESTART, every=True).refusals
+    refused = choose_target(state, state.vms["u-web"], MigrationWay.RESTART, explain=True).refusals
     assert refused["c"].message == (
         "placement.together shop keeps VM web on node a, which has db, or node b, which is their "
         "home; force overrides that"
@@ -123,11 +123,11 @@ def test_those_that_are_together_go_home_one_by_one() -> None:
 
 def test_a_vm_on_its_way_counts_where_it_goes() -> None:
     state = having(cluster("a", "b", "c"), {"web1": "a", "web2": "a"}, **placed(apart=("web",)))
-    move = plan_move(state, Move(vm="web1", target="b", offline=True))
+    move = plan_migration(state, MigrationRequest(vm="web1", target="b", offline=True))
     first = replace(move, operation=replace(move.operation, id="o1"))
     assert target(state, "web2") == "b", "before it is decided"
-    late = plan_move(state, Move(vm="web2", target="b", offline=True))
-    forced = plan_move(having(state, {"web3": "b"}, **placed(apart=("web",))), _insisting("web2"))
+    late = plan_migration(state, MigrationRequest(vm="web2", target="b", offline=True))
+    forced = plan_migration(having(state, {"web3": "b"}, **placed(apart=("web",))), _insisting("web2"))
     state, outcome = told(state, first)
     assert outcome.code is None
     assert target(state, "web2") == "c"
@@ -140,8 +140,8 @@ def test_a_vm_on_its_way_counts_where_it_goes() -> None:
     assert outcome.code is None
 
 
-def _insisting(vm: str) -> Move:
-    return Move(vm=vm, target="b", offline=True, force=True)
+def _insisting(vm: str) -> MigrationRequest:
+    return MigrationRequest(vm=vm, target="b", offline=True, force=True)
 
 
 def test_two_new_vms_that_are_apart_are_decided_one_after_the_other() -> None:
@@ -156,5 +156,5 @@ def test_two_new_vms_that_are_apart_are_decided_one_after_the_other() -> None:
     assert new_vm(state, **placed(apart=("web",))).node == "b"
 
 
-def told(state: ClusterState, body: Body) -> Applied:
+def told(state: ClusterState, body: Body) -> ApplyResult:
     return apply(state, Command(level=FEATURE_LEVEL, at_ms=1, age_ms=1, proposer="a", body=body))

@@ -19,11 +19,11 @@ from blixard.model.standby import Protect
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, VmState
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import VolumeRecord
-from blixard.scheduler.plan import plan
-from blixard.scheduler.vm.update import Plan, Wish, given_fields
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.update import VmPlan, DesiredVm, given_fields
 from blixard.security.secretbox import SecretBox
-from blixard.services.base.generated_values import drawn
-from blixard.services.views.records import vm_text
+from blixard.services.base.generated_values import with_generated_values
+from blixard.services.views.records import vm_yaml
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 
@@ -32,7 +32,7 @@ SHA = {"1": "ab" * 32, "2": "cd" * 32}
 
 
 def run(state: ClusterState, body: c.Body) -> ClusterState:
-    body = drawn(body, BOX, os.urandom)
+    body = with_generated_values(body, BOX, os.urandom)
     command = c.Command(level=c.FEATURE_LEVEL, at_ms=state.clock_ms + 1, proposer="n1", body=body)
     state, outcome = apply(state, command)
     assert outcome.code is None, outcome
@@ -92,14 +92,14 @@ masks = st.just(()) | st.lists(
 
 
 @st.composite
-def wishes(draw: st.DrawFn) -> Wish:
+def wishes(draw: st.DrawFn) -> DesiredVm:
     spec = draw(specs)
     given = given_fields(spec, draw(masks))
     try:
         validate.vm_spec(spec, given)
     except BlixardError:
         reject()
-    return Wish(
+    return DesiredVm(
         spec=spec,
         given=given,
         state=draw(st.sampled_from(DesiredState)),
@@ -125,10 +125,10 @@ reports = st.builds(
 )
 
 
-def decided(state: ClusterState, wish: Wish) -> Plan | None:
+def decided(state: ClusterState, wish: DesiredVm) -> VmPlan | None:
     """The plan, or None where the wish is refused."""
     try:
-        return plan(state, wish)
+        return plan_vm(state, wish)
     except BlixardError as error:
         assert error.message
         return None
@@ -157,7 +157,7 @@ def states(draw: st.DrawFn) -> ClusterState:
 @settings(deadline=None)  # a busy machine is no defect
 @given(state=states(), wish=wishes())
 def test_applied_twice_it_changes_once_and_a_dry_run_shows_it(
-    state: ClusterState, wish: Wish
+    state: ClusterState, wish: DesiredVm
 ) -> None:
     dry, wet = decided(state, wish), decided(state, wish)
     assume(dry is not None and wet is not None)
@@ -170,7 +170,7 @@ def test_applied_twice_it_changes_once_and_a_dry_run_shows_it(
         wet.actions,
         wet.reboot_required,
     )
-    assert "secret" not in vm_text(dry.before) + vm_text(dry.after) + repr(dry.actions)
+    assert "secret" not in vm_yaml(dry.before) + vm_yaml(dry.after) + repr(dry.actions)
     if not changed:
         assert (wet.before == wet.after, wet.actions) == (True, ())
         return
@@ -183,7 +183,7 @@ def test_applied_twice_it_changes_once_and_a_dry_run_shows_it(
         usual = {
             row.name: row.default for row in FIELDS if row.name in hardware.FIELDS + quiesce.FIELDS
         }
-        told = usual | yaml.safe_load(vm_text(wet.after))  # usual hardware is not shown
+        told = usual | yaml.safe_load(vm_yaml(wet.after))  # usual hardware is not shown
         for row in FIELDS:
             if row.name not in {"user_data", "nics", "disks", "placement", "protect"}:
                 assert told[row.name] == getattr(record.spec, row.name)
@@ -205,14 +205,14 @@ def test_applied_twice_it_changes_once_and_a_dry_run_shows_it(
 
 @settings(deadline=None)  # a busy machine is no defect
 @given(wish=wishes())
-def test_two_vms_never_share_a_drawn_address(wish: Wish) -> None:
+def test_two_vms_never_share_a_drawn_address(wish: DesiredVm) -> None:
     first = decided(BASE, wish)
     assume(first is not None and isinstance(first.body, c.CreateVm))
     assert first is not None and first.body is not None
     state = run(BASE, first.body)
     other = replace(wish.spec, name="web2", nics=(), disks=())
     given_ones = wish.given - {"nics", "disks", "placement"}
-    second = decided(state, Wish(spec=other, given=given_ones, state=wish.state))
+    second = decided(state, DesiredVm(spec=other, given=given_ones, state=wish.state))
     assert second is not None and second.body is not None
     macs = [nic.mac for vm in run(state, second.body).vms.values() for nic in vm.spec.nics]
     drawn = [mac for mac in macs if mac != "52:54:00:00:00:01"]

@@ -21,7 +21,7 @@ from blixard.model.schedule import (
     RunState,
     ScheduledVm,
 )
-from blixard.scheduler.backup.due import standing, turns_on
+from blixard.scheduler.backup.due import schedule_statuses, next_backups_on
 from blixard.state import codec
 from blixard.state.apply import apply
 from tests.scheduler.test_retention import DAY, HOUR, ms
@@ -56,10 +56,10 @@ class World:
     def run(self, until: str, *, fails: bool = False) -> list[str]:
         """Do as n1 does; when it began a backup, in UTC."""
         began = []
-        while (turns := turns_on(self.state, "n1", self.now, zone_or_utc)) and (
-            max(self.now, turns[0].from_ms) <= ms(until)
+        while (turns := next_backups_on(self.state, "n1", self.now, zone_or_utc)) and (
+            max(self.now, turns[0].earliest_start_ms) <= ms(until)
         ):
-            self.now, number = max(self.now, turns[0].from_ms), turns[0].number
+            self.now, number = max(self.now, turns[0].earliest_start_ms), turns[0].number
             began.append(f"{datetime.fromtimestamp(self.now / 1000, UTC):%d %H:%M}")
             assert self.begin(number) is None and len(began) < 100
             self.now += 1000
@@ -71,7 +71,7 @@ class World:
 
     def stands(self, name: str = "web1") -> ScheduledVm:
         schedule = self.state.schedules["s"]
-        found = standing(self.state, schedule, self.now, zone_or_utc(self.spec.time_zone))
+        found = schedule_statuses(self.state, schedule, self.now, zone_or_utc(self.spec.time_zone))
         return next(one for one in found if one.name == name)
 
 
@@ -169,7 +169,7 @@ def test_an_attempt_is_begun_once_and_by_the_vms_node() -> None:
     assert world.begin() is None
     assert (world.begin(), world.begin(2)) == (Code.CONFLICT, Code.CONFLICT)
     assert world.stands().state is RunState.RUNNING
-    assert turns_on(world.state, "n1", world.now + DAY, zone_or_utc) == []
+    assert next_backups_on(world.state, "n1", world.now + DAY, zone_or_utc) == []
     assert world.tell(EndRun(schedule="s", uuid="web1", number=2)) is Code.CONFLICT
     assert codec.decode(codec.encode(world.state)).runs == world.state.runs
 

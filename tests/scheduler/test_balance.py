@@ -15,11 +15,11 @@ from blixard.model.operation import MigrationWay, PlannedWay, StepRecord
 from blixard.model.placement import CordonRecord, PlacementSpec, Strategy
 from blixard.model.record import VmReport
 from blixard.model.vm import Power, VmState
-from blixard.scheduler.drain.balance import EVEN_PERCENT, plan_balance
-from blixard.scheduler.migration.plan import objections
-from blixard.scheduler.placement.filters import why_elsewhere
+from blixard.scheduler.drain.balance import BALANCED_SPREAD_PERCENT, select_rebalance_steps
+from blixard.scheduler.migration.plan import migration_objections
+from blixard.scheduler.placement.filters import placement_violation
 from blixard.state.cluster import ClusterState
-from blixard.state.placement.capacity import load
+from blixard.state.placement.capacity import node_capacity
 from blixard.state.tables import vms as vm_table
 from tests.scheduler import test_placement
 from tests.scheduler.test_placement import having
@@ -34,19 +34,19 @@ def cluster(*nodes: str, **more: Any) -> ClusterState:
 
 
 def moves(state: ClusterState, **more: Any) -> dict[str, str]:
-    return {step.name: step.target for step in plan_balance(state, **more)}
+    return {step.name: step.target for step in select_rebalance_steps(state, **more)}
 
 
 def test_the_fullest_node_gives_to_the_emptiest() -> None:
     state = having(cluster("a", "b", "c"), {f"a{at}": "a" for at in range(6)})
     state = having(state, {"b1": "b"})
-    steps = plan_balance(state)
+    steps = select_rebalance_steps(state)
     assert sorted(step.target for step in steps) == ["b", "c", "c"]
     assert steps[0].reason == (
         "node a goes from 82.2 % of its memory to 68.5 %, node c from 0.0 % to 13.7 %"
     )
     assert {step.way for step in steps} == {PlannedWay.LIVE}
-    assert len(plan_balance(state, most=1)) == 1
+    assert len(select_rebalance_steps(state, max_migrations=1)) == 1
 
 
 def test_what_is_as_good_as_even_stays() -> None:
@@ -63,7 +63,7 @@ def test_small_vms_even_out_large_nodes_too() -> None:
 def test_rules_are_mended_first_and_never_broken() -> None:
     state = having(cluster("a", "b", "c"), {"web1": "a", "web2": "a"}, placement=WEB)
     state = having(state, {"web3": "b"}, placement=WEB)
-    (step,) = plan_balance(state)
+    (step,) = select_rebalance_steps(state)
     assert (step.name, step.target) == ("web1", "c")
     assert step.reason == (
         "placement.apart web keeps VM web1 off node a, which has web2; it can on node c"
@@ -93,8 +93,8 @@ def test_who_is_left_alone(changes: dict[str, Any]) -> None:
 
 def test_what_the_caller_rules_out() -> None:
     state = having(cluster("a", "b"), {"a1": "a", "a2": "a"}, memory_mib=3000)
-    assert moves(state, stuck={"u-a1"}) == {"a2": "b"}
-    assert moves(state, stuck={"u-a1"}, barred={"u-a2": {"b"}}) == {}
+    assert moves(state, unmovable_vms={"u-a1"}) == {"a2": "b"}
+    assert moves(state, unmovable_vms={"u-a1"}, excluded_nodes={"u-a2": {"b"}}) == {}
     packed = replace(state.placement_rules, strategy=Strategy.LEAST_FREE)
     assert moves(replace(state, placement_rules=packed)) == {}, "some nodes are to be full"
 
@@ -118,26 +118,26 @@ def test_each_move_is_allowed_and_gains(
     cordons = {node: CordonRecord(node=node) for node in cordoned}
     state = replace(state, cordons=HashTrieMap(cordons))
     for _ in range(5):
-        steps = plan_balance(state)
+        steps = select_rebalance_steps(state)
         assert len({step.vm for step in steps}) == len(steps)
         for step in steps:
             state = moved(state, step, cordoned)
-    assert plan_balance(state) == [], "it comes to rest"
+    assert select_rebalance_steps(state) == [], "it comes to rest"
 
 
 def moved(state: ClusterState, step: StepRecord, cordoned: set[str]) -> ClusterState:
     vm = state.vms[step.vm]
     assert not {vm.node, step.target} & cordoned
-    assert not list(objections(state, vm, step.target, MigrationWay.LIVE))
+    assert not list(migration_objections(state, vm, step.target, MigrationWay.LIVE))
     after = vm_table.put(state, replace(vm, node=step.target))
     fuller = _percent(state, vm.node)
-    assert why_elsewhere(state, vm) or (
-        fuller - _percent(state, step.target) >= EVEN_PERCENT - 1
+    assert placement_violation(state, vm) or (
+        fuller - _percent(state, step.target) >= BALANCED_SPREAD_PERCENT - 1
         and fuller >= max(_percent(after, vm.node), _percent(after, step.target))
     )
     return after
 
 
 def _percent(state: ClusterState, node: str) -> int:
-    has = load(state, node)
+    has = node_capacity(state, node)
     return 100 * has.memory_mib // has.most_memory_mib

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model.platform import GuestCpu
-from blixard.scheduler.placement.cpu_baseline import TAKEN_AWAY, common_cpu, common_machine
+from blixard.scheduler.placement.cpu_baseline import EXCLUDED_FEATURES, common_cpu, common_machine
 from tests.support.cpus import cpu, machines
 
 INTEL = ("nehalem", "haswell_without_tsx", "haswell_with_tsx", "cascade_lake")
@@ -32,7 +32,7 @@ def common(*names: str) -> GuestCpu:
 def test_each_host_has_all_of_what_they_have_in_common(names: tuple[str, ...]) -> None:
     found = common(*names)
     hosts = [cpu(name) for name in names]
-    shared = set.intersection(*(set(host.features) for host in hosts)) - TAKEN_AWAY
+    shared = set.intersection(*(set(host.features) for host in hosts)) - EXCLUDED_FEATURES
     assert set(found.features) == shared
     # What libvirt makes of the model and the differences is just that.
     for host in hosts:

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from blixard.model.operation import PlannedWay, Unmovable
 from blixard.model.placement import PlacementSpec
-from blixard.scheduler.drain.batch import Terms
+from blixard.scheduler.drain.batch import BatchOptions
 from blixard.scheduler.drain.drain import plan_drain
 from blixard.state.cluster import ClusterState
 from blixard.state.placement import capacity
-from blixard.state.placement.affinity import why_not_at
+from blixard.state.placement.affinity import affinity_blocker
 from blixard.state.tables import vms as vm_table
 from tests.scheduler.test_drain import cluster, steps
 from tests.scheduler.test_placement import having
@@ -42,7 +42,7 @@ def made(vms: list[tuple[str, int, str, str]]) -> ClusterState:
         new = having(state, {name: node}, memory_mib=memory_mib, placement=rule)
         vm = new.vm(name)
         assert vm is not None
-        if not why_not_at(state, vm, node) and not capacity.why_no_room(state, node, vm):
+        if not affinity_blocker(state, vm, node) and not capacity.capacity_blocker(state, node, vm):
             state = new
     return state
 
@@ -56,7 +56,7 @@ def test_each_step_keeps_every_rule_when_its_turn_comes(
     there = {vm.name for vm in state.vms_on("a")}
     if not there:
         return
-    planned = steps(plan_drain(state, "a", Terms(), unmovable=Unmovable.LEAVE))
+    planned = steps(plan_drain(state, "a", BatchOptions(), unmovable=Unmovable.LEAVE))
     assert planned.keys() == there
     for step in planned.values():
         vm = state.vms[step.vm]
@@ -64,7 +64,7 @@ def test_each_step_keeps_every_rule_when_its_turn_comes(
             assert step.reason
             continue
         assert step.target in set(NODES) - {"a"}
-        assert not capacity.why_no_room(state, step.target, vm)
+        assert not capacity.capacity_blocker(state, step.target, vm)
         others = {one.uuid for one in state.vms_on("a")}  # they follow, or cannot
-        assert not why_not_at(state, vm, step.target, others)
+        assert not affinity_blocker(state, vm, step.target, others)
         state = vm_table.put(state, replace(vm, node=step.target))

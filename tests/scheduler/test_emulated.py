@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from blixard.model.record import NodeRecord
-from blixard.scheduler.migration.emulated import may_lose_writes
+from blixard.scheduler.migration.emulated import lost_writes_warning
 
 
 @pytest.mark.parametrize(
@@ -21,4 +21,4 @@ from blixard.scheduler.migration.emulated import may_lose_writes
 )
 def test_only_an_old_emulator_loses_writes(accelerator: str, hypervisor: str, risk: bool) -> None:
     node = NodeRecord(name="n1", accelerator=accelerator, hypervisor=hypervisor)
-    assert bool(may_lose_writes(node)) is risk
+    assert bool(lost_writes_warning(node)) is risk

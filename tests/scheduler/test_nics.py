@@ -10,7 +10,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord
 from blixard.model.vm import NicSpec, VmSpec
-from blixard.scheduler.vm.nics import check, complete
+from blixard.scheduler.vm.nics import check_nics, assign_macs
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 
@@ -59,50 +59,50 @@ BASE = run(
 
 def test_an_interface_keeps_the_address_of_its_place() -> None:
     have = (NicSpec(mac=B), NicSpec(network="nat", mac=C))
-    assert complete(BASE, "web1", (NicSpec(), NicSpec(network="nat")), have) == have
-    moved = complete(BASE, "web1", (NicSpec(network="lan"), NicSpec(network="nat")), have)
+    assert assign_macs(BASE, "web1", (NicSpec(), NicSpec(network="nat")), have) == have
+    moved = assign_macs(BASE, "web1", (NicSpec(network="lan"), NicSpec(network="nat")), have)
     assert moved == (NicSpec(network="lan", mac=B), have[1])
-    assert complete(BASE, "web1", (NicSpec(),), have) == have[:1]
+    assert assign_macs(BASE, "web1", (NicSpec(),), have) == have[:1]
 
 
 def test_an_address_given_elsewhere_is_not_kept_as_well() -> None:
     have = (NicSpec(mac=B), NicSpec(mac=C))
-    first, second, third = complete(BASE, "web1", (NicSpec(), NicSpec(mac=B), NicSpec()), have)
+    first, second, third = assign_macs(BASE, "web1", (NicSpec(), NicSpec(mac=B), NicSpec()), have)
     assert second.mac == B
     assert len({A, B, C, first.mac, third.mac}) == 5, "drawn ones are new"
     assert all(nic.mac.startswith("52:54:00:") for nic in (first, third))
 
 
 def test_drawn_addresses_follow_from_the_name_and_evade_those_of_others() -> None:
-    (drawn,) = complete(BASE, "web1", (NicSpec(),), ())
-    assert complete(BASE, "web1", (NicSpec(),), ()) == (drawn,)
+    (drawn,) = assign_macs(BASE, "web1", (NicSpec(),), ())
+    assert assign_macs(BASE, "web1", (NicSpec(),), ()) == (drawn,)
     taken = run(BASE, c.CreateVm(vm=vm("third", drawn)))
-    (evading,) = complete(taken, "web1", (NicSpec(),), ())
+    (evading,) = assign_macs(taken, "web1", (NicSpec(),), ())
     assert evading.mac not in {drawn.mac, A}
 
 
 def test_an_unknown_network_is_refused_with_the_known_ones() -> None:
     with pytest.raises(BlixardError) as caught:
-        check(BASE, NODE, None, (NicSpec(mac=B), NicSpec(network="wan", mac=C)))
+        check_nics(BASE, NODE, None, (NicSpec(mac=B), NicSpec(network="wan", mac=C)))
     error = caught.value
     assert (error.code, error.field) == (Code.NOT_FOUND, "spec.nics[1].network")
     assert error.message == "there is no network 'wan' on node n1 (networks: user, nat, lan)"
-    check(BASE, NODE, None, (NicSpec(network="nat", mac=B), NicSpec(network="lan", mac=C)))
+    check_nics(BASE, NODE, None, (NicSpec(network="nat", mac=B), NicSpec(network="lan", mac=C)))
 
 
 def test_an_address_of_another_vm_is_refused_by_its_name() -> None:
     with pytest.raises(BlixardError) as caught:
-        check(BASE, NODE, None, (NicSpec(network="nat", mac=A),))
+        check_nics(BASE, NODE, None, (NicSpec(network="nat", mac=A),))
     error = caught.value
     assert (error.code, error.field) == (Code.ALREADY_EXISTS, "spec.nics[0].mac")
     assert A in error.message
     assert "other" in error.message
     owner = BASE.vms["u-other"]
-    check(BASE, NODE, owner, (NicSpec(network="lan", mac=A),))  # its own
+    check_nics(BASE, NODE, owner, (NicSpec(network="lan", mac=A),))  # its own
 
 
 def test_what_a_vm_has_is_not_judged_again() -> None:
     gone = replace(BASE.vms["u-other"], spec=vm("other", NicSpec(network="old", mac=A)).spec)
-    check(BASE, NODE, gone, gone.spec.nics)
+    check_nics(BASE, NODE, gone, gone.spec.nics)
     with pytest.raises(BlixardError):
-        check(BASE, NODE, gone, (*gone.spec.nics, NicSpec(network="old", mac=B)))
+        check_nics(BASE, NODE, gone, (*gone.spec.nics, NicSpec(network="old", mac=B)))

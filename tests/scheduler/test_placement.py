@@ -16,10 +16,10 @@ from blixard.model.placement import CordonRecord, PlacementRules, Strategy
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState
 from blixard.model.volume import VolumeRecord
-from blixard.scheduler.placement.scores import ranked
-from blixard.scheduler.plan import plan
-from blixard.scheduler.vm.disks import why_not_fetched
-from blixard.scheduler.vm.update import Wish, given_fields
+from blixard.scheduler.placement.scores import rank_nodes
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.disks import fetch_blocker
+from blixard.scheduler.vm.update import DesiredVm, given_fields
 from blixard.state.cluster import ClusterState
 from blixard.state.tables import vms as vm_table
 
@@ -78,13 +78,13 @@ def having(state: ClusterState, vms: Mapping[str, str], **spec: Any) -> ClusterS
 def new_vm(state: ClusterState, *, asked: str = "", on: bool = True, **spec: Any) -> VmRecord:
     """What is planned for a new VM, "new"."""
     wanted = VmSpec(name="new", image="tiny:1", **spec)
-    wish = Wish(
+    wish = DesiredVm(
         spec=wanted,
         given=given_fields(wanted, ()),
         state=DesiredState.STARTED if on else DesiredState.STOPPED,
-        asked=asked,
+        preferred_node=asked,
     )
-    body = plan(state, wish).body
+    body = plan_vm(state, wish).body
     assert isinstance(body, CreateVm)
     return body.vm
 
@@ -134,7 +134,7 @@ def test_why_a_node_cannot_fetch_the_image() -> None:
     def reason(level: int, *sharing: str) -> str:
         nodes = {n: NodeRecord(name=n, image_sharing=n in sharing) for n in "abcd"}
         known = ClusterState(nodes=HashTrieMap(nodes), level=level)
-        return why_not_fetched(known, image("a", "c", "gone"), "b")
+        return fetch_blocker(known, image("a", "c", "gone"), "b")
 
     assert not reason(FEATURE_LEVEL, "b", "c")
     assert reason(FEATURE_LEVEL, "a", "c") == "p2p.enable_image_sharing is false there"
@@ -174,7 +174,7 @@ def test_a_volume_that_is_there_decides() -> None:
     there = VolumeRecord(name="data", uuid="v1", node="c", size_mib=1)
     state = replace(state, volumes=HashTrieMap({"data": there}))
     disks = (DiskSpec(volume="data"), DiskSpec(volume="new", size_mib=1))
-    assert next(ranked(state, replace(new_vm(state, disks=disks), node=""))) == "c"
+    assert next(rank_nodes(state, replace(new_vm(state, disks=disks), node=""))) == "c"
     assert new_vm(state, disks=disks).node == "c"
 
 
@@ -187,13 +187,13 @@ def test_a_barred_node_is_passed_by() -> None:
     state = cluster("a", "b")
     spec = VmSpec(name="web1", image="tiny:1")
     for barred, node in ((frozenset[str](), "b"), (frozenset({"b"}), "a")):
-        wish = Wish(
+        wish = DesiredVm(
             spec=spec,
             given=given_fields(spec, ()),
             state=DesiredState.STOPPED,
-            asked="b",
-            barred=barred,
+            preferred_node="b",
+            excluded_nodes=barred,
         )
-        body = plan(state, wish).body
+        body = plan_vm(state, wish).body
         assert isinstance(body, CreateVm)
         assert body.vm.node == node

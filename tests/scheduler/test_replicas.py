@@ -12,14 +12,14 @@ from blixard.model.record import VmReport
 from blixard.model.requests import Returning
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import VmState
-from blixard.scheduler.drain.balance_plan import plan_balancing
-from blixard.scheduler.drain.batch import Terms
+from blixard.scheduler.drain.balance_plan import plan_rebalance
+from blixard.scheduler.drain.batch import BatchOptions
 from blixard.scheduler.drain.drain import plan_drain
 from blixard.scheduler.drain.move_back import plan_return
-from blixard.scheduler.migration.plan import Move, plan_move
+from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.scheduler.placement import replica_warnings
 from blixard.services.replication.last_copies import check_before_leaving
-from blixard.services.views.replication import protection
+from blixard.services.views.replication import replication_status
 from blixard.state.cluster import ClusterState
 from blixard.state.scope import Scope
 from blixard.state.tables import vms as vm_table
@@ -69,13 +69,13 @@ def test_the_old_disk_is_a_last_copy_until_the_failover_is_complete(state: Clust
 
 
 def test_a_removal_names_the_vms_that_lose_a_replica(state: ClusterState) -> None:
-    (spare,) = replica_warnings.on_removal(state, "n3")
+    (spare,) = replica_warnings.removal_warnings(state, "n3")
     assert spare == "the replicas of VM web1 on node n3 are dropped; other nodes have more"
-    (only,) = replica_warnings.on_removal(replica_on(state, "n3"), "n3")
+    (only,) = replica_warnings.removal_warnings(replica_on(state, "n3"), "n3")
     assert only.startswith("no replica of VM web1 is left")
     unfinished = with_vm(state, standbys=(StandbyRecord(node="n3"),))
-    for unaffected in (unfinished, Scope(["acme"]).of(state)):
-        assert not list(replica_warnings.on_removal(unaffected, "n3"))
+    for unaffected in (unfinished, Scope(["acme"]).view(state)):
+        assert not list(replica_warnings.removal_warnings(unaffected, "n3"))
 
 
 def test_a_node_that_has_not_seen_its_removal_keeps_its_replicas(state: ClusterState) -> None:
@@ -86,12 +86,12 @@ def test_a_node_that_has_not_seen_its_removal_keeps_its_replicas(state: ClusterS
 
 
 def test_a_drain_and_the_status_name_the_replicas_on_a_node(state: ClusterState) -> None:
-    (warning,) = plan_drain(state, "n3", Terms()).warnings
+    (warning,) = plan_drain(state, "n3", BatchOptions()).warnings
     assert warning.startswith("node n3 keeps its replicas of VM web1. A failover to it needs force")
-    failed = plan_drain(with_vm(state, report=FAILED), "n3", Terms()).warnings
+    failed = plan_drain(with_vm(state, report=FAILED), "n3", BatchOptions()).warnings
     assert "may have the last copy of VM web1" in failed[-1]
     state = told(state, c.CordonNode(node="n3"))
-    status = protection(state.vms[VM], state, 0)
+    status = replication_status(state.vms[VM], state, 0)
     assert status.message == "node n3 is cordoned: a failover to it needs force"
 
 
@@ -102,18 +102,18 @@ def test_migrations_avoid_the_replicas_node(
 ) -> None:
     rules = c.SetPlacementRules(rules=PlacementRules(strategy=strategy))
     state = told(replica_on(state, replica), rules)
-    assert plan_move(state, Move(vm="web1")).operation.target == other
-    drain = plan_drain(state, "n1", Terms())
+    assert plan_migration(state, MigrationRequest(vm="web1")).operation.target == other
+    drain = plan_drain(state, "n1", BatchOptions())
     assert (drain.body.operation.plan.steps[0].target, drain.warnings) == (other, ())
 
 
 def test_plans_warn_if_they_use_the_replicas_node(state: ClusterState) -> None:
     state = replica_on(state, "n3")
-    notes = plan_move(state, Move(vm="web1", target="n3")).operation.notes
+    notes = plan_migration(state, MigrationRequest(vm="web1", target="n3")).operation.notes
     assert any("drops the replica on node n3: VM web1 has no replica" in note for note in notes)
     for plan in (
-        plan_drain(told(state, c.CordonNode(node="n2")), "n1", Terms()),
-        plan_return(with_vm(state, home="n3"), "n3", Terms(), Returning.PINNED),
+        plan_drain(told(state, c.CordonNode(node="n2")), "n1", BatchOptions()),
+        plan_return(with_vm(state, home="n3"), "n3", BatchOptions(), Returning.PINNED),
     ):
         assert plan.body.operation.plan.steps[0].target == "n3"
         assert "the target of VM web1 stores the VM's replica" in plan.warnings[-1]
@@ -122,7 +122,7 @@ def test_plans_warn_if_they_use_the_replicas_node(state: ClusterState) -> None:
 def test_force_does_not_overload_a_node_to_spare_a_replica(state: ClusterState) -> None:
     rules = c.SetPlacementRules(rules=PlacementRules(host_memory_mib=0, enforced=False))
     state = told(with_node(replica_on(state, "n3"), "n2", memory_mib=130), rules)
-    assert plan_move(state, Move(vm="web1", force=True)).operation.target == "n3"
+    assert plan_migration(state, MigrationRequest(vm="web1", force=True)).operation.target == "n3"
 
 
 @pytest.mark.parametrize(("replica", "other"), [("n2", "n3"), ("n3", "n2")])
@@ -133,8 +133,8 @@ def test_rebalancing_avoids_the_replicas_node(
     vm = replace(vm, spec=replace(vm.spec, memory_mib=1024, disks=(), nics=()))
     pinned = replace(vm, name="db1", uuid="db1", home="n1", standbys=())
     state = vm_table.put(vm_table.put(state, vm), pinned)
-    plan = plan_balancing(state, Terms())
+    plan = plan_rebalance(state, BatchOptions())
     assert (plan.body.operation.plan.steps[0].target, plan.warnings) == (other, ())
-    plan = plan_balancing(told(state, c.CordonNode(node=other)), Terms())
+    plan = plan_rebalance(told(state, c.CordonNode(node=other)), BatchOptions())
     assert plan.body.operation.plan.steps[0].target == replica
     assert "stores the VM's replica" in plan.warnings[0]

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, tzinfo
 from zoneinfo import ZoneInfo
 
 from blixard.model.schedule import Retention
-from blixard.scheduler.backup.retention import Dated, kept
+from blixard.scheduler.backup.retention import BackupSummary, select_retained
 
 HOUR, DAY = 3_600_000, 86_400_000
 
@@ -17,16 +17,16 @@ def ms(text: str) -> int:
 
 
 def stay(texts: list[str], now: str, zone: tzinfo = UTC, **keep: int) -> dict[str, str]:
-    found = kept([Dated(text, ms(text)) for text in texts], Retention(**keep), ms(now), zone)
+    found = select_retained([BackupSummary(text, ms(text)) for text in texts], Retention(**keep), ms(now), zone)
     return {key: " ".join(rules) for key, rules in found.items()}
 
 
 def test_a_year_of_nights() -> None:
     """Pruned after each backup, as a node does."""
-    keep, there = Retention(last=1, daily=3, weekly=2, monthly=3), list[Dated]()
+    keep, there = Retention(last=1, daily=3, weekly=2, monthly=3), list[BackupSummary]()
     for at in range(ms("2026-01-01 02:00"), ms("2027-01-08"), DAY):
-        there.append(Dated(f"{datetime.fromtimestamp(at / 1000, UTC):%F}", at))
-        found = kept(there, keep, at, UTC)
+        there.append(BackupSummary(f"{datetime.fromtimestamp(at / 1000, UTC):%F}", at))
+        found = select_retained(there, keep, at, UTC)
         there = [one for one in there if one.id in found]
     assert found == {
         "2027-01-07": ("last", "daily", "weekly", "monthly"),
@@ -70,7 +70,7 @@ def test_the_newest_always_stays_and_a_second_pruning_removes_nothing() -> None:
     for _ in range(200):
         keep = Retention(**{rule: draw.randrange(3) for rule in Retention.__struct_fields__})
         times = draw.sample(range(0, 90 * DAY, HOUR), draw.randrange(1, 30))
-        backups = [Dated(str(at), at) for at in times]
-        found = kept(backups, keep, 90 * DAY, UTC)
+        backups = [BackupSummary(str(at), at) for at in times]
+        found = select_retained(backups, keep, 90 * DAY, UTC)
         assert str(max(times)) in found
-        assert kept([one for one in backups if one.id in found], keep, 90 * DAY, UTC) == found
+        assert select_retained([one for one in backups if one.id in found], keep, 90 * DAY, UTC) == found

@@ -12,16 +12,16 @@ from blixard.model.placement import CordonRecord, PlacementSpec, RoomRecord
 from blixard.model.record import VmRecord
 from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.volume import MIB
-from blixard.reconcile.images.plan import wants
-from blixard.scheduler.replication.targets import SILENT_MS, holders, remark
+from blixard.reconcile.images.plan import wanted_images
+from blixard.scheduler.replication.targets import REPLACE_UNREACHABLE_MS, choose_replica_nodes, replica_placement_warning
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import why_kept
+from blixard.state.images.replicas import drop_blocker
 from blixard.state.placement import capacity
-from blixard.state.replication import replicas as standbys
+from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from tests.scheduler.test_placement import cluster, having
 
-NOW = 10 * SILENT_MS
+NOW = 10 * REPLACE_UNREACHABLE_MS
 
 
 def with_node(state: ClusterState, name: str, **fields: Any) -> ClusterState:
@@ -51,7 +51,7 @@ def held(state: ClusterState, **checkpoints: str) -> ClusterState:
 
 
 def chosen(state: ClusterState) -> tuple[str, ...]:
-    return holders(state, web1(state), size_bytes=600 * MIB, now_ms=NOW)
+    return choose_replica_nodes(state, web1(state), size_bytes=600 * MIB, now_ms=NOW)
 
 
 def with_room(state: ClusterState, node: str, free_mib: int) -> ClusterState:
@@ -70,7 +70,7 @@ def test_copies_go_to_other_zones_and_to_different_ones() -> None:
 @pytest.mark.parametrize("zone", ["", "y"])
 def test_a_holder_stays_while_it_is_drained_or_reboots(holder: str, zone: str) -> None:
     state = held(zoned(a="", b=zone, c=zone, d=zone), **{holder: "one"})
-    state = with_node(state, holder, silent_since_ms=NOW - SILENT_MS + 1)
+    state = with_node(state, holder, silent_since_ms=NOW - REPLACE_UNREACHABLE_MS + 1)
     cordon = CordonRecord(node=holder)
     state = with_room(replace(state, cordons=HashTrieMap({holder: cordon})), holder, 1)
     assert chosen(state) == (holder,)
@@ -80,7 +80,7 @@ def test_a_holder_stays_while_it_is_drained_or_reboots(holder: str, zone: str) -
 def test_a_holder_goes_when_its_successor_is_whole(why: str) -> None:
     def spoilt(state: ClusterState) -> ClusterState:
         if why == "silent":
-            return with_node(state, "b", silent_since_ms=NOW - SILENT_MS)
+            return with_node(state, "b", silent_since_ms=NOW - REPLACE_UNREACHABLE_MS)
         if why == "zone":
             return with_node(state, "b", labels={"zone": "x"})
         first, *others = web1(state).kept_standbys
@@ -102,7 +102,7 @@ def test_a_full_replica_disk_makes_another_node_take_over() -> None:
     assert chosen(replace(state, rooms=state.rooms.insert("b", room))) == ("b",)
     state = replace(state, rooms=state.rooms.insert("b", replace(room, replica_disk=(1000, 0))))
     assert chosen(state) == ("c", "b")
-    assert not capacity.why_no_disk(state, "b", web1(state)), "VMs still fit there"
+    assert not capacity.disk_space_blocker(state, "b", web1(state)), "VMs still fit there"
 
 
 def test_nodes_that_could_not_run_it_or_have_no_room_are_named() -> None:
@@ -111,14 +111,14 @@ def test_nodes_that_could_not_run_it_or_have_no_room_are_named() -> None:
     state = with_room(with_node(state, "d", silent_since_ms=NOW), "c", 0)
     assert chosen(state) == ()
     spec = replace(web1(state).spec, placement=PlacementSpec(node_labels={"disk": "ssd"}))
-    said = remark(state, replace(web1(state), spec=spec))
+    said = replica_placement_warning(state, replace(web1(state), spec=spec))
     assert said.startswith("no other node can keep a copy: node b has 16 MiB, the VM needs ")
     assert "node c has no label disk=ssd; node d has not answered since" in said
 
 
 def test_it_is_said_where_a_copy_may_fail_with_its_vm() -> None:
     def said(state: ClusterState) -> str:
-        return remark(state, web1(state))
+        return replica_placement_warning(state, web1(state))
 
     assert said(held(zoned(a="x", b="y"), b="one")) == ""
     assert said(held(zoned(a="x", b="x"), b="one")).startswith("b is in the same zone as a")
@@ -132,9 +132,9 @@ def test_a_holder_needs_the_image_and_the_room() -> None:
     state = replace(state, images=state.images.insert(image.key, image))
     other = state.vm("other")
     assert other is not None
-    assert not capacity.why_no_disk(state, "b", other, brings=500 * MIB)
+    assert not capacity.disk_space_blocker(state, "b", other, extra_bytes=500 * MIB)
     state = held(state, b="")
-    assert capacity.why_no_disk(state, "b", other, brings=500 * MIB)
-    assert [want.reason for want in wants(state, "b")] == ["the copy of VM web1 needs it"]
-    assert why_kept(state, image.sha256, "b", ["a"]).startswith("the copy of VM web1 on b needs")
-    assert not web1(standbys.without_holder(state, "b")).kept_standbys
+    assert capacity.disk_space_blocker(state, "b", other, extra_bytes=500 * MIB)
+    assert [want.reason for want in wanted_images(state, "b")] == ["the copy of VM web1 needs it"]
+    assert drop_blocker(state, image.sha256, "b", ["a"]).startswith("the copy of VM web1 on b needs")
+    assert not web1(replica_rules.without_replica_node(state, "b")).kept_standbys

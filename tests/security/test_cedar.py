@@ -165,7 +165,7 @@ def test_members_that_know_no_labels_get_no_policy_with_them() -> None:
         ("context.hour > 1", POLICY_WORDS_LEVEL),
         ("principal.delegated", TEAMS_LEVEL),
     ):
-        assert cedar.level_of(f"{FORBID} when {{ {condition} }};", ACTIONS) == level
+        assert cedar.required_level(f"{FORBID} when {{ {condition} }};", ACTIONS) == level
 
 
 def test_the_examples_of_the_documentation_are_good() -> None:

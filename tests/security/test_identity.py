@@ -67,5 +67,5 @@ def test_tokens_refused(
 def test_members_are_not_told_a_tokens_id() -> None:
     """One that is 0.3.0 refuses fields that it does not know."""
     who = identity.from_token(PRESENTED, RECORD, now_ms=2_000)
-    told = msgspec.msgpack.decode(who.told())
+    told = msgspec.msgpack.decode(who.encode())
     assert told == {"kind": "token", "name": "ci", "role": "operator"}

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import hashes
 
 from blixard.model.errors import BlixardError, Code
 from blixard.security.certificates import certificate_pem, new_ca, new_key, new_node_certificate
-from blixard.security.node_identity import NodeIdentity, identity_in, identity_of
+from blixard.security.node_identity import NodeIdentity, identity_from_pem, identity_of
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 CLUSTER = "6c0f3c0e-5b1e-4a0b-9a52-3c9f8d1f2a77"
@@ -34,7 +34,7 @@ def test_a_nodes_certificate_says_whose_it_is(number: int) -> None:
     issued = new_node_certificate(
         key.public_key(), ca, ca_key, identity=identity, names=["localhost"], now=NOW
     )
-    assert identity_of(issued) == identity_in(certificate_pem(issued)) == identity
+    assert identity_of(issued) == identity_from_pem(certificate_pem(issued)) == identity
     with pytest.raises(BlixardError):
         identity_of(ca)
 
@@ -71,7 +71,7 @@ def test_anything_else_is_nobody(uris: list[str]) -> None:
 
 def test_what_is_no_certificate_is_nobody() -> None:
     with pytest.raises(BlixardError, match="cannot be parsed"):
-        identity_in(b"garbage")
+        identity_from_pem(b"garbage")
 
 
 @pytest.mark.parametrize(

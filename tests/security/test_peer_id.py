@@ -23,15 +23,15 @@ from blixard.security.certificates import (
 )
 from blixard.security.node_identity import NodeIdentity, identity_of
 from blixard.security.peer_id import (
-    FILE,
+    KEY_FILE,
     certified_id,
     ensure_peer_key,
     host_of,
     id_of,
     new_peer_key,
-    prove,
+    create_proof,
 )
-from blixard.security.pki import NODE, NodeCredentials, ensure, node_file, take
+from blixard.security.pki import NODE_FILE, NodeCredentials, ensure, node_file, install_certificate
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 WHO = NodeIdentity(cluster_id="c1", name="n1", number=7)
@@ -59,7 +59,7 @@ def test_a_node_has_one_id_for_all_its_certificates(tmp_path: Path) -> None:
     second = ensure(pki, identity=WHO, names=["renamed"], now=NOW)
     assert first.cert_pem != second.cert_pem
     assert id_in(first) == id_in(second) == id_of(ensure_peer_key(pki))
-    assert stat.S_IMODE((pki / FILE).stat().st_mode) == 0o600
+    assert stat.S_IMODE((pki / KEY_FILE).stat().st_mode) == 0o600
 
 
 def test_a_founder_of_before_gets_its_id_at_the_next_start(tmp_path: Path) -> None:
@@ -74,29 +74,29 @@ def test_a_founder_of_before_gets_its_id_at_the_next_start(tmp_path: Path) -> No
         names=["n1.example.org"],
         now=NOW,
     )
-    keyfiles.write(pki / NODE, node_file(key, old, ca.certificate))
+    keyfiles.write(pki / NODE_FILE, node_file(key, old, ca.certificate))
     assert certified_id(old) == ""
     found = started(pki)
-    assert (found.issued, id_in(found)) == ("the names changed", id_of(ensure_peer_key(pki)))
-    assert not started(pki).issued
+    assert (found.issue_reason, id_in(found)) == ("the names changed", id_of(ensure_peer_key(pki)))
+    assert not started(pki).issue_reason
 
 
 def test_what_a_voter_of_before_issues_is_taken_and_the_id_comes_later(tmp_path: Path) -> None:
     pki, names = tmp_path / "pki", ["n1.example.org"]
     started(pki)
     ca = authority.load(pki, cluster_id="c1", now=NOW)
-    (pki / authority.KEY).rename(pki / authority.KEY_ELSEWHERE)
+    (pki / authority.KEY).rename(pki / authority.NO_KEY_MARKER)
 
     def taken(requested_by: bytes) -> NodeCredentials:
         issued = certificate_pem(ca.certify(read_request(requested_by), WHO, now=NOW))
-        return take(pki, key, issued, ca_key=b"", identity=WHO, now=NOW)
+        return install_certificate(pki, key, issued, ca_key=b"", identity=WHO, now=NOW)
 
     key = new_key()
     assert id_in(taken(new_request(key, name="n1", names=names))) == ""
-    assert started(pki).due == "the names changed"
+    assert started(pki).renewal_reason == "the names changed"
     own = ensure_peer_key(pki)
     assert id_in(taken(new_request(key, name="n1", names=names, peer_key=own))) == id_of(own)
-    assert started(pki).due == ""
+    assert started(pki).renewal_reason == ""
     with pytest.raises(BlixardError, match="not the one asked for"):
         taken(new_request(key, name="n1", names=names, peer_key=new_peer_key()))
     assert id_in(started(pki)) == id_of(own)
@@ -104,14 +104,14 @@ def test_what_a_voter_of_before_issues_is_taken_and_the_id_comes_later(tmp_path:
 
 def test_a_request_proves_its_id() -> None:
     key, owner = new_key(), new_peer_key()
-    proof = prove(owner, key.public_key())
+    proof = create_proof(owner, key.public_key())
     assert read_request(asking(key, proof)).peer_id == id_of(owner)
 
-    thief = prove(new_peer_key(), key.public_key())
+    thief = create_proof(new_peer_key(), key.public_key())
     stolen = thief.replace(thief.split(b":")[1], id_of(owner).encode())
     for said, why in (
         (stolen, "did not sign this request"),
-        (prove(owner, new_key().public_key()), "did not sign this request"),  # seen elsewhere
+        (create_proof(owner, new_key().public_key()), "did not sign this request"),  # seen elsewhere
         (proof[:-1], "another form"),
         (proof + b"\n", "another form"),
         (id_of(owner).encode(), "another form"),
@@ -168,8 +168,8 @@ def test_a_damaged_key_is_never_replaced_by_itself(tmp_path: Path) -> None:
         serialization.NoEncryption(),
     )
     for content in (b"", b"damaged", other):
-        (pki / FILE).write_bytes(content)
+        (pki / KEY_FILE).write_bytes(content)
         with pytest.raises(BlixardError, match=r"peer\.key holds no Ed25519 key") as caught:
             started(pki)
         assert caught.value.code is Code.FAILED_PRECONDITION
-        assert (pki / FILE).read_bytes() == content
+        assert (pki / KEY_FILE).read_bytes() == content

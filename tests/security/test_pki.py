@@ -32,7 +32,7 @@ from blixard.security.pki import (
     ensure,
     renewal_time,
     server_ssl_context,
-    take,
+    install_certificate,
 )
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
@@ -60,8 +60,8 @@ def pki(tmp_path: Path) -> Path:
 def test_first_start_makes_private_files_and_the_second_keeps_them(pki: Path) -> None:
     first = made(pki)
     second = made(pki, now=NOW + DAY)
-    assert first.issued
-    assert not second.issued
+    assert first.issue_reason
+    assert not second.issue_reason
     assert (first.cert_pem, first.ca_cert_pem) == (second.cert_pem, second.ca_cert_pem)
     assert stat.S_IMODE(pki.stat().st_mode) == 0o700
     assert {path.name: stat.S_IMODE(path.stat().st_mode) for path in pki.iterdir()} == {
@@ -181,7 +181,7 @@ def test_when_the_certificate_is_issued_anew(
 ) -> None:
     first = made(pki)
     second = made(pki, **changes)
-    assert second.issued == reason
+    assert second.issue_reason == reason
     assert (second.cert_pem != first.cert_pem) == bool(reason)
     assert (second.key_pem != first.key_pem) == bool(reason)
     assert second.ca_fingerprint == first.ca_fingerprint
@@ -205,13 +205,13 @@ def test_damaged_or_foreign_node_certificate_is_replaced(pki: Path, tmp_path: Pa
     whole = node.read_bytes()
     for damage in (b"", whole[:200], other.key_pem + first.cert_pem):
         node.write_bytes(damage)
-        assert made(pki).issued == "there is none that can be read"
+        assert made(pki).issue_reason == "there is none that can be read"
     node.write_bytes(whole[:-40])
-    assert made(pki).issued == "the CA's certificate is missing beside the one held"
+    assert made(pki).issue_reason == "the CA's certificate is missing beside the one held"
     node.write_bytes(other.node_file.read_bytes())
-    assert made(pki).issued == "the one held is not this CA's"
+    assert made(pki).issue_reason == "the one held is not this CA's"
     node.unlink()
-    assert made(pki).issued
+    assert made(pki).issue_reason
     assert made(pki).ca_fingerprint == first.ca_fingerprint
 
 
@@ -232,7 +232,7 @@ def test_a_broken_ca_is_an_error_and_never_replaced(pki: Path, tmp_path: Path) -
             assert caught.value.code is Code.FAILED_PRECONDITION
             assert "PRIVATE" not in str(caught.value)
         path.write_bytes(whole)
-    assert not made(pki).issued
+    assert not made(pki).issue_reason
 
 
 def test_the_certificate_of_version_0_2_0_is_replaced(pki: Path) -> None:
@@ -255,7 +255,7 @@ def test_the_certificate_of_version_0_2_0_is_replaced(pki: Path) -> None:
     )
     (pki / "node.pem").write_bytes(key_pem(key) + certificate_pem(old))
     again = made(pki)
-    assert again.issued == "the names changed"
+    assert again.issue_reason == "the names changed"
     assert again.ca_fingerprint == ca.sha256
 
 
@@ -270,13 +270,13 @@ def test_a_node_without_the_cas_key_keeps_its_certificate_and_says_when_it_is_du
 ) -> None:
     first = made(pki)
     keyless(pki)
-    assert (made(pki).due, made(pki).cert_pem) == ("", first.cert_pem)
+    assert (made(pki).renewal_reason, made(pki).cert_pem) == ("", first.cert_pem)
     for changes, reason in (
         ({"names": NAMES[:-1]}, "the names changed"),
         ({"now": NOW + 300 * DAY}, "less than a third of its life is left"),
     ):
         later = made(pki, **changes)  # type: ignore[arg-type]
-        assert (later.due, later.issued, later.cert_pem) == (reason, "", first.cert_pem)
+        assert (later.renewal_reason, later.issue_reason, later.cert_pem) == (reason, "", first.cert_pem)
     with pytest.raises(BlixardError, match=r"its life has ended.*let it join anew"):
         made(pki, now=NOW + 365 * DAY)
 
@@ -291,20 +291,20 @@ def test_a_node_without_the_cas_key_takes_what_a_voter_issues(pki: Path, tmp_pat
     requested = read_request(new_request(key, name="n1", names=NAMES, peer_key=peer_key))
     issued = certificate_pem(ca.certify(requested, identity, now=later))
     with pytest.raises(BlixardError, match="not the one asked for"):
-        take(pki, new_key(), issued, ca_key=b"", identity=identity, now=later)
-    taken = take(pki, key, issued, ca_key=b"", identity=identity, now=later)
+        install_certificate(pki, new_key(), issued, ca_key=b"", identity=identity, now=later)
+    taken = install_certificate(pki, key, issued, ca_key=b"", identity=identity, now=later)
     assert taken.not_after == later + 365 * DAY
     again = made(pki, now=later)
-    assert (again.due, again.cert_pem, again.key_pem) == ("", issued, key_pem(key))
+    assert (again.renewal_reason, again.cert_pem, again.key_pem) == ("", issued, key_pem(key))
     with pytest.raises(BlixardError, match="ask a voter"):
         authority.load(pki, cluster_id="c1", now=NOW).certify(requested, identity, now=later)
 
     assert ca.key is not None
     with pytest.raises(BlixardError, match="not that of the cluster's CA"):
-        take(pki, key, issued, ca_key=key_pem(new_key()), identity=identity, now=later)
-    assert not made(pki, now=later).signs
-    assert take(pki, key, issued, ca_key=key_pem(ca.key), identity=identity, now=later).signs
-    assert made(pki, names=["renamed"], now=later).issued == "the names changed"
+        install_certificate(pki, key, issued, ca_key=key_pem(new_key()), identity=identity, now=later)
+    assert not made(pki, now=later).has_ca_key
+    assert install_certificate(pki, key, issued, ca_key=key_pem(ca.key), identity=identity, now=later).has_ca_key
+    assert made(pki, names=["renamed"], now=later).issue_reason == "the names changed"
 
 
 def test_no_node_gets_a_certificate_of_another_name(pki: Path) -> None:
@@ -444,8 +444,8 @@ def test_killed_at_any_step_of_a_renewal_key_and_certificate_belong_together(
 def test_a_certificate_is_issued_anew_when_somebody_asks(pki: Path) -> None:
     first = made(pki)
     identity = NodeIdentity(cluster_id="c1", name="n1", number=7)
-    second = ensure(pki, identity=identity, names=NAMES, now=NOW, anew=True)
-    assert (second.issued, second.cert_pem != first.cert_pem) == ("somebody asked", True)
+    second = ensure(pki, identity=identity, names=NAMES, now=NOW, force_renewal=True)
+    assert (second.issue_reason, second.cert_pem != first.cert_pem) == ("somebody asked", True)
     assert made(pki).cert_pem == second.cert_pem
 
 
@@ -458,17 +458,17 @@ def test_what_is_said_of_the_next_renewal_is_what_happens(pki: Path) -> None:
 
     at = due(made(pki))
     assert at is not None
-    assert not made(pki, now=at).issued
-    assert made(pki, now=at + timedelta(seconds=1)).issued
+    assert not made(pki, now=at).issue_reason
+    assert made(pki, now=at + timedelta(seconds=1)).issue_reason
     last = made(pki, now=NOW + 3600 * DAY)
     assert due(last) is None, "the CA ends with it"
-    assert not made(pki, now=NOW + 3649 * DAY).issued
+    assert not made(pki, now=NOW + 3649 * DAY).issue_reason
 
 
 def test_a_learner_whose_certificate_ended_borrows_the_cas_key_for_one_start(pki: Path) -> None:
     made(pki)
     key = (pki / authority.KEY).read_bytes()
-    (pki / authority.KEY).rename(pki / authority.KEY_ELSEWHERE)
+    (pki / authority.KEY).rename(pki / authority.NO_KEY_MARKER)
     later = NOW + 400 * DAY
     with pytest.raises(BlixardError, match="no other member takes this node's certificate"):
         made(pki, now=later)
@@ -477,4 +477,4 @@ def test_a_learner_whose_certificate_ended_borrows_the_cas_key_for_one_start(pki
     issued = made(pki, now=later)
     (pki / authority.KEY).unlink()
     kept = made(pki, now=later)
-    assert (kept.cert_pem, kept.signs, kept.due) == (issued.cert_pem, False, "")
+    assert (kept.cert_pem, kept.has_ca_key, kept.renewal_reason) == (issued.cert_pem, False, "")

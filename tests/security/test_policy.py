@@ -7,7 +7,7 @@ import pytest
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import METHODS
-from blixard.security.policy import Permission, allowed, check
+from blixard.security.policy import Permission, has_permission, check
 from blixard.security.principal import Principal
 
 RIGHTS = {
@@ -41,7 +41,7 @@ RIGHTS = {
 
 @pytest.mark.parametrize("permission", list(Permission))
 def test_exactly_the_roles_of_the_table_hold_a_permission(permission: Permission) -> None:
-    holders = {role.value for role in Role if allowed(role, permission)}
+    holders = {role.value for role in Role if has_permission(role, permission)}
     assert holders == set(RIGHTS[permission.value].split())
 
 

@@ -31,8 +31,8 @@ def of_root() -> Sandbox:
 
 async def said(sandbox: Sandbox, script: str, **options) -> str:
     ended = await sandbox.run("sh", ("-c", script), **options)
-    assert ended.status == 0, ended.errors
-    return ended.output.decode()
+    assert ended.status == 0, ended.stderr
+    return ended.stdout.decode()
 
 
 @root_only
@@ -58,7 +58,7 @@ async def test_setuid_programs_give_it_nothing() -> None:
         if plain.stdout != "0\n":
             pytest.skip("/var/tmp is mounted nosuid")
         ended = await Sandbox(UNNAMED).run(str(copy), ("-u",))
-        assert ended.output == b"65401\n"
+        assert ended.stdout == b"65401\n"
 
 
 async def test_its_limits_are_set() -> None:
@@ -113,10 +113,10 @@ async def test_memory_ends_at_the_limit() -> None:
     limits = Limits(memory_bytes=256 << 20)
     eat = "import mmap; print(mmap.mmap(-1, {} << 20) is not None)"
     python = "/usr/bin/python3"
-    assert (await of_root().run(python, ("-c", eat.format(64)), limits=limits)).output == b"True\n"
+    assert (await of_root().run(python, ("-c", eat.format(64)), limits=limits)).stdout == b"True\n"
     ended = await of_root().run(python, ("-c", eat.format(512)), limits=limits)
     assert ended.status != 0
-    assert b"Cannot allocate memory" in ended.errors
+    assert b"Cannot allocate memory" in ended.stderr
 
 
 MANY_THREADS = """
@@ -135,8 +135,8 @@ print(next(line for line in open("/proc/self/status") if line.startswith("VmPeak
 
 async def test_threads_take_no_more_of_the_limit_than_they_use() -> None:
     ended = await of_root().run("/usr/bin/python3", ("-c", MANY_THREADS))
-    assert ended.status == 0, ended.errors
-    assert int(ended.output) * 1024 < Limits().memory_bytes // 2
+    assert ended.status == 0, ended.stderr
+    assert int(ended.stdout) * 1024 < Limits().memory_bytes // 2
 
 
 async def test_processor_time_ends_at_the_limit() -> None:
@@ -161,13 +161,13 @@ async def test_processes_end_at_the_limit() -> None:
     """Root itself is exempt from this limit."""
     bomb = "for i in $(seq 50); do sleep 1 & done; wait"
     ended = await Sandbox(UNNAMED).run("sh", ("-c", bomb), limits=Limits(processes=8))
-    assert b"fork" in ended.errors
+    assert b"fork" in ended.stderr
 
 
 async def test_a_flood_of_output_is_cut_to_its_end() -> None:
     flood = "head -c 50000000 /dev/zero; echo; echo end"
     ended = await of_root().run("sh", ("-c", flood), limits=Limits(output_bytes=10))
-    assert ended.output == b"\0" * 5 + b"\nend\n"
+    assert ended.stdout == b"\0" * 5 + b"\nend\n"
 
 
 async def test_a_fifo_that_nobody_writes_to_costs_its_time_only(tmp_path: Path) -> None:

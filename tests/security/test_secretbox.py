@@ -24,7 +24,7 @@ def pki(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def box(pki: Path) -> SecretBox:
-    return open_box(pki, needed=frozenset())
+    return open_box(pki, required_key_ids=frozenset())
 
 
 def flip(data: bytes, at: int) -> bytes:
@@ -42,7 +42,7 @@ def refusal(call: object, *arguments: object, **more: object) -> BlixardError:
 def test_what_was_sealed_opens(box: SecretBox, pki: Path) -> None:
     sealed = box.seal(TEXT, PLACE)
     assert TEXT.encode() not in sealed.box + sealed.wrapped_key
-    assert open_box(pki, needed=frozenset({sealed.key_id})).open(sealed, PLACE) == TEXT
+    assert open_box(pki, required_key_ids=frozenset({sealed.key_id})).open(sealed, PLACE) == TEXT
 
 
 def test_sealing_twice_gives_other_bytes_and_the_same_fingerprint(box: SecretBox) -> None:
@@ -112,34 +112,34 @@ def test_the_key_is_private_and_made_once(box: SecretBox, pki: Path) -> None:
     path = pki / KEY_FILE
     assert (path.stat().st_mode & 0o777, pki.stat().st_mode & 0o777) == (0o600, 0o700)
     before = path.read_bytes()
-    assert open_box(pki, needed=frozenset()).key_id == box.key_id
+    assert open_box(pki, required_key_ids=frozenset()).key_id == box.key_id
     assert path.read_bytes() == before
 
 
 def test_a_missing_key_is_no_reason_for_a_new_one(box: SecretBox, pki: Path) -> None:
     (pki / KEY_FILE).unlink()
-    error = refusal(open_box, pki, needed=frozenset({box.key_id}))
+    error = refusal(open_box, pki, required_key_ids=frozenset({box.key_id}))
     assert f"{pki / KEY_FILE} is missing" in str(error)
     assert not (pki / KEY_FILE).exists()
 
 
 def test_another_key_is_refused(box: SecretBox, pki: Path) -> None:
     (pki / KEY_FILE).unlink()
-    new = open_box(pki, needed=frozenset())
-    error = refusal(open_box, pki, needed=frozenset({box.key_id}))
+    new = open_box(pki, required_key_ids=frozenset())
+    error = refusal(open_box, pki, required_key_ids=frozenset({box.key_id}))
     assert box.key_id in str(error) and new.key_id in str(error)
 
 
 @pytest.mark.parametrize("content", [b"", b"x", b"blixard-secrets-key-1 AAAA\n", b"\xff" * 60])
 def test_a_damaged_key_is_refused(box: SecretBox, pki: Path, content: bytes) -> None:
     (pki / KEY_FILE).write_bytes(content)
-    refusal(open_box, pki, needed=frozenset())
+    refusal(open_box, pki, required_key_ids=frozenset())
     assert (pki / KEY_FILE).read_bytes() == content
 
 
 def test_a_key_that_others_can_read_is_refused(box: SecretBox, pki: Path) -> None:
     (pki / KEY_FILE).chmod(0o640)
-    assert "0640" in str(refusal(open_box, pki, needed=frozenset()))
+    assert "0640" in str(refusal(open_box, pki, required_key_ids=frozenset()))
 
 
 @pytest.mark.parametrize("step", ["fsync", "replace"])
@@ -154,13 +154,13 @@ def test_a_write_that_fails_leaves_no_key(
             Path, "replace", fail
         )
         with pytest.raises(BlixardError) as caught:
-            open_box(pki, needed=frozenset())
+            open_box(pki, required_key_ids=frozenset())
     assert caught.value.code is Code.UNAVAILABLE
     assert list(pki.iterdir()) == []
 
 
 def test_what_a_killed_writer_left_is_swept(pki: Path) -> None:
     pki.mkdir(mode=0o700)
-    (pki / f"{keyfiles._TEMPORARY}abc").write_bytes(b"half a key")
-    open_box(pki, needed=frozenset())
+    (pki / f"{keyfiles._TEMPORARY_PREFIX}abc").write_bytes(b"half a key")
+    open_box(pki, required_key_ids=frozenset())
     assert [path.name for path in pki.iterdir()] == [KEY_FILE]

@@ -12,13 +12,13 @@ from msgspec.structs import replace as changed
 
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfChange, ConfState
-from blixard.consensus.raft.membership import Following, Standing
+from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.hypervisor.host.layout import Layout
 from blixard.model import command as c
 from blixard.model.member import MemberRole
 from blixard.model.record import Outcome
-from blixard.security.audit.trail import Trail
+from blixard.security.audit.trail import AuditTrail
 from blixard.services.pipeline import Pipeline
 from blixard.services.routing import Router
 from tests.support.node import InProcessNode
@@ -36,28 +36,28 @@ class Seat:
         self._leader = 1
         self.asked = 0
 
-    def standing(self) -> Standing:
+    def status(self) -> RaftStatus:
         self.asked += 1
         voters = ConfState(voters=(1, 2))
-        return Standing(
+        return RaftStatus(
             node=self._node, leader=self._leader, term=1, commit=1, applied=1, configuration=voters
         )
 
-    async def standings(self) -> AsyncIterator[Standing]:
+    async def watch_status(self) -> AsyncIterator[RaftStatus]:
         async for _ in self._changes.watch():
-            yield self.standing()
+            yield self.status()
 
     def elect(self, leader: int) -> None:
         self._leader = leader
         self._changes.advance(self._changes.value + 1)
 
-    def following(self) -> Mapping[int, Following]:
+    def member_progress(self) -> Mapping[int, MemberProgress]:
         raise AssertionError("routing asks who leads, and no more")
 
-    async def change(self, change: ConfChange) -> ConfState:
+    async def change_configuration(self, change: ConfChange) -> ConfState:
         raise AssertionError("routing changes nothing")
 
-    async def transfer(self, to: int) -> None:
+    async def transfer_leadership(self, to: int) -> None:
         raise AssertionError("routing changes nothing")
 
 
@@ -87,11 +87,11 @@ class Pair:
 async def pair(first: InProcessNode, folder: Path) -> AsyncIterator[Pair]:
     """Both in service; n1 leads."""
     made = Pair(first, Net())
-    own = first.pipeline._core
+    own = first.pipeline._node_ctx
     await first.join(2, MemberRole.VOTER)
     await made.propose("n2", c.PutNode(node=changed(own.state.nodes["n1"], name="n2")))
     folder.mkdir(exist_ok=True)
-    denied = Trail(folder / "audit")
+    denied = AuditTrail(folder / "audit")
     denied.open()
     cores = {1: own, 2: replace(own, node="n2", files=Layout(folder), audit=denied)}
     async with made.net.node(1) as one, made.net.node(2) as two:
@@ -108,7 +108,7 @@ async def pair(first: InProcessNode, folder: Path) -> AsyncIterator[Pair]:
                 pipeline,
                 cores[number],
                 membership=made.seats[number],
-                number=lambda name: NUMBERS.get(name, 0),
+                member_id_of=lambda name: NUMBERS.get(name, 0),
                 peers=node.wire.forwarder,
             )
             node.wire.serve(made.routers[number])

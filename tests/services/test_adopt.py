@@ -33,7 +33,7 @@ async def foreign(node: InProcessNode, tmp_path: Path) -> AsyncIterator[Path]:
         name="legacy", uuid="u", vcpus=2, memory_mib=48, macs=(MAC,), disk_path=str(disk)
     )
     busy = ForeignDomain(name="busy", uuid="b", problem="it is on: shut it down first")
-    node.backend.foreigners.extend((legacy, busy))
+    node.backend.foreign_domains.extend((legacy, busy))
     yield disk
     assert disk.read_bytes() == CONTENT, "whatever was done, it is as it was"
 
@@ -120,7 +120,7 @@ async def test_a_volume_is_made_with_the_vm(node: InProcessNode, foreign: Path) 
     await adopt(node, disks=(DiskSpec(volume="data", size_mib=4),))
     await node.wait("web1", W.DEFINED)
     assert node.state.volumes["data"].size_mib == 4
-    holder = node.state.volume_holder("data")
+    holder = node.state.vm_by_volume("data")
     assert holder is not None and holder.name == "web1"
 
 
@@ -172,5 +172,5 @@ async def test_images_that_left_over_disks_are_built_on_stay(node: InProcessNode
     )
     assert base.exists()
     disk.unlink()
-    await node.pipeline.arrivals.sweep()
+    await node.pipeline.import_tracker.sweep()
     assert not base.exists()

@@ -12,8 +12,8 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
-from blixard.scheduler.plan import plan
-from blixard.scheduler.vm.update import Wish
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.update import DesiredVm
 from tests.services.test_vm_archive import exported, imported
 from tests.support.node import InProcessNode
 
@@ -36,7 +36,7 @@ def seed(node: InProcessNode, name: str) -> bytes:
 
 async def test_each_call_that_takes_texts_for_the_guest_warns(node: InProcessNode) -> None:
     texts = {"user_data": TABS, "network_config": INTERFACES}
-    node.backend.foreigners.append(
+    node.backend.foreign_domains.append(
         ForeignDomain(name="old", uuid="u", vcpus=1, memory_mib=64, disk_path=__file__)
     )
     spec = VmSpec(name="web1", image="tiny", **texts)
@@ -107,7 +107,7 @@ async def test_the_seed_brings_up_every_card(node: InProcessNode) -> None:
     for nic in node.vm("two").spec.nics:
         assert nic.mac.encode() in seed(node, "two")
     await node.apply("one", nics=(NicSpec(), *LAN))
-    await node.made(lambda: node.vm("one").spec.nics[1].mac.encode() in seed(node, "one"))
+    await node.until_backend(lambda: node.vm("one").spec.nics[1].mac.encode() in seed(node, "one"))
 
 
 async def test_user_data_is_changed_for_the_next_first_boot(node: InProcessNode) -> None:
@@ -124,12 +124,12 @@ async def test_user_data_is_changed_for_the_next_first_boot(node: InProcessNode)
             assert action.startswith("update user_data") and "cloud-init clean" in action
             texts = [yaml.safe_load(text)["user_data"] for text in (reply.before, reply.after)]
             assert texts[0] != texts[1] and "battery" not in reply.after
-    await node.made(lambda: b"battery-staple" in seed(node, "web1"))
+    await node.until_backend(lambda: b"battery-staple" in seed(node, "web1"))
     after = node.vm("web1")
     assert isinstance(after.sealed_user_data, c.Sealed)
     assert before.uuid.encode() in seed(node, "web1"), "the instance id says when it is read"
     await node.apply(user_data="", update_mask=("user_data",))
-    await node.made(lambda: b"#cloud-config" not in seed(node, "web1"))
+    await node.until_backend(lambda: b"#cloud-config" not in seed(node, "web1"))
     assert node.vm("web1").sealed_user_data is UNSET
 
 
@@ -140,11 +140,11 @@ async def test_members_of_an_older_version_keep_user_data_as_it_is(node: InProce
     command = c.Command(level=7, at_ms=node.state.clock_ms, proposer="n1", body=body)
     outcome = await node.node.consensus.propose(c.encode(command))
     assert (outcome.code, outcome.field) == (Code.FAILED_PRECONDITION, "spec.user_data")
-    wish = Wish(
+    wish = DesiredVm(
         spec=VmSpec(name="web1", user_data=GOOD),
         given=frozenset({"user_data"}),
         state=DesiredState.PRESENT,
         user_data="its fingerprint",
     )
     with pytest.raises(BlixardError, match="install this version"):
-        plan(replace(node.state, level=7), wish)
+        plan_vm(replace(node.state, level=7), wish)

@@ -19,7 +19,7 @@ from blixard.model.vm import NicSpec, VmSpec
 from blixard.security import cedar
 from blixard.transport.http.codec import decode_request
 from tests.support.node import InProcessNode
-from tests.support.saved import Said, misread
+from tests.support.saved import ParserMessage, misparsed_variants
 
 SETTINGS = """\
 [node]
@@ -89,7 +89,7 @@ def by_command(tmp_path: Path) -> Callable[[bytes], str]:
         try:
             return text_file(str(tmp_path / "file"))
         except typer.BadParameter as error:
-            raise Said(error.message) from None
+            raise ParserMessage(error.message) from None
 
     return read
 
@@ -100,10 +100,10 @@ async def test_settings(tmp_path: Path) -> None:
         try:
             return load(tmp_path / "blixard.toml", {}, {}).settings
         except ConfigError as error:
-            raise Said(str(error)) from None
+            raise ParserMessage(str(error)) from None
 
     # A network is judged whole, and named.
-    assert await misread(SETTINGS, read, comment="#", fields=r".*:12: networks: lan: ") == []
+    assert await misparsed_variants(SETTINGS, read, comment="#", fields=r".*:12: networks: lan: ") == []
 
 
 @pytest.mark.parametrize(
@@ -118,10 +118,10 @@ async def test_what_cloud_init_reads(
         sent = by_command(data)
         reply = await node.apply("web1", image="tiny", dry_run=True, **{field: sent})
         if reply.warnings:
-            raise Said("\n".join(reply.warnings))
+            raise ParserMessage("\n".join(reply.warnings))
         return sent.lstrip().startswith("#cloud-config"), yaml.safe_load(sent)
 
-    assert await misread(text, read, comment="#") == []
+    assert await misparsed_variants(text, read, comment="#") == []
 
 
 async def test_policies(node: InProcessNode, by_command: Callable[[bytes], str]) -> None:
@@ -130,12 +130,12 @@ async def test_policies(node: InProcessNode, by_command: Callable[[bytes], str])
         try:
             reply = await node.call("PolicyService/CheckPolicy", g.CheckPolicyRequest(text=sent))
         except BlixardError as error:
-            raise Said(error.message) from None
+            raise ParserMessage(error.message) from None
         if reply.warnings:
-            raise Said("\n".join(reply.warnings))
-        return cedar._parsed(sent)
+            raise ParserMessage("\n".join(reply.warnings))
+        return cedar._parse(sent)
 
-    assert await misread(POLICY, read, comment="//") == []
+    assert await misparsed_variants(POLICY, read, comment="//") == []
 
 
 async def test_json_bodies() -> None:
@@ -143,9 +143,9 @@ async def test_json_bodies() -> None:
         try:
             return decode_request(r.CreateVmRequest, data)
         except BlixardError as error:
-            raise Said(str(error)) from None
+            raise ParserMessage(str(error)) from None
 
-    assert await misread(BODY, read, fields=r"\S+: unknown field") == []
+    assert await misparsed_variants(BODY, read, fields=r"\S+: unknown field") == []
 
 
 def test_typographic_quotes_are_called_so(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from blixard.model.audit import AuditEvent
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, WaitCondition
-from blixard.transport.calls import observed
+from blixard.transport.calls import observe_call
 from tests.services.conftest import CONTENT
 from tests.support.node import InProcessNode
 
@@ -84,7 +84,7 @@ async def test_a_repeated_request_is_recorded_once(node: InProcessNode) -> None:
 
 async def test_since_leaves_out_what_is_older(node: InProcessNode) -> None:
     before = await events(node)
-    node.ahead_ms = 60_000
+    node.clock_offset_ms = 60_000
     await node.apply(image="tiny")
     newer = await events(node, since_ms=before[-1].at_ms + 30_000)
     assert {one.resource for one in newer} == {"vm/web1"}
@@ -130,7 +130,7 @@ async def test_unauthenticated_changes_are_recorded(node: InProcessNode) -> None
     for key in ("VmService/DeleteVm", "VmService/ListVms", "unknown"):
         with (
             pytest.raises(BlixardError),
-            observed(
+            observe_call(
                 lambda wire, key, code, _: node.pipeline.observe(wire, key, code), "http", key
             ),
         ):

@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect
-from blixard.services.registry import check
+from blixard.services.registry import validate_request
 
 W = WaitCondition
 SHA = "ab" * 32
@@ -130,7 +130,7 @@ IMAGE = {"name": "a", "version": "1"}
 )
 def test_what_is_refused_names_its_field(request_: Value, field: str) -> None:
     with pytest.raises(BlixardError) as caught:
-        check(request_)
+        validate_request(request_)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
 
 
@@ -147,7 +147,7 @@ def test_what_is_refused_names_its_field(request_: Value, field: str) -> None:
     ],
 )
 def test_what_is_right_passes(request_: Value) -> None:
-    check(request_)
+    validate_request(request_)
 
 
 # An archive says by itself what is to be imported, and there is one platform to raise.
@@ -162,5 +162,5 @@ CHANGES = {m.key for m in METHODS if m.effect is Effect.REPLICATED} - COMPLETE
 @pytest.mark.parametrize("key", sorted(CHANGES))
 def test_no_change_is_made_with_nothing_given(key: str) -> None:
     with pytest.raises(BlixardError) as caught:
-        check(BY_KEY[key].request())
+        validate_request(BY_KEY[key].request())
     assert caught.value.code is Code.INVALID_ARGUMENT

@@ -11,7 +11,7 @@ import yaml
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import Domain, Proceed
+from blixard.hypervisor.contract.backend import Domain, ProgressCallback
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec, VmState, WaitCondition
@@ -65,7 +65,7 @@ class Gate:
         self._node, self._copy = node, node.backend.copy_disk
         node.backend.copy_disk = self._wait  # type: ignore[method-assign]
 
-    async def _wait(self, domain: Domain, source: str, proceed: Proceed) -> bool:
+    async def _wait(self, domain: Domain, source: str, proceed: ProgressCallback) -> bool:
         self.asked.set()
         while not self.opened.is_set():
             if not await proceed(5, 10):
@@ -342,9 +342,9 @@ async def test_a_vm_that_is_off_is_renamed_with_its_domain(node: InProcessNode) 
     now = node.vm("shop")
     assert (now.uuid, now.spec.hostname) == (before.uuid, "web1")
     assert now.spec == replace(before.spec, name="shop")
-    await node.called("rename")
+    await node.wait_called("rename")
     while await domain_name(node, "shop") != "shop":
-        await node.called("observe", node.calls["observe"] + 1)
+        await node.wait_called("observe", node.calls["observe"] + 1)
     await node.apply(image="tiny", state=STARTED)
     await node.wait("web1", W.RUNNING)
 
@@ -396,7 +396,7 @@ async def test_a_rename_survives_a_crash_and_a_snapshot(node: InProcessNode) -> 
     away = BlixardError(Code.UNAVAILABLE, "away")
     node.fail = lambda operation, _: away if operation == "rename" else None
     await rename(node, "web1", "shop")
-    await node.called("rename")
+    await node.wait_called("rename")
     await node.node.consensus.snapshot()
     await node.stop()
     node.fail = lambda operation, uuid: None

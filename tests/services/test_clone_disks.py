@@ -11,8 +11,8 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import Domain, Proceed
-from blixard.hypervisor.contract.clone_source import Original
+from blixard.hypervisor.contract.backend import Domain, ProgressCallback
+from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.model import command as c
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
@@ -20,10 +20,10 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, QuotaRecord
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import VolumeState
-from blixard.scheduler.plan import plan
-from blixard.scheduler.vm.clones import copy_name
-from blixard.scheduler.vm.update import Wish
-from blixard.state.migration.operations import why_not_moved
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.clones import cloned_volume_name
+from blixard.scheduler.vm.update import DesiredVm
+from blixard.state.migration.operations import migration_blocker
 from tests.support.node import InProcessNode
 
 W = WaitCondition
@@ -92,7 +92,7 @@ class Gate:
         self._copy = node.backend.clone_disks
         node.backend.clone_disks = self._wait  # type: ignore[method-assign]
 
-    async def _wait(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+    async def _wait(self, domain: Domain, original: CloneSource, proceed: ProgressCallback) -> bool:
         self.asked.set()
         while not self.opened.is_set():
             if not await proceed(5, 10):
@@ -154,7 +154,7 @@ async def test_the_source_keeps_its_disks_and_its_guest_is_free(web1: InProcessN
     for call in calls:
         assert "is being copied for web2" in (await refusal(call())).message
     two = replace(web1.state, nodes=web1.state.nodes.insert("n2", web1.state.nodes["n1"]))
-    assert "is being copied for web2" in why_not_moved(two, web1.vm("web1"), "n2")
+    assert "is being copied for web2" in migration_blocker(two, web1.vm("web1"), "n2")
     error = await refusal(web1.apply("web2", disks=(), update_mask=("disks",)))
     assert "not copied yet" in error.message
     await web1.apply(state=DesiredState.RESTARTED, force=True)
@@ -190,7 +190,7 @@ async def test_a_copy_that_was_cut_off_is_of_one_later_moment(web1: InProcessNod
         away if name == "clone_disks:write" and web1.calls[name] > 1 else None
     )
     await clone(web1)
-    await web1.called("clone_disks:write", 2)
+    await web1.wait_called("clone_disks:write", 2)
     await web1.node.consensus.snapshot()
     await web1.stop()
     write(web1, "later\n")
@@ -240,19 +240,19 @@ async def test_names_of_copies_that_cannot_be(web1: InProcessNode) -> None:
     assert (error.code, error.field) == (Code.INVALID_ARGUMENT, "spec.name")
     assert "shorter name" in error.message
     names = ("web1", "web1-db", "web10", "db-web1")
-    assert [copy_name(name, "web1", "x") for name in names] == ["x", "x-db", "web10-x", "db-x"]
+    assert [cloned_volume_name(name, "web1", "x") for name in names] == ["x", "x-db", "web10-x", "db-x"]
 
 
 async def test_older_members_get_no_such_clone(web1: InProcessNode) -> None:
-    wish = Wish(
+    wish = DesiredVm(
         spec=VmSpec(name="web2"), given=frozenset(), state=DesiredState.STOPPED, clone_of="web1"
     )
     with pytest.raises(BlixardError, match=r"stop it first.*install this version"):
-        plan(replace(web1.state, level=c.CLONING_LEVEL - 1), wish)
+        plan_vm(replace(web1.state, level=c.CLONING_LEVEL - 1), wish)
 
 
 async def test_a_stop_is_recorded_where_the_guest_went_off_by_itself(web1: InProcessNode) -> None:
-    await web1.backend.pull_plug(web1.vm("web1").uuid)
+    await web1.backend.force_off_externally(web1.vm("web1").uuid)
     await web1.wait("web1", W.STOPPED)
     assert web1.vm("web1").power is Power.RUNNING
     dry = await web1.apply(state=DesiredState.STOPPED, dry_run=True)

@@ -186,10 +186,10 @@ def test_logrotates_names_and_foreign_files(tmp_path: Path) -> None:
 def test_a_text_is_found_across_a_rotation(writer: Writer) -> None:
     writer.write(b"x" * 95 + b"\nlog")
     search = LineSearch(writer.log, "login:", 0)
-    assert search.look() == ""
+    assert search.find_line() == ""
     writer.write(b"in: now\n")
     assert writer.backup(0).exists(), "the line is in two files"
-    assert search.look() == "login: now"
+    assert search.find_line() == "login: now"
     search.close()
 
 

@@ -135,7 +135,7 @@ async def test_a_console_that_does_not_open_is_free_again(on: InProcessNode) -> 
 async def test_a_cancelled_caller_frees_the_console(on: InProcessNode) -> None:
     one = Typist(on)
     waiting = asyncio.get_running_loop().create_task(one.until(b"never"))
-    await on.called("console")
+    await on.wait_called("console")
     waiting.cancel()
     await asyncio.gather(waiting, return_exceptions=True)
     async with typist(on):

@@ -49,7 +49,7 @@ async def make(
 
 async def ask(node: InProcessNode, key: str, request: Any, by: Principal) -> Any:
     return await node.pipeline.unary(
-        Call(method=BY_KEY[key], request=request, principal=by, wire="test")
+        Call(method=BY_KEY[key], request=request, principal=by, transport="test")
     )
 
 
@@ -58,7 +58,7 @@ async def events(node: InProcessNode, by: Principal, **filters: Any) -> list[Aud
         method=BY_KEY["AuditService/ListAuditEvents"],
         request=r.ListAuditEventsRequest(**filters),
         principal=by,
-        wire="test",
+        transport="test",
     )
     return [item.event async for item in node.pipeline.stream(call)]
 
@@ -87,13 +87,13 @@ async def test_a_token_that_was_made_before_gains_nothing(node: InProcessNode) -
     assert b"delegated" not in msgspec.msgpack.encode(record)
     assert (await node.propose(c.CreateToken(token=record))).code is None
     old = node.pipeline.authenticate(text)
-    assert b"delegated" not in old.told()
+    assert b"delegated" not in old.encode()
     tried = 0
     for method in METHODS:
         if method.permission not in {right.value for right in DELEGABLE}:
             continue
         tried += 1
-        call = Call(method=method, request=method.request(), principal=old, wire="test")
+        call = Call(method=method, request=method.request(), principal=old, transport="test")
         with pytest.raises(BlixardError, match="concerns the whole cluster") as caught:
             if method.kind is Kind.SERVER_STREAM:
                 await anext(node.pipeline.stream(call))
@@ -106,9 +106,9 @@ async def test_what_is_the_clusters_is_not_delegated(node: InProcessNode) -> Non
     """Though it takes the same rights as what is."""
     lead = await make(node, "lead", tenants=("acme",), delegated=True)
     rest = {one.key for one in METHODS if one.permission in {right.value for right in DELEGABLE}}
-    for key in rest - delegation.METHODS:
+    for key in rest - delegation.DELEGATED_METHODS:
         assert (await refusal(ask(node, key, BY_KEY[key].request(), lead)))[0] is DENIED
-    assert rest > delegation.METHODS
+    assert rest > delegation.DELEGATED_METHODS
     backup = ask(node, "MemberService/BackupState", r.BackupStateRequest(), lead)
     assert (await refusal(backup))[0] is DENIED
 
@@ -197,21 +197,21 @@ async def test_any_node_will_do(node: InProcessNode, tmp_path: Path) -> None:
             id=stored.id, name="dev", role=Role.VIEWER, secret_sha256=stored.secret_sha256
         )
         await both.routers[2].unary(
-            Call(method=BY_KEY[CREATE], request=request, principal=lead, wire="test")
+            Call(method=BY_KEY[CREATE], request=request, principal=lead, transport="test")
         )
         made = node.state.tokens[node.pipeline.authenticate(text).token]
         assert (made.tenants, made.expires_at_ms > 0) == (("acme",), True)
         for number in (1, 2):
             look = r.GetVmStatusRequest(name="ours")
             call = Call(
-                method=BY_KEY["VmService/GetVmStatus"], request=look, principal=lab, wire="test"
+                method=BY_KEY["VmService/GetVmStatus"], request=look, principal=lab, transport="test"
             )
             assert (await refusal(both.routers[number].unary(call)))[0] is Code.NOT_FOUND
         read = Call(
             method=BY_KEY["AuditService/ListAuditEvents"],
             request=r.ListAuditEventsRequest(result="refused"),
             principal=lead,
-            wire="test",
+            transport="test",
         )
         found = [item.event async for item in both.routers[1].stream(read)]
         assert [(one.node, one.resource) for one in found] == [("n1", "vm/ours"), ("n2", "vm/ours")]

@@ -24,7 +24,7 @@ async def disk_bytes(node: InProcessNode) -> int | None:
 async def grown(node: InProcessNode, size_mib: int) -> None:
     """Wait until the disk has that size; the worker looks again after each step."""
     while await disk_bytes(node) != size_mib * MIB:
-        await node.called("observe", node.calls["observe"] + 1)
+        await node.wait_called("observe", node.calls["observe"] + 1)
 
 
 async def settle(node: InProcessNode, state: DesiredState) -> None:
@@ -87,7 +87,7 @@ async def test_a_restart_of_the_daemon_finishes_it(
     if not told:
         node.fail = lambda op, _: BlixardError(Code.UNAVAILABLE, "x") if op == "grow_disk" else None
     await node.apply(disk_mib=9)
-    await (grown(node, 9) if told else node.called("grow_disk"))
+    await (grown(node, 9) if told else node.wait_called("grow_disk"))
     await node.stop()
     node.fail = lambda op, _: None
     calls = node.calls["grow_disk"]
@@ -105,14 +105,14 @@ async def test_what_cannot_grow_says_so_and_goes_on(node: InProcessNode) -> None
         BlixardError(Code.RESOURCE_EXHAUSTED, "no space") if op == "grow_disk" else None
     )
     await node.apply(disk_mib=9)
-    await node.called("grow_disk")
+    await node.wait_called("grow_disk")
     await node.until(lambda: node.vm("web1").report.message == "no space")
     await node.until(lambda: node.vm("web1").state is VmState.RUNNING)
     vm = node.vm("web1")
     assert (vm.report.message, vm.reboot_required) == ("no space", True)
     await node.apply(state=STOPPED, force=True)
-    await node.called("destroy")
+    await node.wait_called("destroy")
     node.fail = lambda op, _: None
     await node.apply(description="again")
-    await node.called("grow_disk", 2)
+    await node.wait_called("grow_disk", 2)
     await node.until(lambda: node.vm("web1").state is VmState.STOPPED)

@@ -69,9 +69,9 @@ async def caller(node: InProcessNode, **more: Any) -> AsyncIterator[Caller]:
 async def test_viewers_see_the_screen_side_by_side(on: InProcessNode) -> None:
     async with caller(on, role=Role.OPERATOR) as one, caller(on) as other:
         for viewer in (one.viewer, other.viewer):
-            width, height, name = await viewer.begin()
+            width, height, name = await viewer.handshake()
             assert name == "web1"
-            assert await viewer.screen() == 4 * width * height
+            assert await viewer.read_screen() == 4 * width * height
 
 
 async def test_a_viewers_role_is_asked(on: InProcessNode) -> None:
@@ -81,7 +81,7 @@ async def test_a_viewers_role_is_asked(on: InProcessNode) -> None:
 
 async def test_the_end_of_the_guest_ends_it(on: InProcessNode) -> None:
     async with caller(on) as one:
-        await one.viewer.begin()
+        await one.viewer.handshake()
         await on.apply("web1", state=DesiredState.STOPPED, force=True)
         assert await one.read() == b""
     await on.wait("web1", WaitCondition.STOPPED)
@@ -103,7 +103,7 @@ async def test_a_guest_without_a_screen_is_told_how_to_get_one(node: InProcessNo
     await node.apply("web1", state=DesiredState.RESTARTED, force=True)
     await node.wait("web1", WaitCondition.RUNNING)
     async with caller(node) as one:
-        await one.viewer.begin()
+        await one.viewer.handshake()
 
 
 async def test_a_later_item_carries_data_alone(on: InProcessNode) -> None:
@@ -122,8 +122,8 @@ async def test_a_failure_to_open_is_passed_on(on: InProcessNode) -> None:
 
 async def test_a_node_that_stops_ends_it(on: InProcessNode) -> None:
     async with caller(on) as one:
-        await one.viewer.begin()
-        on.pipeline.stopping.stop()
+        await one.viewer.handshake()
+        on.pipeline.shutdown.stop()
         refusal = await one.refusal()
     assert (refusal.code, refusal.message) == (Code.UNAVAILABLE, "this node is stopping")
 
@@ -131,7 +131,7 @@ async def test_a_node_that_stops_ends_it(on: InProcessNode) -> None:
 async def test_who_looked_and_how_much_is_in_the_daemons_log(on: InProcessNode) -> None:
     with structlog.testing.capture_logs() as events:
         async with caller(on, role=Role.OPERATOR) as one:
-            await one.viewer.begin()
+            await one.viewer.handshake()
     opened, closed = (e for e in events if e["event"].startswith("display "))
     assert (opened["event"], closed["event"]) == ("display opened", "display closed")
     for event in (opened, closed):

@@ -14,7 +14,7 @@ from blixard.model.secret import user_data_of
 from blixard.model.vm import VmSpec
 from blixard.model.volume import VolumeRecord
 from blixard.security.secretbox import SecretBox
-from blixard.services.base.generated_values import drawn
+from blixard.services.base.generated_values import with_generated_values
 
 BOX = SecretBox(bytes(32))
 VM = VmRecord(
@@ -35,14 +35,14 @@ def refuse(size: int) -> bytes:
 
 
 def created(vm: VmRecord) -> c.CreateVm:
-    body = drawn(c.CreateVm(vm=vm, volumes=VOLUMES), BOX, os.urandom)
+    body = with_generated_values(c.CreateVm(vm=vm, volumes=VOLUMES), BOX, os.urandom)
     assert isinstance(body, c.CreateVm)
     return body
 
 
 def test_an_order_draws_nothing() -> None:
     stop = c.ChangeVm(uuid="u", expect_revision=1, spec=VmSpec())
-    assert drawn(stop, BOX, refuse) is stop
+    assert with_generated_values(stop, BOX, refuse) is stop
 
 
 def test_what_is_new_has_a_uuid_of_its_own_and_its_secret_in_a_box() -> None:

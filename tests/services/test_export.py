@@ -13,7 +13,7 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from tests.services.conftest import CONTENT
-from tests.support.node import InProcessNode, pieces
+from tests.support.node import InProcessNode, iter_chunks
 
 KEY = "VmImageService/ExportVmImage"
 TINY = r.ExportVmImageRequest(name="tiny", version="1")
@@ -35,7 +35,7 @@ async def exported(node: InProcessNode, version: str) -> list[r.ImageExtent]:
     ids=["small", "zeros", "random", "sparse"],
 )
 async def test_the_bytes_come_in_order(empty: InProcessNode, content: bytes) -> None:
-    await empty.upload(content, version="2", body=pieces(content, 1 << 20))
+    await empty.upload(content, version="2", body=iter_chunks(content, 1 << 20))
     items = await exported(empty, "2")
     assert b"".join(bytes(item.zeros) + item.data for item in items) == content
     assert max(len(item.data) for item in items) <= DATA_BYTES

@@ -97,7 +97,7 @@ async def test_a_clone_gets_a_volume_that_is_made_for_it(node: InProcessNode) ->
     spec = VmSpec(name="web2", disks=(DATA,))
     await node.call("VmService/CloneVm", r.CloneVmRequest(name="web1", spec=spec))
     await node.wait("web2", WaitCondition.DEFINED)
-    holder = node.state.volume_holder("data")
+    holder = node.state.vm_by_volume("data")
     assert holder is not None and holder.name == "web2"
 
 
@@ -161,7 +161,7 @@ async def test_a_vm_with_snapshots_is_renamed_and_starts(node: InProcessNode) ->
     await node.wait("shop", WaitCondition.STOPPED)
     request = r.DeleteVmSnapshotRequest(name="shop", snapshot="s1")
     await node.call("VmService/DeleteVmSnapshot", request)
-    await node.called("rename")
+    await node.wait_called("rename")
     await node.until(lambda: not node.vm("shop").kept_snapshots)
     await node.apply("shop", state=DesiredState.STARTED)
     await node.wait("shop", WaitCondition.RUNNING)

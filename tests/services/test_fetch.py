@@ -18,7 +18,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat, ImportPhase
 from tests.services.conftest import CONTENT
 from tests.support.node import InProcessNode
-from tests.support.web import Asked, WebServer, file, head, replies, web_server
+from tests.support.web import Request, WebServer, file, head, raw_response, web_server
 
 SHA = hashlib.sha256(CONTENT).hexdigest()
 OTHER_SHA = hashlib.sha256(b"other").hexdigest()
@@ -49,10 +49,10 @@ async def test_fetched_and_recorded(empty: InProcessNode) -> None:
         assert empty.images.path(SHA).read_bytes() == CONTENT
         (again,) = await fetch(empty, server)
         assert (again.changed, again.image) == (False, last.image)
-        assert len(server.asked) == 1, "bytes that are here need not come"
+        assert len(server.requests) == 1, "bytes that are here need not come"
         alias = (await fetch(empty, server, version="2"))[-1]
         assert (alias.changed, alias.same_as) == (True, "far:1")
-    assert len(server.asked) == 2, "under a new name the URL's content is compared"
+    assert len(server.requests) == 2, "under a new name the URL's content is compared"
     assert left(empty) == [SHA]
 
 
@@ -73,7 +73,7 @@ async def test_a_repeated_id_fetches_once(empty: InProcessNode) -> None:
         first = (await fetch(empty, server, outer=outer))[-1]
         (again,) = await fetch(empty, server, outer=outer)
     assert (again.image, again.changed) == (first.image, True)
-    assert len(server.asked) == 1
+    assert len(server.requests) == 1
 
 
 async def test_an_operator_may_and_a_viewer_may_not(empty: InProcessNode) -> None:
@@ -81,7 +81,7 @@ async def test_an_operator_may_and_a_viewer_may_not(empty: InProcessNode) -> Non
         with pytest.raises(BlixardError) as caught:
             await fetch(empty, server, outer={"role": Role.VIEWER})
         assert caught.value.code is Code.PERMISSION_DENIED
-        assert server.asked == []
+        assert server.requests == []
         assert (await fetch(empty, server, outer={"role": Role.OPERATOR}))[-1].changed
 
 
@@ -106,12 +106,12 @@ async def test_a_refused_fetch_leaves_nothing(
             await fetch(empty, server, **more)
         assert (caught.value.code, caught.value.field) == (code, field)
         assert (left(empty), empty.digest()) == (before, digest)
-        assert len(server.asked) == asked
+        assert len(server.requests) == asked
 
 
 async def test_too_large_a_file_is_refused_before_its_bytes(empty: InProcessNode) -> None:
     raw = head("200 OK", f"Content-Length: {1 << 50}")
-    async with web_server(replies(raw)) as server:
+    async with web_server(raw_response(raw)) as server:
         with pytest.raises(BlixardError) as caught:
             await fetch(empty, server)
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
@@ -128,7 +128,7 @@ async def test_without_a_setting_no_inner_address_is_reached(tmp_path: Path) -> 
             await fetch(node, server)
     await node.stop()
     assert (caught.value.code, caught.value.field) == (Code.PERMISSION_DENIED, "url")
-    assert server.asked == []
+    assert server.requests == []
 
 
 async def test_a_setting_opens_what_it_names_alone(empty: InProcessNode) -> None:
@@ -137,7 +137,7 @@ async def test_a_setting_opens_what_it_names_alone(empty: InProcessNode) -> None
         with pytest.raises(BlixardError) as caught:
             await fetch(empty, server)
     assert (caught.value.code, caught.value.field) == (Code.PERMISSION_DENIED, "url")
-    assert (server.asked, left(empty), empty.digest()) == ([], [], before)
+    assert (server.requests, left(empty), empty.digest()) == ([], [], before)
 
 
 async def test_progress_is_told_and_a_caller_that_leaves_ends_the_fetch(
@@ -145,7 +145,7 @@ async def test_progress_is_told_and_a_caller_that_leaves_ends_the_fetch(
 ) -> None:
     monkeypatch.setattr("blixard.services.images.progress.PROGRESS_SECONDS", 0.001)
 
-    async def stuck(asked: Asked, writer: asyncio.StreamWriter) -> None:
+    async def stuck(asked: Request, writer: asyncio.StreamWriter) -> None:
         writer.write(head("200 OK", f"Content-Length: {len(CONTENT)}") + CONTENT[:1000])
         await asyncio.Event().wait()
 

@@ -13,7 +13,7 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from tests.services.conftest import CONTENT
 from tests.support.node import InProcessNode
-from tests.support.sshd import program, sshd
+from tests.support.sshd import find_sshd, sshd
 from tests.support.web import web_server
 
 SHA = hashlib.sha256(CONTENT).hexdigest()
@@ -25,7 +25,7 @@ async def fetch(node: InProcessNode, url: str) -> r.ImportProgress:
     return [item async for item in node.stream(KEY, request)][-1]
 
 
-@pytest.mark.skipif(program() is None, reason="sshd is not installed")
+@pytest.mark.skipif(find_sshd() is None, reason="sshd is not installed")
 async def test_fetched_and_recorded(tmp_path: Path) -> None:
     source = tmp_path / "disk.raw"
     source.write_bytes(CONTENT)
@@ -44,7 +44,7 @@ async def test_fetched_and_recorded(tmp_path: Path) -> None:
         known.write_text("")
         with pytest.raises(BlixardError, match="SHA256:"):
             await fetch(node, url)
-        known.write_text(server.known())
+        known.write_text(server.known_hosts_line())
         last = await fetch(node, url)
         assert last.changed and last.image is not None
         assert (last.image.name, last.image.sha256) == ("far", SHA)

@@ -15,8 +15,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, WaitCondition
 from blixard.services.validation.guest import PATH_BYTES_MAX
 from tests.services.test_audit import verified, vm_events
-from tests.support.node import InProcessNode, pieces
-from tests.support.tasks import begin
+from tests.support.node import InProcessNode, iter_chunks
+from tests.support.tasks import start_task
 
 SHA = "ab" * 32
 
@@ -38,7 +38,7 @@ async def execute(node: InProcessNode, *command: str, **more: Any) -> list[r.Exe
 async def put(node: InProcessNode, content: bytes, **more: Any) -> r.CopyToVmReply:
     request = r.CopyToVmRequest(**({"name": "web1", "path": "/root/x"} | more))
     reply: r.CopyToVmReply = await node.call(
-        "VmService/CopyToVm", request, body=pieces(content, 5000)
+        "VmService/CopyToVm", request, body=iter_chunks(content, 5000)
     )
     return reply
 
@@ -170,7 +170,7 @@ async def test_a_caller_who_hangs_up_ends_the_command(on: InProcessNode) -> None
         await execute(on, "sleep", "3600", timeout_seconds=3600)
 
     listening = asyncio.get_running_loop().create_task(listen())
-    await on.called("run_in_guest")
+    await on.wait_called("run_in_guest")
     listening.cancel()
     await asyncio.gather(listening, return_exceptions=True)
     assert listening.cancelled()
@@ -180,9 +180,9 @@ async def test_a_node_that_stops_ends_the_command(on: InProcessNode) -> None:
     async def listen() -> None:
         await execute(on, "sleep", "3600", timeout_seconds=3600)
 
-    listening = begin(listen())
-    await on.called("run_in_guest")
-    on.pipeline.stopping.stop()
+    listening = start_task(listen())
+    await on.wait_called("run_in_guest")
+    on.pipeline.shutdown.stop()
     async with asyncio.timeout(60):
         with pytest.raises(BlixardError, match="this node is stopping"):
             await listening
@@ -220,7 +220,7 @@ async def test_malformed_requests_name_their_field(
     key = f"VmService/{type(request_).__name__.removesuffix('Request')}"
     with pytest.raises(BlixardError) as caught:
         if key.endswith("CopyToVm"):
-            await on.call(key, request_, body=pieces(b"x"))
+            await on.call(key, request_, body=iter_chunks(b"x"))
         else:
             async for _ in on.stream(key, request_):
                 pass

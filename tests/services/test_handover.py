@@ -16,7 +16,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from blixard.state import codec
-from tests.support.moves import begin
+from tests.support.moves import begin_migration
 from tests.support.node import InProcessNode
 
 LAB: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("lab",)}
@@ -208,7 +208,7 @@ async def test_a_new_volume_is_the_new_tenants(node: InProcessNode) -> None:
 async def test_a_vm_on_its_way_to_another_node_changes_hands_later(node: InProcessNode) -> None:
     await node.join(5)
     await node.propose(c.PutNode(node=replace(node.state.nodes["n1"], name="n5")), "n5")
-    await begin(node, "web1", "away")
+    await begin_migration(node, "web1", "away")
     for attempt in (move(node), node.apply(new_tenant="acme", dry_run=True)):
         with pytest.raises(BlixardError, match="on its way from n1") as caught:
             await attempt

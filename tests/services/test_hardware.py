@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.vm import DesiredState, DiskSpec, Firmware, Graphics, VmSpec, WaitCondition
 from blixard.model.vm_fields import BY_NAME
-from blixard.scheduler.vm.spec_checks import check_known_to_all
+from blixard.scheduler.vm.spec_checks import check_feature_level
 from tests.support.node import InProcessNode
 
 W = WaitCondition
@@ -103,9 +103,9 @@ async def test_a_disc_of_drivers_is_held_while_it_is_needed(node: InProcessNode)
 
 async def test_older_members_are_spared_all_of_it(node: InProcessNode) -> None:
     older = replace(node.state, level=10)
-    check_known_to_all(older, VmSpec())
+    check_feature_level(older, VmSpec())
     for name in hardware.FIELDS:
         spec = msgspec.convert({name: BY_NAME[name].example}, VmSpec, strict=False)
         with pytest.raises(BlixardError, match="feature level 11") as caught:
-            check_known_to_all(older, spec)
+            check_feature_level(older, spec)
         assert caught.value.field == f"spec.{name}"

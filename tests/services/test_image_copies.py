@@ -56,7 +56,7 @@ async def test_pins_and_orders_come_and_go(
     node: InProcessNode, nodes: dict[str, ImageNode]
 ) -> None:
     for one in nodes.values():
-        one.mover.away = {"n1"}
+        one.mover.unreachable = {"n1"}
     both = {"on": ("n3", "n2")}
     assert await placed(node, "PinVmImage", **both) == Placing(pins=("n2", "n3"))
     assert not (await ask(node, "PinVmImage", on=("n2",))).changed
@@ -111,16 +111,16 @@ async def test_a_copy_goes_when_others_are_there(
 ) -> None:
     error = await refused(node, "DropVmImageCopy")
     assert "has to have 1 whole copies without the one on n1" in error.message
-    await nodes["n2"].copies.bring(SHA, Priority.REPLICA)
+    await nodes["n2"].replicas.fetch_and_record(SHA, Priority.REPLICA)
     reply = await ask(node, "DropVmImageCopy")
     assert (reply.changed, reply.image.holders) == (True, ("n2",))
-    assert not await node.images.is_sound(SHA)
+    assert not await node.images.is_intact(SHA)
     assert not (await ask(node, "DropVmImageCopy", node="n1")).changed
 
 
 async def held_up(node: InProcessNode, nodes: dict[str, ImageNode]) -> Any:
     """The node's mover, to which the image is to come from n2 once its gate is open."""
-    await nodes["n2"].copies.bring(SHA, Priority.REPLICA)
+    await nodes["n2"].replicas.fetch_and_record(SHA, Priority.REPLICA)
     await ask(node, "DropVmImageCopy")
     mover: Any = node.peers.mover
     mover.gate.clear()
@@ -155,8 +155,8 @@ async def test_who_watches_asks_idle_nodes_now_and_then(
     node: InProcessNode, nodes: dict[str, ImageNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """There may be a thousand of them."""
-    monkeypatch.setattr(image_transfers, "LOOK_SECONDS", 0.001)
-    monkeypatch.setattr(image_transfers, "SIGN_OF_LIFE_SECONDS", 0.0)
+    monkeypatch.setattr(image_transfers, "POLL_SECONDS", 0.001)
+    monkeypatch.setattr(image_transfers, "KEEPALIVE_SECONDS", 0.0)
     asked, answer = Counter[str](), node.peers.answer
 
     async def counted(name: str, request: Value) -> Value:
@@ -164,7 +164,7 @@ async def test_who_watches_asks_idle_nodes_now_and_then(
         return await answer(name, request)
 
     node.peers.answer = counted
-    nodes["n2"].mover.away = {"n1"}
+    nodes["n2"].mover.unreachable = {"n1"}
     await ask(node, "PinVmImage", on=("n2",))
     watched = node.stream("VmImageService/WatchImageTransfers", r.WatchImageTransfersRequest())
     async with aclosing(watched) as items:  # type: ignore[type-var]
@@ -230,7 +230,7 @@ async def test_an_image_that_is_deleted_while_it_comes(
     async with asyncio.timeout(30):
         while mover.transfers():
             await asyncio.sleep(0.01)
-    assert not await node.images.is_sound(SHA)
+    assert not await node.images.is_intact(SHA)
 
 
 async def test_an_image_that_came_after_it_was_deleted_goes(node: InProcessNode) -> None:
@@ -239,6 +239,6 @@ async def test_an_image_that_came_after_it_was_deleted_goes(node: InProcessNode)
         late = await upload.commit()
     await ask(node, "SetImageRules", rules=ImageRules(versions=3), update_mask=("versions",))
     async with asyncio.timeout(30):
-        while await node.images.is_sound(late.sha256):
+        while await node.images.is_intact(late.sha256):
             await asyncio.sleep(0.01)
-    assert await node.images.is_sound(SHA)
+    assert await node.images.is_intact(SHA)

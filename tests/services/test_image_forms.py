@@ -21,7 +21,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image, ImageFormat, SourceFile
 from tests.support.node import InProcessNode
-from tests.support.published import ROWS, make_all, shell
+from tests.support.published import RECIPES, make_all, shell
 from tests.support.web import file, web_server
 
 PAGE = Path(__file__).parents[2] / "docs/guides/images.md"
@@ -86,7 +86,7 @@ def table_row(what: str, words: str) -> str:
 
 @pytest.mark.slow
 async def test_the_table_in_the_docs(empty: InProcessNode, files: Path) -> None:
-    rows = [table_row(row.what, await result(empty, "upload", files / row.file)) for row in ROWS]
+    rows = [table_row(row.what, await result(empty, "upload", files / row.file)) for row in RECIPES]
     before, _, rest = PAGE.read_text().partition(HEAD)
     table, _, after = rest.partition("\n\n")
     if os.environ.get("WRITE_TABLE"):
@@ -103,7 +103,7 @@ SAMPLE = {"disk.qcow2.xz", "vm.ova", "fixed.vhd", "page.qcow2"}
 async def test_each_way_gives_the_same(
     empty: InProcessNode, files: Path, way: str, every: bool
 ) -> None:
-    for row in ROWS:
+    for row in RECIPES:
         if every or row.file in SAMPLE:
             assert (
                 table_row(row.what, await result(empty, way, files / row.file)) in PAGE.read_text()
@@ -184,8 +184,8 @@ async def test_a_sha512_is_learned_of_an_image_that_is_there(
 async def test_a_bomb_is_refused_at_its_limit(
     empty: InProcessNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, packer: str
 ) -> None:
-    monkeypatch.setattr("blixard.images.importing.prepare.GROWN_BYTES_FREE", 2 << 20)
-    monkeypatch.setattr("blixard.images.importing.prepare.GROWTH_MAX", 10)
+    monkeypatch.setattr("blixard.images.importing.prepare.OUTPUT_LIMIT_BYTES_MIN", 2 << 20)
+    monkeypatch.setattr("blixard.images.importing.prepare.EXPANSION_RATIO_MAX", 10)
     shell(tmp_path, f"head -c 3M /dev/zero | {packer} > bomb")
     assert "unpacks to more than 2.0 MiB" in await result(empty, "upload", tmp_path / "bomb")
 

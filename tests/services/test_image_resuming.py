@@ -15,14 +15,14 @@ import pytest
 
 from blixard.images.blobs.publish import publish
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.importing.checksums import Published
+from blixard.images.importing.checksums import ImportOptions
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.security.policy import Role
-from blixard.services.pipeline import digest
+from blixard.services.pipeline import request_digest
 from tests.support.certificates import certificates
 from tests.support.node import InProcessNode
-from tests.support.web import Answer, Asked, file, head, redirect, replies, web_server
+from tests.support.web import Responder, Request, file, head, redirect, raw_response, web_server
 
 MIB = 1 << 20
 CONTENT = random.Random(2).randbytes(3 * MIB) + bytes(2 * MIB) + b"end" * MIB
@@ -79,8 +79,8 @@ async def cut_fetch(node: InProcessNode, url: str, **more: Any) -> None:
                 return
 
 
-def stalls(*headers: str) -> Answer:
-    async def answer(asked: Asked, writer: asyncio.StreamWriter) -> None:
+def stalls(*headers: str) -> Responder:
+    async def answer(asked: Request, writer: asyncio.StreamWriter) -> None:
         writer.write(head("200 OK", f"Content-Length: {len(CONTENT)}", *headers) + CONTENT[:CUT])
         await asyncio.Event().wait()
 
@@ -120,7 +120,7 @@ async def test_an_image_that_was_stored_at_the_last_moment_is_not_kept_to_be_wri
         return publish(*arguments)
 
     monkeypatch.setattr("blixard.images.importing.partial.publish", cancelled_meanwhile)
-    upload = await empty.images.begin(size=len(CONTENT), published=Published(keep_as="key"))
+    upload = await empty.images.begin(size=len(CONTENT), options=ImportOptions(resume_key="key"))
     await upload.write(CONTENT)
     task = loop.create_task(upload.commit())
     await asyncio.wait({task})
@@ -148,7 +148,7 @@ async def test_a_download_goes_on_where_the_rest_can_be_told(
         assert bool(arriving(trusting)) == goes_on
         done = await fetched(trusting, server.url(), **more)
     assert done.image is not None and done.image.sha256 == SHA256
-    assert [asked.offset for asked in server.asked] == [0, 5 * MIB * goes_on]
+    assert [asked.offset for asked in server.requests] == [0, 5 * MIB * goes_on]
     assert (await trusting.images.verify(SHA256), arriving(trusting)) == ("", [])
 
 
@@ -165,7 +165,7 @@ async def test_a_file_that_is_another_by_now_is_begun_anew(trusting: InProcessNo
 def trusting(empty: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> InProcessNode:
     """The node, which knows the authority of the tests' servers."""
     monkeypatch.setattr(
-        empty.pipeline.core.image_ports.fetcher._connector, "_tls", certificates().client_context()
+        empty.pipeline.node_ctx.image_ports.fetcher._connector, "_tls", certificates().client_context()
     )
     return empty
 
@@ -183,11 +183,11 @@ async def test_a_login_goes_to_its_server_alone(trusting: InProcessNode) -> None
         for changed in (True, False):
             done = await fetched(trusting, vendor.url(), checksum=vendor.url("/SUMS"), **login)
             assert (done.changed, done.warnings) == (changed, ())
-    assert [asked.target for asked in vendor.asked] == ["/SUMS", "/disk.raw", "/SUMS"]
+    assert [asked.target for asked in vendor.requests] == ["/SUMS", "/disk.raw", "/SUMS"]
     basic = "Basic " + base64.b64encode("zoë:pass:wörd".encode()).decode()
-    for asked in vendor.asked:
+    for asked in vendor.requests:
         assert (asked.headers["authorization"], asked.headers["x-key"]) == (basic, "k3y-k3y")
-    assert not {"authorization", "x-key"} & set(mirror.asked[0].headers)
+    assert not {"authorization", "x-key"} & set(mirror.requests[0].headers)
     stored = b"".join(one.read_bytes() for one in trusting.root.rglob("*") if one.is_file())
     for secret in ("wörd", "k3y-k3y", basic[6:]):
         assert secret.encode() not in stored and secret not in repr(trusting.state)
@@ -206,14 +206,14 @@ async def test_no_password_can_be_tried_against_what_is_stored(
             ({"headers": {"a": "b"}}, False),
         ):
             call = empty._call(FETCH, r.FetchVmImageRequest(url="https://h/a", **more))
-            one, two = (digest(call, node.pipeline.core.secrets) for node in (empty, other))
+            one, two = (request_digest(call, node.pipeline.node_ctx.secrets) for node in (empty, other))
             assert (one == two) == same
     finally:
         await other.stop()
 
 
 async def test_a_server_that_wants_a_login_and_one_in_the_open(empty: InProcessNode) -> None:
-    async with web_server(replies(head("401 Unauthorized")), file(CONTENT)) as server:
+    async with web_server(raw_response(head("401 Unauthorized")), file(CONTENT)) as server:
         with pytest.raises(BlixardError, match="--user"):
             await fetched(empty, server.url(), sha256=SHA256)
         done = await fetched(empty, server.url(), sha256=SHA256, username="me", password="pw")

@@ -17,7 +17,7 @@ from blixard.model.image import ImageFormat, ImportPhase
 from blixard.model.vm import DesiredState, WaitCondition
 from tests.services.conftest import CONTENT
 from tests.support.node import InProcessNode
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 SHA = hashlib.sha256(CONTENT).hexdigest()
 OTHER = b"another" * 500
@@ -308,7 +308,7 @@ async def test_a_start_removes_what_no_record_names(node: InProcessNode) -> None
 
 
 async def test_bytes_go_when_another_node_deletes_the_record(node: InProcessNode) -> None:
-    following = begin(node.pipeline.arrivals.follow(node.node.consensus.watch))
+    following = start_task(node.pipeline.import_tracker.watch_deletions(node.node.consensus.watch))
     await asyncio.sleep(0)
     await node.node.propose(c.DropImage(name="tiny", version="1"))
     async with asyncio.timeout(60):

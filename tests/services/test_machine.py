@@ -99,7 +99,7 @@ async def test_everything_else_waits_for_a_start(
     await on(node, vcpus=2, memory_mib=256, **limits)
     before = await guest_has(node, 2, 256)
     assert (await node.apply("web1", **change)).reboot_required
-    await node.called("update")
+    await node.wait_called("update")
     vm = await shown(node)
     assert vm.status.reboot_required
     assert (vm.status.vcpus, vm.status.memory_mib) == (
@@ -139,7 +139,7 @@ async def test_what_the_guest_refuses_is_said_and_tried_again_later(node: InProc
     no = BlixardError(Code.FAILED_PRECONDITION, "the guest takes no CPU")
     node.fail = lambda operation, uuid: no if operation == "update" else None
     await node.apply("web1", vcpus=2)
-    await node.called("update")
+    await node.wait_called("update")
     await until(node, lambda vm: "takes no CPU" in vm.status.message)
     node.fail = lambda operation, uuid: None
     await node.apply("web1", description="try again")

@@ -26,14 +26,14 @@ from blixard.model.vm_archive import BLOCK_BYTES
 from tests.services.test_machine_import import left, refusal, sent, volume
 from tests.services.test_vm_archive import imported, special
 from tests.support import machines
-from tests.support.archives import MANIFEST, packed, whole
+from tests.support.archives import MANIFEST, pack_tar, valid_archive
 from tests.support.node import InProcessNode
 from tests.support.ovf import disk_item, ovf_text
 
 DISK = b"system".ljust(1 << 20, b"\0")
 OVF = ovf_text().encode()
 FILES = (("a.ovf", OVF), ("d1.img", DISK))
-OVA = packed(*FILES)
+OVA = pack_tar(*FILES)
 
 Import = Callable[..., Awaitable[r.VmReply]]
 
@@ -79,21 +79,21 @@ def raw_content(image: Path, format_: str, scratch: Path) -> bytes:
 
 def in_directory(directory: str, format_: int) -> bytes:
     files = ((f"{directory}/{name}", data) for name, data in (("._a.ovf", b"\0\5"), *FILES))
-    return packed(special(directory, tarfile.DIRTYPE), *files, format_=format_)
+    return pack_tar(special(directory, tarfile.DIRTYPE), *files, format_=format_)
 
 
 FORMS: dict[str, Callable[[], bytes]] = {
     "gzip": lambda: gzip.compress(OVA),
-    "xz": lambda: lzma.compress(packed(*reversed(FILES)), preset=0),
+    "xz": lambda: lzma.compress(pack_tar(*reversed(FILES)), preset=0),
     "bzip2": lambda: bz2.compress(OVA),
     "zip": lambda: zipped(("vm/d1.img", DISK), ("vm/a.ovf", OVF)),
     "an OVA in a zip": lambda: zipped(("README", b"hello"), ("a.ova", OVA)),
     "PAX headers": lambda: in_directory("é" * 120, tarfile.PAX_FORMAT),
     "GNU long names": lambda: in_directory("d" * 120, tarfile.GNU_FORMAT),
-    "the OVF last": lambda: packed(("notes.xml", b"<notes/>"), *reversed(FILES)),
+    "the OVF last": lambda: pack_tar(("notes.xml", b"<notes/>"), *reversed(FILES)),
     "no end blocks": lambda: OVA[: OVA.index(DISK) + len(DISK)],
-    "300 members": lambda: packed(FILES[0], *((f"{n}.txt", b"") for n in range(300)), FILES[1]),
-    "a literal %20": lambda: packed(
+    "300 members": lambda: pack_tar(FILES[0], *((f"{n}.txt", b"") for n in range(300)), FILES[1]),
+    "a literal %20": lambda: pack_tar(
         ("a.ovf", OVF.replace(b"d1.img", b"d%201.img")), ("d%201.img", DISK)
     ),
 }
@@ -108,16 +108,16 @@ async def test_ordinary_archives_are_imported(
 
 
 async def test_a_compressed_export_is_imported(empty: InProcessNode) -> None:
-    await imported(empty, gzip.compress(whole(MANIFEST, DISK)))
+    await imported(empty, gzip.compress(valid_archive(MANIFEST, DISK)))
     assert empty.images.path(empty.vm("archived").image_sha256).read_bytes() == DISK
 
 
 def with_manifest(manifest: bytes) -> bytes:
-    return packed(FILES[0], ("a.mf", manifest), FILES[1], ("a.nvram", b"variables"))
+    return pack_tar(FILES[0], ("a.mf", manifest), FILES[1], ("a.nvram", b"variables"))
 
 
 def with_disk(data: bytes) -> bytes:
-    return packed(FILES[0], ("d1.img", data))
+    return pack_tar(FILES[0], ("d1.img", data))
 
 
 # The header of a VMDK whose tables are at its end, its descriptor, and then only data.
@@ -135,23 +135,23 @@ REFUSED: dict[str, tuple[Callable[[], bytes], str]] = {
         "its SHA1 is not",
     ),
     "a wrong sum after the disk": (
-        lambda: packed(*FILES, ("a.mf", line("d1.img", b"", "SHA512", "sha512"))),
+        lambda: pack_tar(*FILES, ("a.mf", line("d1.img", b"", "SHA512", "sha512"))),
         "its SHA512 is not",
     ),
     "a manifest that is none": (lambda: with_manifest(b"ab12  d1.img"), "line 1 of its .mf"),
     "a cut disk": (lambda: OVA[: len(OVA) // 2], "is cut"),
     "a cut gzip stream": (lambda: gzip.compress(OVA)[:-20], "cut short"),
     "a missing disk": (
-        lambda: packed(("a.ovf", ovf_text(disk_item("d2", 1), disks=("d2",)).encode()), FILES[1]),
+        lambda: pack_tar(("a.ovf", ovf_text(disk_item("d2", 1), disks=("d2",)).encode()), FILES[1]),
         "lacks d2.img",
     ),
-    "a disk twice": (lambda: packed(*FILES, ("old/d1.img", b"x")), "several files named d1.img"),
+    "a disk twice": (lambda: pack_tar(*FILES, ("old/d1.img", b"x")), "several files named d1.img"),
     "a web page as disk": (lambda: with_disk(b"<html>Log in</html>"), "HTML page"),
     "a cut VMDK": (lambda: with_disk(b"KDMV\1"), "cut short"),
     "a VMDK stream without its end": (lambda: with_disk(CUT_STREAM), "cut short"),
     "a bare disk": (lambda: b"KDMV".ljust(4096, b"\0"), "a vmdk disk: import the .ovf"),
     "a compressed bare disk": (lambda: gzip.compress(b"KDMV" + DISK), "a vmdk disk"),
-    "no description": (lambda: packed(FILES[1]), "holds d1.img: it has no description"),
+    "no description": (lambda: pack_tar(FILES[1]), "holds d1.img: it has no description"),
 }
 
 
@@ -167,7 +167,7 @@ async def test_a_dry_run_refuses_what_the_real_run_refuses(
 
 
 async def test_too_many_members_are_named_as_the_cause(bring: Import) -> None:
-    archive = packed(*FILES, *(special(f"d{n}", tarfile.DIRTYPE) for n in range(MEMBERS_MAX)))
+    archive = pack_tar(*FILES, *(special(f"d{n}", tarfile.DIRTYPE) for n in range(MEMBERS_MAX)))
     assert f"more than {MEMBERS_MAX} members" in (await refusal(bring(archive))).message
 
 
@@ -184,7 +184,7 @@ async def test_manifests_of_openssl_3_and_sha256sum(bring: Import) -> None:
 
 async def test_a_dry_run_needs_no_disks_in_the_body(empty: InProcessNode) -> None:
     start = OVA.index(DISK)
-    for body in (OVA[:start], OVA[: start - BLOCK_BYTES], packed(FILES[0])):
+    for body in (OVA[:start], OVA[: start - BLOCK_BYTES], pack_tar(FILES[0])):
         assert (await imported(empty, body, dry_run=True)).vm is not None
 
 
@@ -192,12 +192,12 @@ async def test_the_root_disk_is_at_the_first_address_or_the_named_one(
     empty: InProcessNode, bring: Import, source: Path
 ) -> None:
     description = ovf_text(disk_item("d2", 0), disks=("d2",), root_address=1).encode()
-    archive = packed(("a.ovf", description), ("d1.img", machines.DATA), ("d2.img", DISK))
+    archive = pack_tar(("a.ovf", description), ("d1.img", machines.DATA), ("d2.img", DISK))
     foreseen, made = await bring(archive, dry_run=True), await bring(archive)
     assert foreseen.vm is not None and made.vm is not None
     assert foreseen.vm.spec.disks == made.vm.spec.disks, "with the real size, not the described one"
     assert empty.images.path(made.vm.image_sha256).read_bytes() == DISK
-    assert machines.holds_data(volume(empty, "disk2-sample"), source)
+    assert machines.has_sample_data(volume(empty, "disk2-sample"), source)
     await bring(archive, name="other", root_disk="d1")
     assert empty.images.path(empty.vm("other").image_sha256).read_bytes() == machines.DATA
 

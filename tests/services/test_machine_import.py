@@ -55,7 +55,7 @@ async def left(node: InProcessNode) -> list[object]:
 
 async def test_from_proxmox_and_on_by_export(empty: InProcessNode, source: Path) -> None:
     node = empty
-    conf = machines.on_proxmox(source, source / "system", source / "variables", machines.TPM_STATE)
+    conf = machines.write_proxmox_vm(source, source / "system", source / "variables", machines.TPM_STATE)
     images = source / "var/lib/vz/images/104"
     (images / "vm-104-disk-2.raw").write_bytes(machines.TPM_STATE)
     assert "--disks DIR" in (await refusal(sent(node, conf))).message
@@ -69,7 +69,7 @@ async def test_from_proxmox_and_on_by_export(empty: InProcessNode, source: Path)
     assert made.vm.spec.nics == foreseen.vm.spec.nics
     assert not made.vm.spec.secure_boot, "its os sets nothing that the machine did not have"
     await node.wait("books-pve", W.DEFINED)
-    assert machines.holds_data(volume(node, "disk2-books-pve"), source)
+    assert machines.has_sample_data(volume(node, "disk2-books-pve"), source)
     assert len(await node.images.list()) == 1, "what passed through the store is gone"
 
     detach = r.UpdateVmRequest(spec=VmSpec(name="books-pve"), update_mask=("disks",))
@@ -105,10 +105,10 @@ async def test_a_description_chooses_no_file_elsewhere(empty: InProcessNode, sou
 
 async def test_an_ova_as_it_is_or_in_any_order(empty: InProcessNode, source: Path) -> None:
     node = empty
-    machines.exported(source, source / "system")
+    machines.write_ovf_export(source, source / "system")
     await imported(node, machines.ova(source), size=1 << 16)
     assert [disk.size_mib for disk in node.vm("cafe-shop-prod").spec.disks] == [3, 1024]
-    assert machines.holds_data(volume(node, "disk2-cafe-shop-prod"), source)
+    assert machines.has_sample_data(volume(node, "disk2-cafe-shop-prod"), source)
     by_hand = source / "by hand.ova"
     by_hand.write_bytes(machines.ova(source, "shop data.vmdk", "shop-disk1.vmdk", "shop.ovf"))
     reply = await sent(node, by_hand, name="two")
@@ -118,7 +118,7 @@ async def test_an_ova_as_it_is_or_in_any_order(empty: InProcessNode, source: Pat
 
 async def test_nothing_stays_of_what_is_refused(empty: InProcessNode, source: Path) -> None:
     node = empty
-    description = machines.exported(source, source / "system")
+    description = machines.write_ovf_export(source, source / "system")
     names = ("shop.ovf", "shop.mf", "shop data.vmdk", "shop-disk1.vmdk")
     whole = machines.ova(source, *names)
     error = await refusal(imported(node, machines.ova(source, *names[:3])))
@@ -156,7 +156,7 @@ async def test_a_domain_with_two_disks(empty: InProcessNode, source: Path) -> No
     (source / "data").write_bytes(machines.DATA)
     paths = (source / "system", machines.convert(source / "data", source / "data.qcow2", "qcow2"))
     domain = ForeignDomain("legacy", vcpus=1, memory_mib=48, disk_paths=tuple(map(str, paths)))
-    node.backend.foreigners.append(domain)
+    node.backend.foreign_domains.append(domain)
     spec = VmSpec(name="web1", disks=(DiskSpec("more", 1),))
     for dry_run in (True, False):
         assert not node.state.vms and not node.calls["export_foreign"]
@@ -165,4 +165,4 @@ async def test_a_domain_with_two_disks(empty: InProcessNode, source: Path) -> No
         assert last.warnings == ("disk data.qcow2 is the volume disk2-web1",)
     await node.wait("web1", W.DEFINED)
     assert node.vm("web1").spec.disks == (DiskSpec("disk2-web1", 3), DiskSpec("more", 1))
-    assert machines.holds_data(volume(node, "disk2-web1"), source)
+    assert machines.has_sample_data(volume(node, "disk2-web1"), source)

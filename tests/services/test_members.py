@@ -94,7 +94,7 @@ async def test_a_refused_removal_leaves_the_vote(node: InProcessNode) -> None:
 async def test_a_vote_that_the_others_need_stays(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.services.cluster.members.HEARING_SECONDS", 0.2)
+    monkeypatch.setattr("blixard.services.cluster.members.QUORUM_WAIT_SECONDS", 0.2)
     await node.join(2, VOTER)
     await node.join(3, VOTER)
     node.log.down = {3}
@@ -120,7 +120,7 @@ async def test_a_leader_that_is_removed_hands_over_and_leaves_the_rest_to_the_ne
         assert node.state.members["n1"].role is LEARNER
         # What the next leader's loop does.
         demoted = ConfChange(changes=(ConfChangeSingle(ConfChangeOp.ADD_LEARNER, 1),))
-        await MemoryMember(node.log, 2).change(demoted)
+        await MemoryMember(node.log, 2).change_configuration(demoted)
     assert removing.result().code is Code.UNAVAILABLE
 
 
@@ -168,6 +168,6 @@ async def test_a_backup_is_the_state_and_holds_no_secret(node: InProcessNode) ->
 
 
 async def test_an_engine_without_members_says_so(node: InProcessNode) -> None:
-    object.__setattr__(node.runtime.core.cluster_ports, "membership", None)
+    object.__setattr__(node.runtime.node_ctx.cluster_ports, "membership", None)
     refusal = await refused(node, "ListMembers", r.ListMembersRequest())
     assert refusal.code is Code.UNSUPPORTED

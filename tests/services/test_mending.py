@@ -12,7 +12,7 @@ import pytest
 from blixard.model import requests as r
 from blixard.model.image import ImageRules
 from blixard.model.transfer import Priority
-from blixard.services.base.image_health import ImageHealth
+from blixard.services.base.image_health import ImageHealthReporter
 from tests.services.conftest import CONTENT
 from tests.services.test_audit import events
 from tests.support.image_nodes import ImageNode, image_nodes
@@ -26,7 +26,7 @@ async def second(node: InProcessNode) -> AsyncIterator[ImageNode]:
     """A node with a copy that no VM needs; n1 and n3 have one too."""
     async with image_nodes(node, "n2", "n3") as nodes:
         for one in nodes.values():
-            await one.copies.bring(SHA, Priority.REPLICA)
+            await one.replicas.fetch_and_record(SHA, Priority.REPLICA)
         yield nodes["n2"]
 
 
@@ -54,7 +54,7 @@ async def test_a_copy_that_a_scrub_found_damaged(node: InProcessNode, second: Im
     assert await second.store.verify(SHA)
     second.mover.gate.clear()
     ports = second.ports
-    await ImageHealth("n2", second.store, ports.state, ports.propose).follow()
+    await ImageHealthReporter("n2", second.store, ports.state, ports.propose).report_all()
     assert node.state.images["tiny:1"].damaged_on == ("n2",)
     reply = await node.call("VmImageService/ListImageTransfers", r.ListImageTransfersRequest())
     assert [(one.node, one.reason) for one in reply.transfers] == [

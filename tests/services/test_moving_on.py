@@ -17,17 +17,17 @@ from blixard.model.vm import Graphics
 from blixard.schema.methods import method
 from blixard.security.identity import local
 from blixard.services.base.call import Call
-from blixard.services.base.context import Request
-from blixard.services.base.node_context import Core
+from blixard.services.base.context import CallContext
+from blixard.services.base.node_context import NodeContext
 from blixard.services.guest import migrated_sessions
 from blixard.services.guest.console import read_console
-from blixard.services.guest.console_handoff import moving_on
-from blixard.services.guest.console_session import Consoles
-from blixard.services.guest.display_session import converse
-from blixard.services.guest.migrated_sessions import minding_moves
+from blixard.services.guest.console_handoff import stream_across_migrations
+from blixard.services.guest.console_session import ConsoleSessions
+from blixard.services.guest.display_session import relay_display
+from blixard.services.guest.migrated_sessions import migration_errors
 from blixard.state.cluster import ClusterState
 from tests.support.hosts_in_memory import Host, Hosts
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 SECONDS = 60
 
@@ -68,16 +68,16 @@ class Reader:
 
     def __init__(self, hosts: Hosts, request: Value, inputs: Any = None) -> None:
         self._hosts = hosts
-        self._consoles = {name: Consoles() for name in hosts.by_name}
+        self._consoles = {name: ConsoleSessions() for name in hosts.by_name}
         typed = isinstance(request, r.ConsoleInput)
         call = Call(
             method=method("VmService", "OpenVmConsole" if typed else "ReadVmConsole"),
             request=request,
             principal=local(),
-            wire="test",
+            transport="test",
             inputs=inputs,
         )
-        self.items = moving_on(call, self._carry_out, lambda: hosts.state)
+        self.items = stream_across_migrations(call, self._carry_out, lambda: hosts.state)
         self.seen = b""
         self.nodes: list[str] = []
 
@@ -85,13 +85,13 @@ class Reader:
         request: Any = call.request
         vm = self._hosts.state.vm(request.name)
         assert vm is not None
-        core = cast("Core", Parts(self._hosts[vm.node]))
+        node_ctx = cast("NodeContext", Parts(self._hosts[vm.node]))
         items: Any
         if isinstance(request, r.ReadVmConsoleRequest):
-            items = read_console(core, vm.uuid, request)
+            items = read_console(node_ctx, vm.uuid, request)
         else:
-            context = cast("Request", _Context(core, call))
-            items = self._consoles[vm.node].converse(context, request)
+            context = cast("CallContext", _Context(node_ctx, call))
+            items = self._consoles[vm.node].relay(context, request)
         async with aclosing(items):
             async for item in items:
                 yield item
@@ -106,8 +106,8 @@ class Reader:
 
 
 class _Context:
-    def __init__(self, core: Core, call: Call) -> None:
-        self.core = core
+    def __init__(self, core: NodeContext, call: Call) -> None:
+        self.node_ctx = core
         self.call = call
 
 
@@ -125,7 +125,7 @@ async def test_who_follows_a_log_follows_the_guest(hosts: Hosts) -> None:
         for node, text in (("n2", b"two\n"), ("n3", b"three\n")):
             old = hosts.state.vms[vm.uuid].node
             prints(hosts, old, vm.uuid, b"last words\n")
-            await hosts.over(hosts.move("web1", node))
+            await hosts.wait_finished(hosts.migrate("web1", node))
             # As real hypervisors do: what it printed elsewhere is an older file of the log.
             log = hosts[node].layout.vm(vm.uuid).console_log
             log.with_name("console.log.0").write_bytes(b"of before\n")
@@ -147,9 +147,9 @@ async def test_who_types_goes_on_at_the_new_node(hosts: Hosts) -> None:
     async with aclosing(reader.items):
         typed.put_nowait(b"echo here\r")
         await reader.until(b"\r\nhere\r\n")
-        moving = hosts.move("web1", "n2")
-        reading = begin(reader.until(b"\r\nthere\r\n"))
-        await hosts.over(moving)
+        moving = hosts.migrate("web1", "n2")
+        reading = start_task(reader.until(b"\r\nthere\r\n"))
+        await hosts.wait_finished(moving)
         prints(hosts, "n2", vm.uuid, b"[it goes on]")
         typed.put_nowait(b"echo there\r")
         await reading
@@ -174,21 +174,21 @@ async def keys_of_nobody() -> AsyncIterator[Value]:
 
 async def test_a_program_that_was_lost_is_said_to_be(hosts: Hosts) -> None:
     vm = await hosts.vm()
-    core = cast("Core", Parts(hosts["n1"]))
+    node_ctx = cast("NodeContext", Parts(hosts["n1"]))
     broken = BlixardError(Code.UNAVAILABLE, "the agent went away", field="agent")
     with pytest.raises(BlixardError) as caught:
-        async with minding_moves(core, vm, "nobody knows"):
+        async with migration_errors(node_ctx, vm, "nobody knows"):
             raise broken
     assert caught.value is broken, "it did not move"
     with pytest.raises(BlixardError) as caught:
-        async with minding_moves(core, vm, "nobody knows"):
-            await hosts.over(hosts.move("web1", "n2"))
+        async with migration_errors(node_ctx, vm, "nobody knows"):
+            await hosts.wait_finished(hosts.migrate("web1", "n2"))
             raise broken
     assert caught.value.code is Code.DEADLINE_EXCEEDED
     assert caught.value.message == "VM web1 moved to n2 meanwhile: nobody knows"
     refused = BlixardError(Code.NOT_FOUND, "no such program", field="command")
     with pytest.raises(BlixardError) as caught:
-        async with minding_moves(core, vm, "nobody knows"):
+        async with migration_errors(node_ctx, vm, "nobody knows"):
             raise refused
     assert caught.value is refused, "the guest has answered"
 
@@ -198,16 +198,16 @@ async def test_nobody_waits_for_the_end_of_a_long_move(
 ) -> None:
     vm = await hosts.vm()
     hosts["n1"].backend._stage_seconds = 0.5
-    key = hosts.move("web1", "n2")
+    key = hosts.migrate("web1", "n2")
     await hosts.until(lambda: hosts.state.operations[key].sending is True)
-    monkeypatch.setattr(migrated_sessions, "DECIDED_SECONDS", 0.0)
+    monkeypatch.setattr(migrated_sessions, "STATE_WAIT_SECONDS", 0.0)
     broken = BlixardError(Code.FAILED_PRECONDITION, "no agent is connected", field="agent")
     with pytest.raises(BlixardError) as caught:
-        async with minding_moves(cast("Core", Parts(hosts["n1"])), vm, "nobody knows"):
+        async with migration_errors(cast("NodeContext", Parts(hosts["n1"])), vm, "nobody knows"):
             raise broken
     assert caught.value is broken
     assert not hosts.state.operations[key].ended
-    await hosts.over(key)
+    await hosts.wait_finished(key)
 
 
 async def test_a_viewer_is_told_where_the_display_is(hosts: Hosts) -> None:
@@ -216,13 +216,13 @@ async def test_a_viewer_is_told_where_the_display_is(hosts: Hosts) -> None:
         method=method("VmService", "OpenVmDisplay"),
         request=r.DisplayInput(name="web1"),
         principal=local(),
-        wire="test",
+        transport="test",
         inputs=keys_of_nobody(),
     )
-    context = cast("Request", _Context(cast("Core", Parts(hosts["n1"])), call))
-    shown = converse(context, r.DisplayInput(name="web1"))
+    context = cast("CallContext", _Context(cast("NodeContext", Parts(hosts["n1"])), call))
+    shown = relay_display(context, r.DisplayInput(name="web1"))
     await anext(shown)
-    await hosts.over(hosts.move("web1", "n2"))
+    await hosts.wait_finished(hosts.migrate("web1", "n2"))
     with pytest.raises(BlixardError) as caught:
         async for _ in shown:
             continue

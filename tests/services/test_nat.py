@@ -17,8 +17,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
 from blixard.reconcile.host import nat_loop
-from blixard.scheduler.plan import plan
-from blixard.scheduler.vm.update import Wish
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.update import DesiredVm
 from blixard.schema import convert
 from tests.support.engines import free_ports
 from tests.support.node import InProcessNode
@@ -90,15 +90,15 @@ async def test_the_status_says_why_a_port_is_not_open(node: InProcessNode, port:
 
 
 async def test_a_port_is_one_vms_in_the_cluster(node: InProcessNode, port: int) -> None:
-    wish = Wish(
+    wish = DesiredVm(
         spec=VmSpec(name="late", image="tiny", nics=nat(port)),
         given=frozenset({"image", "nics"}),
         state=DesiredState.STOPPED,
     )
-    late = plan(node.state, wish).body
+    late = plan_vm(node.state, wish).body
     assert isinstance(late, c.CreateVm)
     with pytest.raises(BlixardError, match="install this version"):
-        plan(replace(node.state, level=c.FORWARDS_LEVEL - 1), wish)
+        plan_vm(replace(node.state, level=c.FORWARDS_LEVEL - 1), wish)
     await node.apply(image="tiny", nics=nat(port))
     outcome = await node.propose(replace(late, vm=replace(late.vm, uuid="0" * 32)))
     assert (outcome.code, str(port) in outcome.message) == (Code.CONFLICT, True)
@@ -141,11 +141,11 @@ async def test_names_follow_the_vms(node: InProcessNode, port: int) -> None:
     await node.apply("apart", image="tiny")
     await node.apply(image="tiny", nics=(NicSpec(network="nat"),))
     await node.wait("web1", WaitCondition.DEFINED)
-    await node.called("name_guests", node.calls["name_guests"] + 2)
+    await node.wait_called("name_guests", node.calls["name_guests"] + 2)
     node.fail = lambda operation, uuid: None
     address = node.vm("web1").spec.nics[0].address
-    await soon(lambda: node.backend.names == {address: "web1"})
+    await soon(lambda: node.backend.dns_names == {address: "web1"})
     await node.call("VmService/RenameVm", r.RenameVmRequest(name="web1", new_name="shop"))
-    await soon(lambda: node.backend.names == {address: "shop"})
+    await soon(lambda: node.backend.dns_names == {address: "shop"})
     await node.apply("shop", state=DesiredState.ABSENT)
-    await soon(lambda: not node.backend.names)
+    await soon(lambda: not node.backend.dns_names)

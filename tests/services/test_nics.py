@@ -102,7 +102,7 @@ async def test_a_restart_of_the_daemon_finishes_a_change(node: InProcessNode) ->
     crash = BlixardError(Code.UNAVAILABLE, "libvirt is away")
     node.fail = lambda operation, uuid: crash if operation == "update" else None
     await node.apply(nics=(NicSpec(mac=A, network="nat"), NicSpec(mac=B)))
-    await node.called("update")
+    await node.wait_called("update")
     await node.stop()
     node.fail = lambda operation, uuid: None
     await node.start()

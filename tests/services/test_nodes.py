@@ -20,7 +20,7 @@ from blixard.model.operation import (
 )
 from blixard.model.placement import NodeState
 from blixard.model.vm import DesiredState, WaitCondition
-from tests.support.moves import was_drained
+from tests.support.moves import record_drain
 from tests.support.node import InProcessNode
 
 NODE = "NodeService/"
@@ -178,7 +178,7 @@ async def test_a_node_takes_vms_again_with_the_return_of_its_own(node: InProcess
     assert (reply.changed, reply.operation) == (True, None)
     assert await shown(node, "n2") == (NodeState.ACTIVE, "")
     assert not (await node.call(f"{NODE}ReturnVms", replace(request, uncordon=True))).changed
-    await was_drained(node, "n2", "a")
+    await record_drain(node, "n2", "a")
     back = replace(request, which=r.Returning.ALL, uncordon=True)
     one = operation(await node.call(f"{NODE}ReturnVms", back))
     assert [(step.name, step.target) for step in one.steps] == [("a", "n2")]

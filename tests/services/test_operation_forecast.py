@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.migration import unresponsive
+from blixard.hypervisor.contract.migration import unresponsive_error
 from blixard.hypervisor.fake.migration import FakeMigration
 from blixard.model import command as c
 from blixard.model import requests as r
@@ -20,8 +20,8 @@ from blixard.model.operation import MigrationWay, PlannedWay, Unmovable
 from blixard.model.operation import OperationState as S
 from blixard.model.placement import RoomRecord
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
-from blixard.services.migration.estimate import forecast, look
-from tests.support.moves import advance, begin, operation
+from blixard.services.migration.estimate import with_estimate, measure_for_migration
+from tests.support.moves import advance_migration, begin_migration, migration_record
 from tests.support.node import InProcessNode
 
 MIB = 1 << 20
@@ -40,7 +40,7 @@ async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
     await node.wait("web1", WaitCondition.RUNNING)
     await node.join(2)
     await node.propose(c.PutNode(node=replace(node.state.nodes["n1"], name="n2")), "n2")
-    files = node.pipeline._core.files
+    files = node.pipeline._node_ctx.files
     (files.vm(node.vm("web1").uuid).directory / "written").write_bytes(b"x" * 2 * MIB)
     files.volume(node.state.volumes["data"].uuid).write_bytes(b"x" * MIB)
     yield node
@@ -67,9 +67,9 @@ async def test_the_vms_node_is_asked(node: InProcessNode, answers: bool) -> None
             raise BlixardError(Code.UNAVAILABLE, "n1 is busy")
         return r.MeasureVmReply(disk_bytes=5)
 
-    core = dataclasses.replace(node.pipeline._core, node="n2", ask=ask)
-    planned = operation("", node.vm("web1").uuid, source="n1", target="n2")
-    found, _ = forecast(core.state, planned, await look(core, planned))
+    node_ctx = dataclasses.replace(node.pipeline._node_ctx, node="n2", call_peer=ask)
+    planned = migration_record("", node.vm("web1").uuid, source="n1", target="n2")
+    found, _ = with_estimate(node_ctx.state, planned, await measure_for_migration(node_ctx, planned))
     assert found.progress.bytes_total == (5 if answers else 0)
     assert asked == [("n1", r.MeasureVmRequest(name="web1"))]
 
@@ -107,8 +107,8 @@ async def test_a_call_that_is_repeated_begins_no_second_move(node: InProcessNode
 
 async def test_what_an_earlier_move_has_left_is_waited_for(node: InProcessNode) -> None:
     """A VM that goes there and back is faster than the node that it has just left."""
-    await begin(node, "web1", "0000000a", target="n2", way=MigrationWay.LIVE)
-    await advance(node, "0000000a", "n2", S.PREPARING, S.FAILED)
+    await begin_migration(node, "web1", "0000000a", target="n2", way=MigrationWay.LIVE)
+    await advance_migration(node, "0000000a", "n2", S.PREPARING, S.FAILED)
     assert node.state.operations["0000000a"].leftovers == ("n2",)
     async with asyncio.TaskGroup() as group:
         moving = group.create_task(node.call("VmService/MigrateVm", PLAN))
@@ -118,7 +118,7 @@ async def test_what_an_earlier_move_has_left_is_waited_for(node: InProcessNode) 
 
 
 async def test_a_vms_moves_are_found_by_its_name_of_now(node: InProcessNode) -> None:
-    await begin(node, "web1", "0000000a", target="n2", way=MigrationWay.LIVE)
+    await begin_migration(node, "web1", "0000000a", target="n2", way=MigrationWay.LIVE)
     await node.call("VmService/RenameVm", r.RenameVmRequest(name="web1", new_name="shop"))
 
     async def found(name: str) -> list[str]:
@@ -152,9 +152,9 @@ async def test_a_hung_guest_is_unmovable(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def hung(self: object, uuid: str) -> str:
-        raise unresponsive("its QEMU process is stopped (SIGSTOP)")
+        raise unresponsive_error("its QEMU process is stopped (SIGSTOP)")
 
-    monkeypatch.setattr(FakeMigration, "why_not_live", hung)
+    monkeypatch.setattr(FakeMigration, "live_migration_blocker", hung)
     for offline in (False, True):
         with pytest.raises(BlixardError, match="VM web1 cannot migrate: its QEMU process is stop"):
             await node.call("VmService/MigrateVm", replace(PLAN, offline=offline))

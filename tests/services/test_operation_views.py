@@ -16,7 +16,7 @@ from blixard.model.operation import (
     StepRecord,
     StepState,
 )
-from blixard.services.views.operations import view
+from blixard.services.views.operations import operation_view
 from blixard.state.cluster import ClusterState
 
 MIB = 1 << 20
@@ -57,10 +57,10 @@ def test_it_has_what_its_moves_say_and_the_plan_where_they_have_not_begun() -> N
     )
     drain = replace(MOVE, kind=OperationKind.DRAIN_NODE, target="", plan=PlanRecord(steps=steps))
     state = ClusterState(operations=HashTrieMap(moves))
-    seen = view(drain, state)
+    seen = operation_view(drain, state)
     assert [one.bytes // MIB for one in seen.steps] == [100, 90, 60]
     assert seen.progress == Progress(130 * MIB, 250 * MIB, 20 * MIB, 70)
     assert seen.seconds_left == 6
     waiting = replace(drain, plan=PlanRecord(steps=steps[::2]))
-    assert view(waiting, state).seconds_left == 6, "at the rate of the last move"
-    assert view(replace(drain, state=OperationState.CANCELLED), state).seconds_left == 0
+    assert operation_view(waiting, state).seconds_left == 6, "at the rate of the last move"
+    assert operation_view(replace(drain, state=OperationState.CANCELLED), state).seconds_left == 0

@@ -12,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.older_form import older_form
 from blixard.schema.methods import METHODS
-from blixard.services.base.pages import page
+from blixard.services.base.pages import paginate
 from tests.support.node import InProcessNode
 
 PAGED = [method for method in METHODS if "page_token" in method.request.__struct_fields__]
@@ -64,7 +64,7 @@ async def test_what_comes_or_goes_between_pages_shifts_nothing(node: InProcessNo
 def test_a_list_with_the_newest_first() -> None:
     request, found = r.ListOperationsRequest(page_size=2), []
     for _ in range(3):
-        part, token = page([9, 7, 5, 3, 1], request, lambda at: ("", at, ""), falling=True)
+        part, token = paginate([9, 7, 5, 3, 1], request, lambda at: ("", at, ""), descending=True)
         found.append(part)
         request = replace(request, page_token=token)
     assert (found, token) == ([(9, 7), (5, 3), (1,)], "")

@@ -14,7 +14,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import PlacementSpec, Verdict
 from blixard.model.vm import DesiredState, VmSpec, WaitCondition
-from tests.support.node import InProcessNode, pieces
+from tests.support.node import InProcessNode, iter_chunks
 
 APART = PlacementSpec(apart=("web",))
 
@@ -123,7 +123,7 @@ async def test_an_import_goes_elsewhere_where_this_node_takes_none(pair: InProce
 
     async def imported(name: str) -> str:
         request = r.ImportVmRequest(name=name)
-        reply = await pair.call("VmService/ImportVm", request, body=pieces(b"".join(exported)))
+        reply = await pair.call("VmService/ImportVm", request, body=iter_chunks(b"".join(exported)))
         assert reply.vm.home == ""
         return str(reply.vm.node)
 

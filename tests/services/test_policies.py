@@ -17,7 +17,7 @@ from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY
 from blixard.security import tokens
 from blixard.security.principal import Principal
-from blixard.security.rates import Rates
+from blixard.security.rates import RateLimiter
 from blixard.services.base.call import Call
 from tests.services.cluster import pair
 from tests.support.node import InProcessNode
@@ -31,7 +31,7 @@ async def by_unix(node: InProcessNode, key: str, request: object) -> object:
         method=BY_KEY[key],
         request=request,  # type: ignore[arg-type]
         principal=node.pipeline.unix_principal(0),
-        wire="test",
+        transport="test",
     )
     return await node.pipeline.unary(call)
 
@@ -258,7 +258,7 @@ async def test_no_policy_speaks_of_what_a_member_does_not_know(
 ) -> None:
     needed = {"hour": 99}
     monkeypatch.setattr(
-        "blixard.security.cedar.level_of",
+        "blixard.security.cedar.required_level",
         lambda text, _: next((level for word, level in needed.items() if word in text), 4),
     )
     text = "forbid (principal, action, resource) when { context.hour > 24 };"
@@ -335,7 +335,7 @@ async def test_a_policy_binds_on_every_node(node: InProcessNode, tmp_path: Path)
 
 
 async def test_whoever_has_the_host_is_not_limited(node: InProcessNode) -> None:
-    node.pipeline._rates = Rates(1, 1)
+    node.pipeline._rates = RateLimiter(1, 1)
     text, stored = tokens.mint(secrets.token_bytes)
     request = r.CreateTokenRequest(
         id=stored.id, name="ci", role=Role.VIEWER, secret_sha256=stored.secret_sha256

@@ -107,8 +107,8 @@ async def test_a_resume_never_boots(node: InProcessNode) -> None:
     await node.wait("web1", W.PAUSED)
     node.fail = lambda op, _: BlixardError(Code.UNAVAILABLE, "away") if op == "resume" else None
     await node.call("VmService/ResumeVm", r.ResumeVmRequest(name="web1"))
-    await node.called("resume")
-    await node.backend.pull_plug(uuid)
+    await node.wait_called("resume")
+    await node.backend.force_off_externally(uuid)
     node.fail = lambda op, _: None
     await node.wait("web1", W.STOPPED)
     assert node.calls["start"] == 1
@@ -150,7 +150,7 @@ async def test_a_guest_that_ignores_the_button_is_restarted_by_force(node: InPro
     await running(node)
     request = r.RestartVmRequest(name="web1", timeout_seconds=1)
     await node.call("VmService/RestartVm", request)
-    await node.called("shutdown")
+    await node.wait_called("shutdown")
     assert node.calls["destroy"] == 0
     await node.wait("web1", W.RUNNING)
     assert (await pid(node), node.calls["destroy"]) == (2, 1)
@@ -189,7 +189,7 @@ async def test_a_restart_interrupted_anywhere_boots_once(node: InProcessNode, cu
     done = node.calls[cut]
     await node.apply(state=RESTARTED, force=True)
     if cut in {"destroy", "start"}:
-        await node.called(cut, done + 1)
+        await node.wait_called(cut, done + 1)
     else:
         await asyncio.wait_for(unheard.wait(), 60)
     await node.stop()

@@ -199,7 +199,7 @@ async def test_a_guest_that_is_being_started_counts_as_it_was_ordered(node: InPr
         command = c.Command(level=c.FEATURE_LEVEL, at_ms=state.clock_ms, proposer="n1", body=body)
         state, outcome = apply(state, command)
         assert outcome.code is None
-    assert quotas.used(state, "acme", c.FEATURE_LEVEL).memory_mib == 900
+    assert quotas.tenant_usage(state, "acme", c.FEATURE_LEVEL).memory_mib == 900
 
 
 async def test_tenants_without_a_quota_have_the_default_one(node: InProcessNode) -> None:

@@ -11,7 +11,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.daemon.cluster.timekeeping import steady_seconds
+from blixard.daemon.cluster.timekeeping import monotonic_seconds
 from blixard.model import command as c
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
@@ -28,14 +28,14 @@ from blixard.model.schedule import BackupScheduleSpec, PutSchedule
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect, Kind
-from blixard.security.policy import Permission, allowed
-from blixard.services.registry import handlers
+from blixard.security.policy import Permission, has_permission
+from blixard.services.registry import build_handlers
 from blixard.state.results import FUTURE_SLACK_MS
 from tests.services.conftest import CONTENT
-from tests.support.archives import MANIFEST, whole
-from tests.support.moves import under_way, was_drained
-from tests.support.node import InProcessNode, pieces
-from tests.support.vm_backups import KNOWN_ID, with_known_backup
+from tests.support.archives import MANIFEST, valid_archive
+from tests.support.moves import begin_two_migrations, record_drain
+from tests.support.node import InProcessNode, iter_chunks
+from tests.support.vm_backups import KNOWN_ID, create_known_backup
 from tests.support.web import file, web_server
 
 SHA = hashlib.sha256(CONTENT).hexdigest()
@@ -258,7 +258,7 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
 async def node(node: InProcessNode) -> AsyncIterator[InProcessNode]:
     """The node beside a web server."""
     async with web_server(file(BODY)) as server:
-        node.far_url = server.url()
+        node.remote_url = server.url()
         yield node
 
 
@@ -268,7 +268,7 @@ async def prepare(node: InProcessNode) -> None:
     await node.join(3, MemberRole.VOTER)
     (node.import_dir / "a.raw").write_bytes(b"shared" * 300)
     disk = str(node.import_dir / "a.raw")
-    node.backend.foreigners.append(
+    node.backend.foreign_domains.append(
         ForeignDomain(name="foreign", vcpus=1, memory_mib=64, disk_path=disk)
     )
     await node.upload(b"spare" * 300, name="spare")
@@ -297,8 +297,8 @@ async def prepare(node: InProcessNode) -> None:
         await node.call(f"VmService/{key}VmSnapshot", request)
     await node.join(4)
     await node.propose(c.PutNode(node=replace(node.state.nodes["n1"], name="n4")), "n4")
-    await under_way(node)
-    await was_drained(node, "n4", "plain")
+    await begin_two_migrations(node)
+    await record_drain(node, "n4", "plain")
     await node.propose(c.UncordonNode(node="n4"))
     await node.propose(c.CordonNode(node="n5"))
 
@@ -331,7 +331,7 @@ async def perform(node: InProcessNode, key: str, request: Any, **more: Any) -> A
     if isinstance(request, r.ShareVmImageRequest):
         request = replace(request, path=request.path.replace("{import}", str(node.import_dir)))
     if isinstance(request, r.FetchVmImageRequest):
-        request = replace(request, url=request.url.replace("{far}", node.far_url))
+        request = replace(request, url=request.url.replace("{far}", node.remote_url))
     if getattr(request, "name", "") == "lost" or getattr(request, "id", "") == "{old}":
         old = await of_a_dead_host(node)
         request = replace(request, id=old) if getattr(request, "id", "") == "{old}" else request
@@ -339,12 +339,12 @@ async def perform(node: InProcessNode, key: str, request: Any, **more: Any) -> A
         return [item async for item in node.stream(key, request, **more)][-1]
     if method.kind is Kind.UPLOAD:
         archived = method.name == "ImportVm"
-        more["body"] = pieces(whole(MANIFEST, BODY) if archived else BODY)
+        more["body"] = iter_chunks(valid_archive(MANIFEST, BODY) if archived else BODY)
     return await node.call(key, request, **more)
 
 
 def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
-    assert set(handlers(lambda: "", None)) == set(BY_KEY)  # type: ignore[arg-type]
+    assert set(build_handlers(lambda: "", None)) == set(BY_KEY)  # type: ignore[arg-type]
     replicated = {method.key for method in METHODS if method.effect is Effect.REPLICATED}
     # That one wants an enrolment token: see tests/daemon/test_joining.py.
     assert replicated == set(REQUESTS) | {"ClusterService/JoinCluster"}
@@ -355,7 +355,7 @@ def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
 async def test_a_repeated_id_is_answered_alike_and_done_once(node: InProcessNode, key: str) -> None:
     await prepare(node)
     if "Backup" in key or "Restore" in key:
-        await with_known_backup(node, "plain")
+        await create_known_backup(node, "plain")
     request, other = REQUESTS[key]
     request_id = node.new_id()
     first = await perform(node, key, request, request_id=request_id)
@@ -439,9 +439,9 @@ async def test_an_id_is_never_carried_out_again_once_its_result_is_forgotten(
 ) -> None:
     request_id = node.new_id()
     await node.apply("a", image="tiny", request_id=request_id)
-    node.ahead_ms = 2 * 3_600_000
-    clocks, passed = node.node.clocks, node.ahead_ms / 1000
-    clocks.steady = lambda: steady_seconds() + passed
+    node.clock_offset_ms = 2 * 3_600_000
+    clocks, passed = node.node.clocks, node.clock_offset_ms / 1000
+    clocks.monotonic = lambda: monotonic_seconds() + passed
     await node.apply("a", state=DesiredState.ABSENT)
     await node.wait("a", WaitCondition.ABSENT)
     assert request_id not in node.state.results
@@ -454,9 +454,9 @@ async def test_a_clock_that_was_ahead_has_no_request_refused_once_it_is_right(
 ) -> None:
     before = node.new_id()
     await node.apply("a", image="tiny", request_id=before)
-    node.ahead_ms = 6 * 3_600_000
+    node.clock_offset_ms = 6 * 3_600_000
     await node.apply("b", image="tiny", request_id=node.new_id())
-    node.ahead_ms = 0
+    node.clock_offset_ms = 0
     await node.apply("c", image="tiny", request_id=node.new_id())
     assert node.state.vm("c") is not None
     first = await node.apply("a", image="tiny", request_id=before)
@@ -464,7 +464,7 @@ async def test_a_clock_that_was_ahead_has_no_request_refused_once_it_is_right(
     # Whoever draws none is served, also where another node drew it.
     await node.apply("e", image="tiny", request_id="")
     drawn = next(iter(reversed(list(node.state.result_order))))
-    node.ahead_ms = -60_000
+    node.clock_offset_ms = -60_000
     assert (await node.apply("e", image="tiny", request_id=drawn)).changed
 
 
@@ -477,14 +477,14 @@ async def test_roles_over_the_method_table(empty: InProcessNode, key: str) -> No
 
 async def is_judged_first(empty: InProcessNode, key: str, role: Role) -> None:
     method = BY_KEY[key]
-    may = allowed(role, Permission(method.permission))
+    may = has_permission(role, Permission(method.permission))
     request = method.request()
     try:
         if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
             async for _ in empty.stream(key, request, role=role):
                 break  # some have no end
         else:
-            await empty.call(key, request, role=role, body=pieces(b""))
+            await empty.call(key, request, role=role, body=iter_chunks(b""))
     except BlixardError as error:
         assert (error.code is not Code.PERMISSION_DENIED) == may, role
         assert may or role.value in error.message
@@ -495,7 +495,7 @@ async def is_judged_first(empty: InProcessNode, key: str, role: Role) -> None:
 async def test_before_it_is_ready_a_node_says_why(empty: InProcessNode) -> None:
     empty.node.reason = "recovering the state"
     for method in METHODS:
-        if allowed(Role.ADMIN, Permission(method.permission)) and method.name != "HealthCheck":
+        if has_permission(Role.ADMIN, Permission(method.permission)) and method.name != "HealthCheck":
             with pytest.raises(BlixardError, match="recovering") as caught:
                 await perform(empty, method.key, method.request())
             assert (caught.value.code, caught.value.retry_after) == (Code.UNAVAILABLE, 1.0), method

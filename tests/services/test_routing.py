@@ -23,7 +23,7 @@ from blixard.services.routing import Router
 from tests.services.cluster import Pair, pair
 from tests.support.node import InProcessNode
 from tests.support.scripted import ScriptedDispatcher
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 PATIENCE = 60.0
 
@@ -98,7 +98,7 @@ async def test_a_leader_of_an_older_version_is_not_asked_what_it_does_not_know(
 ) -> None:
     """It would answer that there is no such method, or leave the field out without a word."""
     both.nodes[1].wire.serve(older := ScriptedDispatcher())
-    machine = both.first.pipeline._core.machine
+    machine = both.first.pipeline._node_ctx.state_machine
     machine.state = changed(machine.state, level=8)
     with pytest.raises(BlixardError, match="install this version on each of them") as caught:
         await both.routers[2].unary(both.first._call(key, request_))
@@ -117,7 +117,7 @@ async def test_a_volume_is_on_the_node_that_was_asked(both: Pair) -> None:
 
 async def test_a_call_waits_for_a_leader(both: Pair) -> None:
     both.elect(0)
-    task = begin(both.routers[2].unary(create(both)))
+    task = start_task(both.routers[2].unary(create(both)))
     await asyncio.sleep(0.05)
     assert not task.done()
     both.elect(1)
@@ -130,7 +130,7 @@ async def test_a_leader_that_dies_after_the_deed_does_it_once(both: Pair) -> Non
     leader = Dying(both.routers[1])
     both.nodes[1].wire.serve(leader)
     async with asyncio.timeout(PATIENCE):
-        task = begin(both.routers[2].unary(create(both)))
+        task = start_task(both.routers[2].unary(create(both)))
         await leader.done.wait()
         created = both.first.vm("web")
         await both.nodes[1].wire.close(0.0)
@@ -149,7 +149,7 @@ async def test_what_no_request_id_guards_is_not_tried_at_the_next_leader(both: P
     call = create(both)
     call = changed(call, method=replace(call.method, effect=Effect.LOCAL))
     async with asyncio.timeout(PATIENCE):
-        task = begin(both.routers[2].unary(call))
+        task = start_task(both.routers[2].unary(call))
         await leader.done.wait()
         both.elect(2)
         await both.nodes[1].wire.close(0.0)
@@ -201,14 +201,14 @@ async def test_what_acts_on_a_guest_is_sent_once(both: Pair) -> None:
     there.on_stream(call.method, stuck)
     both.nodes[1].wire.serve(there)
     async with asyncio.timeout(PATIENCE):
-        task = begin(anext(both.routers[2].stream(call)))
+        task = start_task(anext(both.routers[2].stream(call)))
         await started.wait()
         await both.nodes[1].wire.close(0.0)
         with pytest.raises(BlixardError) as caught:
             await task
     assert caught.value.code is Code.UNAVAILABLE
     assert len(there.calls) == 1
-    assert (there.calls[0].asked, there.calls[0].principal) == ("n2", call.principal)
+    assert (there.calls[0].entry_node, there.calls[0].principal) == ("n2", call.principal)
 
 
 async def test_who_may_not_is_refused_where_they_ask(both: Pair) -> None:

@@ -26,10 +26,10 @@ from blixard.model.schedule import (
 from blixard.model.vm import WaitCondition
 from blixard.reconcile.backup import scheduled_runs
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
-from blixard.scheduler.backup.ownership import took
-from blixard.state.backup.schedules import run_of
-from tests.support.node import OUTER, ROLES, InProcessNode
-from tests.support.vm_backups import back_up, disk, init, limit_backups, listed, store_of
+from blixard.scheduler.backup.ownership import is_owned_by_schedule
+from blixard.state.backup.schedules import last_run
+from tests.support.node import CALL_KEYWORDS, ROLES, InProcessNode
+from tests.support.vm_backups import back_up, disk, init, limit_backups, list_backups, store_path
 
 HOUR = 3_600_000
 ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
@@ -38,8 +38,8 @@ ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
 @pytest.fixture(autouse=True)
 async def furnished(node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """A store, and the VM web1."""
-    monkeypatch.setattr("blixard.reconcile.backup.schedule_loop.LOOK_SECONDS", 0.05)
-    monkeypatch.setattr("blixard.reconcile.backup.schedule_loop.LEAST_SECONDS", 0.01)
+    monkeypatch.setattr("blixard.reconcile.backup.schedule_loop.MAX_INTERVAL_SECONDS", 0.05)
+    monkeypatch.setattr("blixard.reconcile.backup.schedule_loop.MIN_INTERVAL_SECONDS", 0.01)
     await init(node)
     await make(node, "web1")
 
@@ -51,7 +51,7 @@ async def make(node: InProcessNode, name: str, **more: Any) -> None:
 
 async def put(node: InProcessNode, name: str = "s", **more: Any) -> r.BackupScheduleReply:
     """Set what is given of a schedule."""
-    outer = {key: more.pop(key) for key in OUTER if key in more}
+    outer = {key: more.pop(key) for key in CALL_KEYWORDS if key in more}
     own = {key: more.pop(key) for key in ("tenant", "dry_run") if key in more}
     spec = BackupScheduleSpec(name=name, **more)
     request = r.SetBackupScheduleRequest(spec=spec, update_mask=tuple(more), **own)
@@ -62,11 +62,11 @@ async def ran(node: InProcessNode, number: int, vm: str = "web1", name: str = "s
     """Wait until that attempt has ended."""
 
     def ended() -> bool:
-        run = run_of(node.state, name, node.vm(vm).uuid)
+        run = last_run(node.state, name, node.vm(vm).uuid)
         return run is not None and run.number >= number and bool(run.ended_ms)
 
     await node.until(ended)
-    run = run_of(node.state, name, node.vm(vm).uuid)
+    run = last_run(node.state, name, node.vm(vm).uuid)
     assert run is not None and run.number == number
     return run
 
@@ -75,7 +75,7 @@ async def hours(node: InProcessNode, numbers: range) -> list[str]:
     """Let an hour pass for each attempt; their backups."""
     taken = []
     for number in numbers:
-        node.ahead_ms += HOUR * (number > 1)
+        node.clock_offset_ms += HOUR * (number > 1)
         taken.append((await ran(node, number)).backup)
     return taken
 
@@ -117,18 +117,18 @@ async def test_it_takes_backups_and_removes_its_own_alone(node: InProcessNode) -
 async def test_a_failure_is_seen_and_counted_until_it_is_mended(node: InProcessNode) -> None:
     await put(node, all_vms=True, every_seconds=3600, keep=Retention(last=1))
     good = (await ran(node, 1)).backup
-    away = store_of(node).rename(node.root / "unmounted")
-    node.ahead_ms += 3 * HOUR
+    away = store_path(node).rename(node.root / "unmounted")
+    node.clock_offset_ms += 3 * HOUR
     await ran(node, 2)
     vm = await stands(node)
     assert (vm.state, vm.overdue, vm.backup) == (RunState.FAILED, True, good)
-    assert str(store_of(node)) in vm.message
+    assert str(store_path(node)) in vm.message
     page = (await node.pipeline.metrics_text(ROLES[Role.ADMIN])).decode()
     assert 'blixard_cluster_backups_overdue{schedule="s"} 1.0' in page
     assert 'blixard_cluster_scheduled_vms{schedule="s",state="failed"} 1.0' in page
 
-    away.rename(store_of(node))
-    node.ahead_ms += 60_000
+    away.rename(store_path(node))
+    node.clock_offset_ms += 60_000
     await node.until(lambda: node.state.runs[node.vm("web1").uuid][0].backup != good)
     vm = await stands(node)
     assert (vm.state, vm.overdue, vm.message) == (RunState.WAITING, False, "")
@@ -163,7 +163,7 @@ async def test_a_node_takes_two_at_a_time(
 async def test_a_backup_that_was_whole_before_a_crash_is_not_taken_again(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    told, untold = ScheduleLoop._told, asyncio.Event()
+    told, untold = ScheduleLoop._try_propose, asyncio.Event()
 
     async def never_ends(loop: ScheduleLoop, body: Any) -> bool:
         if isinstance(body, EndRun):
@@ -172,7 +172,7 @@ async def test_a_backup_that_was_whole_before_a_crash_is_not_taken_again(
         return await told(loop, body)
 
     with monkeypatch.context() as patched:
-        patched.setattr(ScheduleLoop, "_told", never_ends)
+        patched.setattr(ScheduleLoop, "_try_propose", never_ends)
         await put(node, all_vms=True, every_seconds=3600)
         await asyncio.wait_for(untold.wait(), 60)
         assert (await stands(node)).state is RunState.RUNNING
@@ -198,7 +198,7 @@ async def test_the_newest_whole_backup_outlives_a_newer_one_that_is_not(
 ) -> None:
     await put(node, all_vms=True, every_seconds=3600)
     first, second = await hours(node, range(1, 3))
-    packs = store_of(node) / "packs"
+    packs = store_path(node) / "packs"
     before = shutil.copytree(packs, node.root / "before")
     content.write(disk(node), 0, b"news" * 99)
     (third,) = await hours(node, range(3, 4))
@@ -316,13 +316,13 @@ async def test_a_schedule_without_a_uuid_prunes_by_name_in_its_cluster(node: InP
     spec = BackupScheduleSpec(name="s", all_vms=True, store="nas", every_seconds=3600)
     await node.propose(PutSchedule(spec=replace(spec, time_zone="UTC")))
     await ran(node, 1)
-    (own,) = (await listed(node)).backups
+    (own,) = (await list_backups(node)).backups
     await put(node, keep=Retention(last=1))
     newest = await hours(node, range(2, 3))
     assert await stored(node) == newest
     schedule, cluster_id = node.state.schedules["s"], node.state.cluster_id
-    assert took(cluster_id, schedule, own)
-    assert not took(cluster_id, schedule, replace(own, cluster_id="another"))
+    assert is_owned_by_schedule(cluster_id, schedule, own)
+    assert not is_owned_by_schedule(cluster_id, schedule, replace(own, cluster_id="another"))
 
 
 async def test_a_backup_protected_by_its_recorded_label_does_not_stop_pruning(
@@ -355,6 +355,6 @@ async def test_a_schedule_rotates_at_the_quota_and_does_not_grow_beyond_it(
     assert await stored(node) == kept
     await limit_backups(node, backups=1)
     await put(node, keep=Retention(last=1))
-    node.ahead_ms += HOUR
+    node.clock_offset_ms += HOUR
     await node.until(lambda: node.state.runs[node.vm("web1").uuid][0].backup not in kept)
     assert await stored(node) == [(await stands(node)).backup]

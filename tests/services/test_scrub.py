@@ -68,7 +68,7 @@ async def test_a_mark_from_before_this_version_is_reported(node: InProcessNode) 
 async def test_every_name_of_the_content_shows_it(node: InProcessNode) -> None:
     alias = r.ApplyVmImageRequest(name="alias", version="7", sha256=SHA)
     await node.call("VmImageService/ApplyVmImage", alias)
-    health = node.runtime.core.image_ports.health
+    health = node.runtime.node_ctx.image_ports.health
     assert await health.report(SHA, damaged=True)
     assert not await health.report(SHA, damaged=True), "said once is enough"
     assert node.state.images["alias:7"].damaged_on == damaged_on(node) == ("n1",)
@@ -97,7 +97,7 @@ async def test_scrubbing_can_be_switched_off(tmp_path: Path) -> None:
     os.utime(path, (1, 1))
     await again(node)
     (node.root / "images" / "damaged" / SHA).touch()
-    await node.runtime.core.image_ports.health.follow()
+    await node.runtime.node_ctx.image_ports.health.report_all()
     assert damaged_on(node) == ("n1",), "what is known is reported all the same"
     assert node.node.metrics.registry.get_sample_value("blixard_image_scrub_bytes_total") == 0
     await node.stop()

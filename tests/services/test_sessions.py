@@ -18,7 +18,7 @@ from blixard.security import tokens
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call
 from tests.support.node import InProcessNode
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 PATIENCE = 60.0
 
@@ -28,7 +28,7 @@ async def by_token(
 ) -> Principal:
     """Whoever calls with a new token."""
     text, stored = tokens.mint(lambda count: bytes(range(count)))
-    now_ms = node.pipeline.core.now_ms()
+    now_ms = node.pipeline.node_ctx.now_ms()
     record = TokenRecord(
         id=stored.id,
         name="ci",
@@ -45,7 +45,7 @@ async def by_token(
 
 @asynccontextmanager
 async def following(node: InProcessNode) -> AsyncIterator[None]:
-    task = begin(node.pipeline.sessions.follow(node.node.consensus.watch))
+    task = start_task(node.pipeline.sessions.watch_revocations(node.node.consensus.watch))
     try:
         yield
     finally:
@@ -58,7 +58,7 @@ async def read_on(node: InProcessNode, who: Principal) -> BlixardError:
     await node.apply(image="tiny")
     request = r.ReadVmConsoleRequest(name="web1", follow=True)
     call = node._call("VmService/ReadVmConsole", request)
-    call = Call(method=call.method, request=request, principal=who, wire="test")
+    call = Call(method=call.method, request=request, principal=who, transport="test")
     with pytest.raises(BlixardError) as caught:
         async with asyncio.timeout(PATIENCE), aclosing(node.pipeline.stream(call)) as items:
             async for _ in items:
@@ -69,7 +69,7 @@ async def read_on(node: InProcessNode, who: Principal) -> BlixardError:
 async def test_it_is_revoked(node: InProcessNode) -> None:
     async with following(node):
         who = await by_token(node)
-        reading = begin(read_on(node, who))
+        reading = start_task(read_on(node, who))
         done, _ = await asyncio.wait({reading}, timeout=0.3)
         assert not done
         await node.propose(c.RevokeToken(id=who.token))
@@ -87,7 +87,7 @@ async def test_its_vm_moves_to_another_tenant(node: InProcessNode) -> None:
     """Whoever looks at a console then looks at somebody else's guest."""
     async with following(node):
         who = await by_token(node, tenants=("default",))
-        reading = begin(read_on(node, who))
+        reading = start_task(read_on(node, who))
         done, _ = await asyncio.wait({reading}, timeout=0.3)
         assert not done
         await node.apply(description="still ours")

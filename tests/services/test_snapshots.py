@@ -347,7 +347,7 @@ async def test_a_revert_that_cannot_be_done_says_so_once(node: InProcessNode, on
     assert (node.vm("web1").state, node.calls["snapshot_revert"]) == (state, 1)
     looks = node.calls["observe"]
     node.backend._events.put(Event(uuid=node.vm("web1").uuid))
-    await node.called("observe", looks + 1)
+    await node.wait_called("observe", looks + 1)
     await asyncio.sleep(0.1)  # what follows a look that finds nothing new announces nothing
     assert node.vm("web1").report.message == "damaged"
     node.fail = lambda operation, _: None
@@ -363,7 +363,7 @@ async def test_meanwhile_nothing_else_is_ordered(node: InProcessNode) -> None:
     away = BlixardError(Code.UNAVAILABLE, "away")
     node.fail = lambda operation, _: away if operation == "snapshot_revert" else None
     await revert(node)
-    await node.called("snapshot_revert")
+    await node.wait_called("snapshot_revert")
     assert (await listed(node)).reverting_to == "s1"
     for call in (
         node.apply(state=STOPPED),
@@ -448,7 +448,7 @@ async def test_waiting_for_a_vm_that_goes_away(node: InProcessNode) -> None:
     await create(node)
     async with asyncio.TaskGroup() as group:
         waiting = group.create_task(refusal(wait(node)))
-        await node.called("snapshot_create")
+        await node.wait_called("snapshot_create")
         await node.apply(state=DesiredState.ABSENT)
     assert (waiting.result().code, waiting.result().field) == (Code.NOT_FOUND, "name")
 
@@ -457,7 +457,7 @@ async def test_one_that_somebody_removed_is_lost(node: InProcessNode) -> None:
     uuid = await running(node)
     await taken(node)
     await node.backend.snapshot_delete(uuid, "s1")
-    await node.backend.pull_plug(uuid)
+    await node.backend.force_off_externally(uuid)
     await node.until(lambda: record(node).state is SnapshotState.FAILED)
     assert "no longer has it" in record(node).message
 
@@ -589,6 +589,6 @@ async def test_waiting_ends_when_the_node_stops(node: InProcessNode) -> None:
     await create(node)
     async with asyncio.TaskGroup() as group:
         waiting = group.create_task(refusal(wait(node, seconds=60)))
-        await node.called("snapshot_create")
-        node.pipeline.stopping.stop()
+        await node.wait_called("snapshot_create")
+        node.pipeline.shutdown.stop()
     assert waiting.result().code is Code.UNAVAILABLE

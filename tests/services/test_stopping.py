@@ -10,9 +10,9 @@ import pytest
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import WaitCondition
-from blixard.services.shutdown import Stopping
+from blixard.services.shutdown import ShutdownSignal
 from tests.support.node import InProcessNode
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 
 async def refusal(call: Awaitable[object]) -> BlixardError:
@@ -32,31 +32,31 @@ async def test_waits_end_when_the_node_stops_and_those_that_come_later(node: InP
     await node.apply(image="tiny")
     await node.wait("web1", WaitCondition.DEFINED)
     calls = [
-        begin(refusal(node.wait("web1", WaitCondition.RUNNING, seconds=3600))),
-        begin(refusal(follow(node))),
+        start_task(refusal(node.wait("web1", WaitCondition.RUNNING, seconds=3600))),
+        start_task(refusal(follow(node))),
     ]
     done, _ = await asyncio.wait(calls, timeout=0.1)
     assert not done
-    node.pipeline.stopping.stop()
-    calls.append(begin(refusal(follow(node))))
+    node.pipeline.shutdown.stop()
+    calls.append(start_task(refusal(follow(node))))
     for error in await asyncio.gather(*calls):
         assert (error.code, error.message) == (Code.UNAVAILABLE, "this node is stopping")
         assert error.retry_after
 
 
 async def test_calls_that_do_not_wait_are_let_finish(node: InProcessNode) -> None:
-    node.pipeline.stopping.stop()
+    node.pipeline.shutdown.stop()
     await node.apply(image="tiny")
     reply = await node.call("VmService/ListVms", r.ListVmsRequest())
     assert [vm.spec.name for vm in reply.vms] == ["web1"]
 
 
 async def test_a_timeout_inside_a_wait_is_its_own() -> None:
-    stopping = Stopping()
+    stopping = ShutdownSignal()
     with pytest.raises(TimeoutError):
-        async with stopping.limit():
+        async with stopping.interruptible():
             raise TimeoutError("of something else")
-    async with stopping.limit():
+    async with stopping.interruptible():
         pass
     stopping.stop()
     stopping.stop()

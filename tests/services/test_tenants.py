@@ -16,11 +16,11 @@ from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, WaitCondit
 from blixard.schema.methods import BY_KEY, Kind
 from blixard.security.identity import local
 from blixard.services.base.call import Call
-from blixard.services.base.resources import named, resources
+from blixard.services.base.resources import named_records, call_resources
 from blixard.state import codec
 from blixard.state.cluster import ClusterState
 from tests.services.conftest import CONTENT
-from tests.support.node import InProcessNode, pieces
+from tests.support.node import InProcessNode, iter_chunks
 
 ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
 OTHER: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("other",)}
@@ -47,7 +47,7 @@ async def refused(
         if BY_KEY[key].kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
             [item async for item in node.stream(key, request, **more)]
         else:
-            await node.call(key, request, body=pieces(b""), **more)
+            await node.call(key, request, body=iter_chunks(b""), **more)
     return caught.value.code, caught.value.message, caught.value.field
 
 
@@ -276,7 +276,7 @@ async def test_an_archive_does_not_touch_the_image_of_another_tenant(node: InPro
 
     async def take_in(name: str, **more: Any) -> Any:
         request = r.ImportVmRequest(name=name)
-        return await node.call("VmService/ImportVm", request, body=pieces(data), **more)
+        return await node.call("VmService/ImportVm", request, body=iter_chunks(data), **more)
 
     key = (await take_in("web", **ACME)).vm.image
     name, _, version = key.partition(":")
@@ -330,9 +330,9 @@ async def test_a_name_that_others_have_is_taken_and_no_more(node: InProcessNode)
 def test_a_call_that_names_nothing_is_about_nothing() -> None:
     """It is refused for what it lacks, by rules that come later."""
     for method in BY_KEY.values():
-        call = Call(method=method, request=method.request(), principal=local(), wire="test")
-        assert named(call, ClusterState()) == {}
-        assert len(resources(call, ClusterState())) == 1
+        call = Call(method=method, request=method.request(), principal=local(), transport="test")
+        assert named_records(call, ClusterState()) == {}
+        assert len(call_resources(call, ClusterState())) == 1
 
 
 async def test_a_mac_of_anothers_is_taken_and_no_more_is_said(node: InProcessNode) -> None:

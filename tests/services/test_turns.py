@@ -12,12 +12,12 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.schema.methods import Effect
-from blixard.services.fair_queue import AT_ONCE
+from blixard.services.fair_queue import CONCURRENCY_PER_CALLER
 from tests.services.cluster import Pair, pair
 from tests.support.node import InProcessNode
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
-FLOOD = 50 * AT_ONCE[Effect.READ]
+FLOOD = 50 * CONCURRENCY_PER_CALLER[Effect.READ]
 CALLS = {"here": (1, r.ListVmsRequest()), "at the leader": (2, r.ListMembersRequest())}
 """The node that is asked, and what."""
 KEYS = {r.ListVmsRequest: "VmService/ListVms", r.ListMembersRequest: "MemberService/ListMembers"}
@@ -52,7 +52,7 @@ async def test_one_callers_flood_is_not_before_others(both: Pair, carried_out: s
 
 async def test_a_call_that_is_given_up_leaves_its_place(both: Pair) -> None:
     asked = CALLS["here"]
-    calls = [begin(ask(both, *asked)) for _ in range(3 * AT_ONCE[Effect.READ])]
+    calls = [start_task(ask(both, *asked)) for _ in range(3 * CONCURRENCY_PER_CALLER[Effect.READ])]
     await asyncio.sleep(0)
     for call in calls:
         call.cancel()

@@ -7,7 +7,7 @@ import pytest
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
-from blixard.services.base.context import UNKNOWN_MAX
+from blixard.services.base.context import UNKNOWN_OUTCOMES_MAX
 from tests.support.node import InProcessNode
 
 
@@ -41,5 +41,5 @@ async def test_it_is_given_up_at_last(node: InProcessNode, monkeypatch: pytest.M
     monkeypatch.setattr(node.node.engine, "propose", fail)
     with pytest.raises(BlixardError, match="did not come"):
         await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="v", size_mib=8))
-    assert tried == UNKNOWN_MAX
+    assert tried == UNKNOWN_OUTCOMES_MAX
     monkeypatch.undo()

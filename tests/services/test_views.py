@@ -6,8 +6,8 @@ import pytest
 import yaml
 
 from blixard.model.vm import DiskSpec, Firmware, NicSpec, Power, VmSpec
-from blixard.scheduler.vm.update import Declared
-from blixard.services.views.records import vm_text
+from blixard.scheduler.vm.update import DeclaredVm
+from blixard.services.views.records import vm_yaml
 
 FULL = VmSpec(
     name="web-1",
@@ -58,4 +58,4 @@ def test_the_text_of_a_vm_is_one_document(spec: VmSpec, fingerprint: str) -> Non
     }
     expected = yaml.safe_dump(declared, sort_keys=False, allow_unicode=True)
     for _ in range(2):  # made, and remembered
-        assert vm_text(Declared(spec, Power.RUNNING, fingerprint)) == expected
+        assert vm_yaml(DeclaredVm(spec, Power.RUNNING, fingerprint)) == expected

@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.security.secretbox import open_box
-from blixard.services.base.context import Decision, Request
+from blixard.services.base.context import Decision, CallContext
 from blixard.state.cluster import ClusterState
 from tests.services.conftest import CONTENT
 from tests.support.node import InProcessNode
@@ -39,7 +39,7 @@ async def running(node: InProcessNode, name: str = "web1", **fields: object) -> 
 
 def fingerprint(node: InProcessNode) -> str:
     """What stands for SECRET on that node: not its plain hash, which could be guessed."""
-    shown = open_box(node.root / "pki", needed=frozenset()).fingerprint(SECRET)
+    shown = open_box(node.root / "pki", required_key_ids=frozenset()).fingerprint(SECRET)
     assert shown != hashlib.sha256(SECRET.encode()).hexdigest()
     return shown
 
@@ -263,7 +263,7 @@ async def test_a_guest_that_ignores_the_button_is_switched_off(node: InProcessNo
     node.deaf = True
     await running(node)
     await node.call("VmService/StopVm", r.StopVmRequest(name="web1", timeout_seconds=1))
-    await node.called("shutdown")
+    await node.wait_called("shutdown")
     assert node.calls["destroy"] == 0
     await node.wait("web1", W.STOPPED)
     assert node.calls["destroy"] == 1
@@ -273,7 +273,7 @@ async def test_force_overtakes_a_graceful_stop(node: InProcessNode) -> None:
     node.deaf = True
     await running(node)
     await node.call("VmService/StopVm", r.StopVmRequest(name="web1"))
-    await node.called("shutdown")
+    await node.wait_called("shutdown")
     await node.call("VmService/StopVm", r.StopVmRequest(name="web1", force=True))
     await node.wait("web1", W.STOPPED)
 
@@ -283,10 +283,10 @@ async def test_a_start_during_a_stop_boots_the_guest_again(node: InProcessNode) 
     await running(node)
     uuid = node.vm("web1").uuid
     await node.call("VmService/StopVm", r.StopVmRequest(name="web1"))
-    await node.called("shutdown")
+    await node.wait_called("shutdown")
     await node.call("VmService/StartVm", r.StartVmRequest(name="web1"))
     assert (await refusal(node.wait("web1", W.RUNNING, seconds=0.1))).code is Code.DEADLINE_EXCEEDED
-    await node.backend.pull_plug(uuid)  # the guest obeyed after all
+    await node.backend.force_off_externally(uuid)  # the guest obeyed after all
     await node.wait("web1", W.RUNNING)
     assert node.calls["start"] == 2
 
@@ -337,15 +337,15 @@ async def test_a_vm_that_is_gone_before_the_answer_is_in_it(
     await node.apply(image="tiny")
     await node.wait("web1", WaitCondition.DEFINED)
     uuid = node.vm("web1").uuid
-    commit = Request.commit
+    commit = CallContext.commit
 
-    async def slow(self: Request, decide: Callable[[ClusterState], Decision]) -> Outcome | None:
+    async def slow(self: CallContext, decide: Callable[[ClusterState], Decision]) -> Outcome | None:
         outcome = await commit(self, decide)
         await node.until(lambda: uuid not in node.state.vms)
         return outcome
 
-    monkeypatch.setattr(Request, "commit", slow)
-    drawn = ids.new(node.pipeline.core.now_ms(), bytes(ids.RANDOM_BYTES))
+    monkeypatch.setattr(CallContext, "commit", slow)
+    drawn = ids.new(node.pipeline.node_ctx.now_ms(), bytes(ids.RANDOM_BYTES))
     for _ in range(2):
         request = r.DeleteVmRequest(name="web1")
         reply = await node.call("VmService/DeleteVm", request, request_id=drawn)
@@ -360,7 +360,7 @@ async def test_a_call_that_is_repeated_after_the_deletion_still_names_its_vm(
         "StartVm": r.StartVmRequest(name="web1"),
         "UpdateVm": r.UpdateVmRequest(spec=VmSpec(name="web1", description="shop")),
     }
-    now = node.pipeline.core.now_ms()
+    now = node.pipeline.node_ctx.now_ms()
     drawn = {name: ids.new(now, bytes([n]) * ids.RANDOM_BYTES) for n, name in enumerate(calls)}
     for name, request in calls.items():
         first = await node.call(f"VmService/{name}", request, request_id=drawn[name])

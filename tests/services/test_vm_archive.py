@@ -16,14 +16,14 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
-from blixard.hypervisor.contract.backend import Proceed
+from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.vm import DesiredState, NicSpec, Power, WaitCondition
-from tests.support.archives import packed, summed, whole
-from tests.support.node import InProcessNode, pieces
+from tests.support.archives import pack_tar, checksum_file, valid_archive
+from tests.support.node import InProcessNode, iter_chunks
 
 W = WaitCondition
 STARTED, STOPPED, ABSENT = DesiredState.STARTED, DesiredState.STOPPED, DesiredState.ABSENT
@@ -58,7 +58,7 @@ async def imported(
 ) -> r.VmReply:
     outer = {key: fields.pop(key) for key in ("request_id", "role") if key in fields}
     request = r.ImportVmRequest(**({"name": name} | fields))
-    reply: r.VmReply = await node.call(IMPORT, request, body=pieces(data, size), **outer)
+    reply: r.VmReply = await node.call(IMPORT, request, body=iter_chunks(data, size), **outer)
     return reply
 
 
@@ -147,7 +147,7 @@ class Slow:
         self.ended = asyncio.Event()
         node.backend.export_disk = self._export  # type: ignore[method-assign]
 
-    async def _export(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None:
+    async def _export(self, uuid: str, fd: int, proceed: ProgressCallback) -> ImageFormat | None:
         self.begun.set()
         try:
             while await proceed(1, 2):
@@ -217,95 +217,95 @@ HOSTILE: dict[str, tuple[Make, str]] = {
     "a disk image": (lambda s, m, d: QCOW2_WITH_BACKING, "no tar archive"),
     "zeros": (lambda s, m, d: bytes(20480), "no tar archive"),
     "text": (lambda s, m, d: b"hello\n" * 500, "no tar archive"),
-    "cut in a header": (lambda s, m, d: packed(("SHA256SUMS", s))[:300], "is cut"),
-    "without a manifest": (lambda s, m, d: packed(("SHA256SUMS", s)), "no tar archive"),
+    "cut in a header": (lambda s, m, d: pack_tar(("SHA256SUMS", s))[:300], "is cut"),
+    "without a manifest": (lambda s, m, d: pack_tar(("SHA256SUMS", s)), "no tar archive"),
     "without a disk": (
-        lambda s, m, d: packed(("SHA256SUMS", s), ("vm.json", m)),
+        lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m)),
         "no tar archive",
     ),
     "another order": (
-        lambda s, m, d: packed(("vm.json", m), ("SHA256SUMS", s), ("disk.raw", d)),
+        lambda s, m, d: pack_tar(("vm.json", m), ("SHA256SUMS", s), ("disk.raw", d)),
         "where SHA256SUMS is due",
     ),
-    "an absolute path": (lambda s, m, d: packed(("/etc/passwd", s)), "/etc/passwd"),
+    "an absolute path": (lambda s, m, d: pack_tar(("/etc/passwd", s)), "/etc/passwd"),
     "a path upwards": (
-        lambda s, m, d: packed(("SHA256SUMS", s), ("../vm.json", m)),
+        lambda s, m, d: pack_tar(("SHA256SUMS", s), ("../vm.json", m)),
         "../vm.json",
     ),
-    "a name of 10,000 characters": (lambda s, m, d: packed(("x" * 10_000, s)), "no plain file"),
+    "a name of 10,000 characters": (lambda s, m, d: pack_tar(("x" * 10_000, s)), "no plain file"),
     "a symbolic link": (
-        lambda s, m, d: packed(special("SHA256SUMS", tarfile.SYMTYPE, "/etc/passwd")),
+        lambda s, m, d: pack_tar(special("SHA256SUMS", tarfile.SYMTYPE, "/etc/passwd")),
         "no plain file",
     ),
     "a hard link": (
-        lambda s, m, d: packed(
+        lambda s, m, d: pack_tar(
             ("SHA256SUMS", s), ("vm.json", m), special("disk.raw", tarfile.LNKTYPE, "vm.json")
         ),
         "no plain file",
     ),
     "a device": (
-        lambda s, m, d: packed(
+        lambda s, m, d: pack_tar(
             ("SHA256SUMS", s), ("vm.json", m), special("disk.raw", tarfile.CHRTYPE)
         ),
         "no plain file",
     ),
-    "a directory": (lambda s, m, d: packed(special("SHA256SUMS", tarfile.DIRTYPE)), "no plain"),
-    "a FIFO": (lambda s, m, d: packed(special("SHA256SUMS", tarfile.FIFOTYPE)), "no plain"),
+    "a directory": (lambda s, m, d: pack_tar(special("SHA256SUMS", tarfile.DIRTYPE)), "no plain"),
+    "a FIFO": (lambda s, m, d: pack_tar(special("SHA256SUMS", tarfile.FIFOTYPE)), "no plain"),
     "a manifest twice": (
-        lambda s, m, d: packed(("SHA256SUMS", s), ("vm.json", m), ("vm.json", m), ("disk.raw", d)),
+        lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m), ("vm.json", m), ("disk.raw", d)),
         "has 'vm.json' where",
     ),
     "one member too many": (
-        lambda s, m, d: packed(("SHA256SUMS", s), ("vm.json", m), ("disk.raw", d), ("disk.raw", d)),
+        lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m), ("disk.raw", d), ("disk.raw", d)),
         "holds more",
     ),
-    "an archive after it": (lambda s, m, d: whole(m, d) + whole(m, d), "goes on after its end"),
-    "endless zeros": (lambda s, m, d: whole(m, d) + bytes(1 << 20), "goes on after its end"),
+    "an archive after it": (lambda s, m, d: valid_archive(m, d) + valid_archive(m, d), "goes on after its end"),
+    "endless zeros": (lambda s, m, d: valid_archive(m, d) + bytes(1 << 20), "goes on after its end"),
     "another manifest": (
-        lambda s, m, d: packed(("SHA256SUMS", s), ("vm.json", m + b" "), ("disk.raw", d)),
+        lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m + b" "), ("disk.raw", d)),
         "another SHA-256",
     ),
     "another disk": (
-        lambda s, m, d: packed(("SHA256SUMS", s), ("vm.json", m), ("disk.raw", d[:-1] + b"?")),
+        lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m), ("disk.raw", d[:-1] + b"?")),
         "disk.raw: expected",
     ),
     "sums that are none": (
-        lambda s, m, d: packed(("SHA256SUMS", b"hello\n" * 9), ("vm.json", m), ("disk.raw", d)),
+        lambda s, m, d: pack_tar(("SHA256SUMS", b"hello\n" * 9), ("vm.json", m), ("disk.raw", d)),
         "form of sha256sum",
     ),
     "sums of more": (
-        lambda s, m, d: packed(
+        lambda s, m, d: pack_tar(
             ("SHA256SUMS", s + b"0" * 64 + b"  passwd\n"), ("vm.json", m), ("disk.raw", d)
         ),
         "or with others",
     ),
     "a sum twice": (
-        lambda s, m, d: packed(("SHA256SUMS", s + s), ("vm.json", m), ("disk.raw", d)),
+        lambda s, m, d: pack_tar(("SHA256SUMS", s + s), ("vm.json", m), ("disk.raw", d)),
         "form of sha256sum",
     ),
-    "huge sums": (lambda s, m, d: packed(("SHA256SUMS", s * 100)), "at most 4096"),
-    "a huge manifest": (lambda s, m, d: whole(m + b" " * (4 << 20), d), "at most 4194304"),
-    "no JSON": (lambda s, m, d: whole(b"{", d), "not understood"),
-    "deep JSON": (lambda s, m, d: whole(b"[" * 100_000, d), "not understood"),
-    "JSON that is no UTF-8": (lambda s, m, d: whole(b'{"kind": "\xff"}', d), "not understood"),
-    "an unknown field": (lambda s, m, d: whole(edited(m, extra=1), d), "not understood"),
-    "another kind": (lambda s, m, d: whole(edited(m, kind="zip"), d), "of kind"),
-    "a newer version": (lambda s, m, d: whole(edited(m, version=2), d), "version 2"),
-    "an image": (lambda s, m, d: whole(edited(m, spec={"image": "x"}), d), "image or user-data"),
-    "secrets": (lambda s, m, d: whole(edited(m, spec={"user_data": "x"}), d), "user-data"),
-    "a bad name": (lambda s, m, d: whole(edited(m, spec={"name": "../x"}), d), "letters"),
-    "a long name": (lambda s, m, d: whole(edited(m, spec={"name": "a" * 10**4}), d), "letters"),
-    "too many CPUs": (lambda s, m, d: whole(edited(m, spec={"vcpus": 10**9}), d), "255"),
-    "too much memory": (lambda s, m, d: whole(edited(m, spec={"memory_mib": 9000}), d), "8192"),
-    "a taken name": (lambda s, m, d: whole(edited(m, spec={"name": "web1"}), d), "exists already"),
-    "an empty disk": (lambda s, m, d: whole(m, b""), "0 bytes"),
-    "a qcow2 declared raw": (lambda s, m, d: whole(m, QCOW2_WITH_BACKING), "declared raw"),
+    "huge sums": (lambda s, m, d: pack_tar(("SHA256SUMS", s * 100)), "at most 4096"),
+    "a huge manifest": (lambda s, m, d: valid_archive(m + b" " * (4 << 20), d), "at most 4194304"),
+    "no JSON": (lambda s, m, d: valid_archive(b"{", d), "not understood"),
+    "deep JSON": (lambda s, m, d: valid_archive(b"[" * 100_000, d), "not understood"),
+    "JSON that is no UTF-8": (lambda s, m, d: valid_archive(b'{"kind": "\xff"}', d), "not understood"),
+    "an unknown field": (lambda s, m, d: valid_archive(edited(m, extra=1), d), "not understood"),
+    "another kind": (lambda s, m, d: valid_archive(edited(m, kind="zip"), d), "of kind"),
+    "a newer version": (lambda s, m, d: valid_archive(edited(m, version=2), d), "version 2"),
+    "an image": (lambda s, m, d: valid_archive(edited(m, spec={"image": "x"}), d), "image or user-data"),
+    "secrets": (lambda s, m, d: valid_archive(edited(m, spec={"user_data": "x"}), d), "user-data"),
+    "a bad name": (lambda s, m, d: valid_archive(edited(m, spec={"name": "../x"}), d), "letters"),
+    "a long name": (lambda s, m, d: valid_archive(edited(m, spec={"name": "a" * 10**4}), d), "letters"),
+    "too many CPUs": (lambda s, m, d: valid_archive(edited(m, spec={"vcpus": 10**9}), d), "255"),
+    "too much memory": (lambda s, m, d: valid_archive(edited(m, spec={"memory_mib": 9000}), d), "8192"),
+    "a taken name": (lambda s, m, d: valid_archive(edited(m, spec={"name": "web1"}), d), "exists already"),
+    "an empty disk": (lambda s, m, d: valid_archive(m, b""), "0 bytes"),
+    "a qcow2 declared raw": (lambda s, m, d: valid_archive(m, QCOW2_WITH_BACKING), "declared raw"),
     "a disk with a backing file": (
-        lambda s, m, d: whole(m, QCOW2_WITH_BACKING, "disk.qcow2"),
+        lambda s, m, d: valid_archive(m, QCOW2_WITH_BACKING, "disk.qcow2"),
         "backing",
     ),
-    "a raw disk declared qcow2": (lambda s, m, d: whole(m, d, "disk.qcow2"), "declared qcow2"),
-    "a disk of another kind": (lambda s, m, d: whole(m, d, "disk.vmdk"), "is due"),
+    "a raw disk declared qcow2": (lambda s, m, d: valid_archive(m, d, "disk.qcow2"), "declared qcow2"),
+    "a disk of another kind": (lambda s, m, d: valid_archive(m, d, "disk.vmdk"), "is due"),
 }
 
 
@@ -320,7 +320,7 @@ async def test_hostile_archives_are_refused_and_nothing_stays(
     manifest = edited(found["vm.json"], spec={"name": "web2", "hostname": "web2"})
     disk = found["disk.raw"].ljust(70_000, b"d")
     make, says = HOSTILE[what]
-    data = make(summed(manifest, disk), manifest, disk)
+    data = make(checksum_file(manifest, disk), manifest, disk)
     before = node.digest(), {path for path in (node.root / "images").rglob("*") if path.is_file()}
     error = await refusal(imported(node, data, size=size if len(data) < 300_000 else 1 << 16))
     assert error.code in {Code.INVALID_ARGUMENT, Code.ALREADY_EXISTS, Code.RESOURCE_EXHAUSTED}
@@ -329,7 +329,7 @@ async def test_hostile_archives_are_refused_and_nothing_stays(
     now = node.digest(), {path for path in (node.root / "images").rglob("*") if path.is_file()}
     assert now == before
     assert node.state.vm("web2") is None
-    await imported(node, whole(manifest, disk))
+    await imported(node, valid_archive(manifest, disk))
     await node.wait("web2", W.DEFINED)
 
 
@@ -378,7 +378,7 @@ async def test_a_size_that_no_disk_holds_is_refused_at_once(node: InProcessNode)
     manifest = edited(found["vm.json"], spec={"name": "web2"})
     info = tarfile.TarInfo("disk.raw")
     info.size = 1 << 60
-    data = packed(("SHA256SUMS", summed(manifest, b"x")), ("vm.json", manifest))
+    data = pack_tar(("SHA256SUMS", checksum_file(manifest, b"x")), ("vm.json", manifest))
     data = data[: -(-len(data.rstrip(b"\0")) // 512) * 512] + info.tobuf(tarfile.GNU_FORMAT)
 
     async def for_ever() -> AsyncIterator[bytes]:

@@ -77,7 +77,7 @@ async def updated(node: InProcessNode, name: str = "web1") -> None:
     """Wait until the guest has what its VM's newest spec says."""
     vm = node.vm(name)
     while guest(node, name).revision != node.vm(name).config_revision:
-        await node.called("observe", node.calls["observe"] + 1)
+        await node.wait_called("observe", node.calls["observe"] + 1)
     await node.until(lambda: not isinstance(node.state.vms[vm.uuid].detaching, tuple))
 
 
@@ -239,7 +239,7 @@ async def test_a_guest_that_keeps_a_volume_keeps_it_from_others(node: InProcessN
     wish = node.apply("web2", disks=(DiskSpec(volume="data"),))
     await refused(Code.FAILED_PRECONDITION, "spec.disks[0].volume", wish)
     times = node.calls["update"]
-    await node.called("update", times + 2)
+    await node.wait_called("update", times + 2)
     node.backend.faults.keeps_disks = lambda uuid: False
     await updated(node)
     await node.until(lambda: node.vm("web1").report.message == "")

@@ -12,7 +12,7 @@ import pytest
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, VmState, WaitCondition
-from blixard.services.guest.console import LineSearch, enter_watch
+from blixard.services.guest.console import LineSearch, watch_directory
 from tests.support.node import InProcessNode
 
 W = WaitCondition
@@ -60,7 +60,7 @@ async def test_a_new_vm_of_the_same_name_is_another_one(node: InProcessNode) -> 
     )
     await node.apply(state=ABSENT)
     waiting = asyncio.get_running_loop().create_task(node.wait("web1", W.ABSENT, seconds=60))
-    await node.called("undefine")
+    await node.wait_called("undefine")
     release.set()
 
     async def again() -> None:
@@ -76,7 +76,7 @@ async def test_a_timeout_says_what_is_missing(node: InProcessNode) -> None:
         BlixardError(Code.UNAVAILABLE, "gone fishing") if op == "start" else None
     )
     await node.apply(image="tiny", state=STARTED)
-    await node.called("start", 2)
+    await node.wait_called("start", 2)
     error = await refusal(node.wait("web1", W.RUNNING, W.CONSOLE, seconds=0, text="login:"))
     assert error.code is Code.DEADLINE_EXCEEDED
     for part in ("creating", "running", "console text 'login:'", "gone fishing", "after 0 s"):
@@ -122,9 +122,9 @@ async def test_a_line_written_before_the_watch_begins_is_found(
         await asyncio.sleep(0.1)  # let the first look pass
         with log.open("a") as file:
             file.write("in between\n")
-        return await enter_watch(stack, directory)
+        return await watch_directory(stack, directory)
 
-    monkeypatch.setattr("blixard.services.vm.wait.enter_watch", late)
+    monkeypatch.setattr("blixard.services.vm.wait.watch_directory", late)
     reply = await node.wait("web1", W.CONSOLE, text="in between", seconds=5)
     assert reply.console_line == "in between"
 
@@ -177,7 +177,7 @@ async def test_reading_the_console(node: InProcessNode) -> None:
 async def test_following_ends_with_the_vm_and_survives_rotation(node: InProcessNode) -> None:
     node.fail = lambda op, _: BlixardError(Code.UNAVAILABLE, "away") if op == "define" else None
     await node.apply(image="tiny", state=STARTED)
-    await node.called("define")
+    await node.wait_called("define")
     got, seen = bytearray(), asyncio.Event()
 
     async def follow() -> None:
@@ -208,7 +208,7 @@ async def test_following_a_vm_that_is_removed_before_it_ever_ran_ends(node: InPr
     node.fail = lambda op, _: BlixardError(Code.UNAVAILABLE, "away") if op == "define" else None
     await node.apply(image="tiny")
     following = asyncio.get_running_loop().create_task(read(node, follow=True))
-    await node.called("define")
+    await node.wait_called("define")
     await node.apply(state=ABSENT)
     assert await following == b""
 
@@ -221,9 +221,9 @@ def test_a_line_is_found_across_pieces_and_long_lines(tmp_path: Path) -> None:
     log = tmp_path / "log"
     log.write_bytes(b"a" * 65_530 + b"\nlog")
     search = LineSearch(log, "login:", 0)
-    assert search.look() == ""
+    assert search.find_line() == ""
     with log.open("ab") as file:
         file.write(b"in: \xff now\nmore")
-    assert search.look() == "login: \N{REPLACEMENT CHARACTER} now"
+    assert search.find_line() == "login: \N{REPLACEMENT CHARACTER} now"
     log.write_bytes(b"b" * 300_000)
-    assert LineSearch(log, "login:", 0).look() == ""
+    assert LineSearch(log, "login:", 0).find_line() == ""

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from zlib import crc32
 
-from blixard.consensus.core.errors import ConfChangeRefused
+from blixard.consensus.core.errors import ConfChangeRejected
 from blixard.consensus.core.messages import (
     ConfState,
     Entry,
@@ -166,7 +166,7 @@ class Node:
             if entry.kind is not _NORMAL:
                 # What was committed by now was committed by the old configuration.
                 self._watch.commit(node, node._raft.log.committed)
-                with suppress(ConfChangeRefused):
+                with suppress(ConfChangeRejected):
                     self.conf_state = node.apply_conf_change(decode_conf_change(entry.data))
             self.digest = crc32(entry.data, self.digest)
             if proposed:

@@ -23,7 +23,7 @@ from tests.sim.nodes import run as node_run
 from tests.sim.nodes.planted_node import NODE_DEFECTS, NodeDefect
 from tests.sim.planted_core import DEFECTS, Defect
 from tests.sim.planted_moves import MOVE_DEFECTS, MoveDefect
-from tests.support.raft.scenarios import SCENARIOS, difference
+from tests.support.raft.scenarios import SCENARIOS, first_difference
 
 # Simulation gets this many seeds to find a defect that no scenario shows.
 SEEDS = 30
@@ -47,7 +47,7 @@ def judge(defect: Defect, *, by_scenario: bool = True) -> Verdict:
             said = defect.find()
             return Verdict(defect.name, "search" if said else "", said)
         for name in defect.scenarios if by_scenario else ():
-            said = difference(SCENARIOS / f"{name}.txt")
+            said = first_difference(SCENARIOS / f"{name}.txt")
             if said:
                 return Verdict(defect.name, f"scenario {name}", said)
         if defect.simulated:

@@ -90,9 +90,9 @@ _maybe_commit = Raft.maybe_commit
 _ready = RawNode.ready
 _install = Tracker.install
 _become_leader = Raft.become_leader
-_may_raise_term = stepping._may_raise_term
-_vote = election.vote
-_release_early = reading.release_early
+_may_raise_term = stepping._accept_higher_term
+_vote = election.handle_vote_request
+_release_early = reading.start_deferred
 
 
 def _ready_without(
@@ -102,7 +102,7 @@ def _ready_without(
         given = _ready(self)
         if given.hard_state is not None:
             given = msgspec.structs.replace(given, hard_state=change(given.hard_state))
-            self._handed_out = given
+            self._current_ready = given
         return given
 
     return changed
@@ -117,11 +117,11 @@ def _know_by_length(self: RaftLog, index: int, entries: Sequence[Entry]) -> int:
 
 
 def _read_at_once(node: Raft, requester: int, context: bytes) -> None:
-    reading._pass(node, node.log.committed, requester, context)
+    reading._grant_read(node, node.log.committed, requester, context)
 
 
 def _read_before_own_commit(node: Raft, message: Message) -> None:
-    reading._begin(node, message.sender, message.context)
+    reading._start_read(node, message.sender, message.context)
 
 
 def _forget_inherited_changes(self: Raft) -> None:
@@ -131,7 +131,7 @@ def _forget_inherited_changes(self: Raft) -> None:
 
 def _take_old_answers(node: Raft, message: Message) -> None:
     if message.kind is MessageKind.APP_RESP and node.role is Role.LEADER:
-        replication.take_append_answer(node, message)
+        replication.handle_append_response(node, message)
 
 
 def _decrease_always(self: Progress, rejected: int, hint: int) -> bool:
@@ -153,7 +153,7 @@ def _raise_term_for_pre_vote(node: Raft, message: Message) -> bool:
 
 
 def _no_lease(node: Raft, message: Message) -> bool:
-    return _may_raise_term(node, msgspec.structs.replace(message, context=election.HANDED_OVER))
+    return _may_raise_term(node, msgspec.structs.replace(message, context=election.TRANSFER_CONTEXT))
 
 
 def _count_learners(self: Tracker, conf_state: Any, progress: Any) -> None:
@@ -173,13 +173,13 @@ def _commit_beyond_the_message(node: Raft, message: Message) -> None:
     node.election_elapsed, node.leader = 0, message.sender
     log = node.log
     if message.index < log.committed:
-        node.answer(MessageKind.APP_RESP, message.sender, log.committed)
+        node.respond(MessageKind.APP_RESP, message.sender, log.committed)
     elif log.try_append(message.index, message.log_term, message.entries):
         log.commit_to(min(message.commit, log.last_index()))
         last = message.index + len(message.entries)
-        node.answer(MessageKind.APP_RESP, message.sender, last)
+        node.respond(MessageKind.APP_RESP, message.sender, last)
     else:
-        following._refuse(node, message)
+        following._reject_append(node, message)
 
 
 def _answer_whole_log(node: Raft, message: Message) -> None:
@@ -188,12 +188,12 @@ def _answer_whole_log(node: Raft, message: Message) -> None:
     if message.index >= log.committed and not log.try_append(
         message.index, message.log_term, message.entries
     ):
-        following._refuse(node, message)
+        following._reject_append(node, message)
         return
     last = message.index + len(message.entries)
     if message.index >= log.committed:
         log.commit_to(min(message.commit, last))
-    node.answer(MessageKind.APP_RESP, message.sender, log.last_index())
+    node.respond(MessageKind.APP_RESP, message.sender, log.last_index())
 
 
 def _heartbeat_commits_all(node: Raft) -> None:

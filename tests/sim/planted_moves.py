@@ -19,7 +19,7 @@ from blixard.state import apply as rules
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
 from blixard.state.migration import operations
-from blixard.state.migration.operations import Step as Ruled
+from blixard.state.migration.operations import RuleResult as Ruled
 from tests.sim.moves import daemons, people, programs
 from tests.sim.moves.cluster import States
 from tests.sim.moves.daemons import Daemons
@@ -109,7 +109,7 @@ def _resolve_whatever_has_arrived() -> dict[type, Any]:
 
 def _expire_whatever_was_sent() -> dict[type, Any]:
     def take(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> Ruled:
-        return operations.given_up(state, state.operations[body.id], body.reason), body.id
+        return operations.fail_migration(state, state.operations[body.id], body.reason), body.id
 
     return {**COMMANDS, c.ExpireOperation: COMMANDS[c.ExpireOperation]._replace(rule=take)}
 
@@ -124,7 +124,7 @@ def _end_without_leftovers(state: ClusterState, one: OperationRecord) -> Cluster
     return operations.put(state, replace(state.operations[one.id], left_on=UNSET))
 
 
-_why_not_moved, _over = operations.why_not_moved, operations._over
+_why_not_moved, _over = operations.migration_blocker, operations._end_operation
 
 MOVE_DEFECTS = (
     MoveDefect(

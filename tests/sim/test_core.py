@@ -47,7 +47,7 @@ def test_a_failing_seed_fails_again(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_reads_that_never_end_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reading, "_pass", lambda *_: None)
+    monkeypatch.setattr(reading, "_grant_read", lambda *_: None)
     assert "no read has ended" in run(3, 500).violation
 
 

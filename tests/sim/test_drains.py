@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from blixard.model.operation import OperationRecord, StepRecord, StepState
 from blixard.model.record import VmRecord
-from blixard.reconcile.drain import plan as plan_turn
-from blixard.reconcile.drain import steps as plan_steps
+from blixard.reconcile.drain import plan as drain_plan
+from blixard.reconcile.drain import steps as drain_steps
 from blixard.state.cluster import ClusterState
-from blixard.state.migration import drain as plans
+from blixard.state.migration import drain as drain_rules
 from tests.sim.drains.__main__ import drains
 
 
@@ -35,15 +35,15 @@ def test_a_host_that_is_not_empty_is_found() -> None:
     def followed(state: ClusterState, one: OperationRecord, step: StepRecord) -> StepRecord:
         begun = step.state is StepState.RUNNING
         return (
-            replace(step, state=StepState.DONE) if begun else plan_steps.followed(state, one, step)
+            replace(step, state=StepState.DONE) if begun else drain_steps.refresh_step(state, one, step)
         )
 
     def still_there(state: ClusterState, one: OperationRecord) -> list[VmRecord]:
         return []
 
     with (
-        patch.object(plan_turn, "followed", followed),
-        patch.object(plan_turn, "still_there", still_there),
-        patch.object(plans, "still_there", still_there),
+        patch.object(drain_plan, "refresh_step", followed),
+        patch.object(drain_plan, "remaining_vms", still_there),
+        patch.object(drain_rules, "remaining_vms", still_there),
     ):
         assert any("which is empty" in drains(seed).violation for seed in range(1, 40))

@@ -8,7 +8,7 @@ import pytest
 
 from blixard.model.errors import BlixardError
 from blixard.reconcile.drain import deadline_loop
-from blixard.reconcile.migration.source import Departure
+from blixard.reconcile.migration.source import MigrationSource
 from tests.sim.hosts.__main__ import main
 from tests.sim.hosts.run import LOSS_EVERY, run
 
@@ -31,15 +31,15 @@ def test_what_was_wrong_once_holds(seed: int) -> None:
 def test_a_mistake_is_found() -> None:
     """The source takes any error for the end of the guest there."""
 
-    async def gone(self: Departure, error: BlixardError) -> None:
-        await self._gone()
+    async def gone(self: MigrationSource, error: BlixardError) -> None:
+        await self._release_permit()
 
-    with patch.object(Departure, "_failed", gone):
+    with patch.object(MigrationSource, "_handle_failure", gone):
         assert any(run(seed).violation for seed in range(1, 40))
 
 
 def test_a_migration_that_waits_for_ever_for_a_lost_host_is_found() -> None:
-    with patch.object(deadline_loop, "expiry", lambda *arguments: None):
+    with patch.object(deadline_loop, "expiry_command", lambda *arguments: None):
         assert any(" is preparing" in run(seed).violation for seed in range(0, 200, LOSS_EVERY))
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.sim.planted import judge, main
 from tests.sim.planted_core import DEFECTS, Defect
-from tests.support.raft.scenarios import SCENARIOS, difference
+from tests.support.raft.scenarios import SCENARIOS, first_difference
 
 
 @pytest.mark.parametrize("defect", DEFECTS, ids=lambda defect: defect.name)
@@ -21,7 +21,7 @@ def test_a_planted_defect_is_caught(defect: Defect) -> None:
 def test_nothing_stays_planted() -> None:
     for defect in DEFECTS:
         for name in defect.scenarios:
-            assert difference(SCENARIOS / f"{name}.txt") == "", defect.name
+            assert first_difference(SCENARIOS / f"{name}.txt") == "", defect.name
 
 
 def test_simulation_finds_defects_without_a_scenario() -> None:

@@ -50,13 +50,13 @@ from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.state import codec
 from blixard.state.machine import StateMachine
-from blixard.state.migration.drain import to_leave, under_way
+from blixard.state.migration.drain import vms_needing_step, active_batch
 from tests.services.conftest import CONTENT
 from tests.services.test_requests import BODY, REQUESTS, perform, prepare
 from tests.state.test_recorded_history import code_of
-from tests.support.moves import advance, begin, operation
+from tests.support.moves import advance_migration, begin_migration, migration_record
 from tests.support.node import InProcessNode
-from tests.support.vm_backups import with_known_backup
+from tests.support.vm_backups import create_known_backup
 from tests.support.web import file, web_server
 
 
@@ -79,7 +79,7 @@ async def recorded() -> AsyncIterator[tuple[InProcessNode, list[bytes]]]:
         node = InProcessNode(Path(directory))
         await node.start()
         async with web_server(file(BODY)) as server:
-            node.far_url = server.url()
+            node.remote_url = server.url()
             yield node, entries
         await node.stop()
 
@@ -88,7 +88,7 @@ async def carry_out(node: InProcessNode) -> None:
     """Everything, each call in a life of its own where it needs one."""
     await node.upload(CONTENT)
     await prepare(node)
-    await with_known_backup(node, "plain")
+    await create_known_backup(node, "plain")
     for key, (first, second) in REQUESTS.items():
         for request in (first, second):
             # Many refuse each other; a refusal is worth recording as well.
@@ -280,7 +280,7 @@ async def moves(node: InProcessNode) -> None:
     await node.apply("goer", image="tiny", disks=(DiskSpec(volume="goes-too", size_mib=1),))
     await node.until(lambda: node.vm("goer").report.state is VmState.STOPPED)
     await node.propose(c.UncordonNode(node="n5"))
-    await begin(node, "goer", "00000001")
+    await begin_migration(node, "goer", "00000001")
     vm, state = node.vm("goer"), OperationState
     for body in (
         c.DeleteVmSnapshot(uuid=vm.uuid, expect_revision=vm.revision, name="none"),
@@ -291,7 +291,7 @@ async def moves(node: InProcessNode) -> None:
         c.TidyOperation(id="00000001", node="n5"),
     ):
         await node.propose(body)
-    await begin(node, "goer", "00000002")
+    await begin_migration(node, "goer", "00000002")
     for proposer, *steps in (
         ("n1", state.PREPARING, state.TRANSFERRING),
         ("n5", state.PREPARING, state.TRANSFERRING),
@@ -303,13 +303,13 @@ async def moves(node: InProcessNode) -> None:
         ("n5", state.COMPLETING, state.COMPLETED),
         ("n5", state.COMPLETED, state.FAILED),
     ):
-        await advance(node, "00000001", proposer, *steps)
+        await advance_migration(node, "00000001", proposer, *steps)
     assert (node.vm("goer").node, node.vm("goer").epoch) == ("n5", 1)
-    await begin(node, "goer", "00000003", source="n5", target="n1")
+    await begin_migration(node, "goer", "00000003", source="n5", target="n1")
     for seen in (state.TRANSFERRING, state.PREPARING):
         await node.propose(c.ExpireOperation(id="00000003", seen=seen, turn=0, reason="too slow"))
     await node.propose(c.TidyOperation(id="00000003", node="n1"))
-    await begin(node, "goer", "00000004", source="n5", target="n1")
+    await begin_migration(node, "goer", "00000004", source="n5", target="n1")
     for wrong in (True, False):
         await node.propose(c.ReportClock(wrong=wrong), "n5")
     await node.propose(c.CordonNode(node="n5"))
@@ -322,13 +322,13 @@ async def nobody_drained(node: InProcessNode) -> None:
             await node.propose(c.UncordonNode(node=name))
     for one in node.state.operations_sorted():
         if one.part_of is not UNSET and not one.ended:
-            await advance(node, one.id, one.source, one.state, OperationState.CANCELLED)
-    if (plan := under_way(node.state)) is not None:
+            await advance_migration(node, one.id, one.source, one.state, OperationState.CANCELLED)
+    if (plan := active_batch(node.state)) is not None:
         with contextlib.suppress(BlixardError):
             await node.call(
                 "OperationService/CancelOperation", r.CancelOperationRequest(id=plan.id)
             )
-        await node.until(lambda: under_way(node.state) is None)
+        await node.until(lambda: active_batch(node.state) is None)
 
 
 async def full_nodes(node: InProcessNode) -> None:
@@ -412,11 +412,11 @@ async def drains(node: InProcessNode) -> None:
     vm, state = node.vm("stays"), OperationState
     step = StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LEAVE, state=StepState.DONE)
     one = replace(
-        operation("0000000e", "", source="n1", target="", way=MigrationWay.LIVE),
+        migration_record("0000000e", "", source="n1", target="", way=MigrationWay.LIVE),
         kind=OperationKind.DRAIN_NODE,
         plan=PlanRecord(steps=()),
     )
-    others = [guest for guest in to_leave(node.state, "n1") if guest.uuid != vm.uuid]
+    others = [guest for guest in vms_needing_step(node.state, "n1") if guest.uuid != vm.uuid]
     steps = (step, *(replace(step, vm=guest.uuid, name=guest.name) for guest in others))
     new = replace(vm, name="late", uuid="late", report=VmReport())
     for proposer, body in (
@@ -435,7 +435,7 @@ async def drains(node: InProcessNode) -> None:
         ("n1", c.UncordonNode(node="n1")),
     ):
         await node.propose(body, proposer)
-    await node.until(lambda: under_way(node.state) is None)
+    await node.until(lambda: active_batch(node.state) is None)
     await node.apply("stays", state=DesiredState.ABSENT, force=True)
     await node.wait("stays", WaitCondition.ABSENT)
 

@@ -13,7 +13,7 @@ from blixard.model.vm import NicSpec
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.nodes.removal import without
+from blixard.state.nodes.removal import without_node
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses
 from tests.scheduler.test_nics import IMAGE, vm
@@ -76,7 +76,7 @@ def test_the_index_follows_every_change_and_is_the_same_from_a_snapshot() -> Non
     spec = replace(state.vms["u-one"].spec, nics=(on_nat(A, Z),))
     changed = run(state, c.ChangeVm(uuid="u-one", expect_revision=1, spec=spec))
     assert dict(changed.addresses) == {Z: ("u-one",), Y: ("u-two",)}
-    assert dict(without(changed, "n2").addresses) == {Z: ("u-one",)}
+    assert dict(without_node(changed, "n2").addresses) == {Z: ("u-one",)}
     gone = run(changed, c.DeleteVm(uuid="u-one", stop_force=True, stop_timeout_seconds=0))
     assert dict(run(gone, c.RemoveVm(uuid="u-one")).addresses) == {Y: ("u-two",)}
 
@@ -142,13 +142,13 @@ def test_guests_of_two_nodes_keep_the_one_address_that_both_had_leased() -> None
 def test_who_moves_gives_up_what_cannot_be_there() -> None:
     state = run(BASE, c.CreateVm(vm=vm("one", on_nat(A, X), on_nat(B, Y), NicSpec(mac=C))))
     one = state.vms["u-one"]
-    assert addresses.arrived(state, at("n2", one)).spec == one.spec
-    there = addresses.arrived(state, at("far", one))
+    assert addresses.drop_unusable_addresses(state, at("n2", one)).spec == one.spec
+    there = addresses.drop_unusable_addresses(state, at("far", one))
     assert [nic.address for nic in there.spec.nics] == ["", "", UNSET]
     assert dict(vm_table.put(state, there).addresses) == {}
     state = run(state, c.CreateVm(vm=at("n2", vm("two", on_nat("52:54:00:00:00:09")))))
     two = c.GiveAddresses(uuid="u-two", expect_revision=1, addresses={"52:54:00:00:00:09": X})
     state = run(state, two, proposer="n2")
-    there = addresses.arrived(state, at("n2", one))
+    there = addresses.drop_unusable_addresses(state, at("n2", one))
     assert [nic.address for nic in there.spec.nics] == ["", Y, UNSET]
     assert dict(vm_table.put(state, there).addresses) == {X: ("u-two",), Y: ("u-one",)}

@@ -28,7 +28,7 @@ from blixard.state import codec
 from blixard.state.apply import UnknownLevel, apply
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
-from blixard.state.results import FORGOTTEN_FROM_LEVEL, FUTURE_SLACK_MS, taken_from_ms
+from blixard.state.results import REFUSE_EVICTED_FROM_LEVEL, FUTURE_SLACK_MS, earliest_accepted_ms
 from blixard.state.tables import vms as vm_table
 
 SHA = "ab" * 32
@@ -349,20 +349,20 @@ def test_how_far_results_were_forgotten_is_remembered_from_level_2_on(base: Clus
     day = 86_400_000
     old = after(base, 10, "r1", level=1)
     assert old.evicted_ms is msgspec.UNSET
-    assert taken_from_ms(old, 0) == 10 - WINDOW_MS
+    assert earliest_accepted_ms(old, 0) == 10 - WINDOW_MS
     new = after(after(base, 10, "r1"), 20, "r2")
-    assert (new.evicted_ms, taken_from_ms(new, 0)) == (0, 0), "nothing was forgotten"
+    assert (new.evicted_ms, earliest_accepted_ms(new, 0)) == (0, 0), "nothing was forgotten"
     # A clock that ran ahead: what was forgotten is as old as it is, not as old as the clock says.
     ahead = after(new, day, "r3")
     assert (set(ahead.results), ahead.clock_ms, ahead.evicted_ms) == ({"r3"}, day, 20)
-    assert taken_from_ms(ahead, 0) == 20 + FUTURE_SLACK_MS + 1
+    assert earliest_accepted_ms(ahead, 0) == 20 + FUTURE_SLACK_MS + 1
     back = after(ahead, 30, "r4")
     assert (set(back.results), back.evicted_ms) == ({"r3", "r4"}, 20)
     assert codec.decode(codec.encode(back)).evicted_ms == 20
     # What an older level has forgotten is not known: it was older than its window.
     upgraded = after(after(old, day, "r5", level=1), day, "r6")
     assert upgraded.evicted_ms == day - WINDOW_MS - FUTURE_SLACK_MS
-    assert taken_from_ms(upgraded, 0) == day - WINDOW_MS + 1
+    assert earliest_accepted_ms(upgraded, 0) == day - WINDOW_MS + 1
 
 
 def test_a_request_is_not_carried_out_again_when_its_result_is_forgotten(
@@ -371,7 +371,7 @@ def test_a_request_is_not_carried_out_again_when_its_result_is_forgotten(
     def at(at_ms: int, body: c.Body, request_id: str) -> c.Command:
         return replace(
             command(body, at_ms=at_ms, request_id=request_id, digest="d"),
-            level=FORGOTTEN_FROM_LEVEL,
+            level=REFUSE_EVICTED_FROM_LEVEL,
         )
 
     day, drop = 86_400_000, c.DropImage(name="x", version="1")
@@ -470,7 +470,7 @@ def test_replay_and_snapshots_agree(history: list[tuple[c.Body, str, int]], cut:
         if index == cut:
             restored.restore(restored.decode(b"".join(straight.snapshot())), index)
     assert codec.digest(straight.state) == codec.digest(restored.state)
-    assert straight.state == vm_table.filled(straight.state, straight.state.vms.values())
+    assert straight.state == vm_table.with_all_vms(straight.state, straight.state.vms.values())
     assert {vm.uuid for vm in straight.state.vms_on("n1")} == set(straight.state.vms)
 
 

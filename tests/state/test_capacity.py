@@ -131,14 +131,14 @@ def move(state: ClusterState, name: str, way: MigrationWay = MigrationWay.LIVE) 
 
 def memory(state: ClusterState) -> tuple[int, int]:
     """What is taken on n1 and n2, without what QEMU takes for the one guest of these tests."""
-    taken = (capacity.load(state, name).memory_mib for name in ("n1", "n2"))
+    taken = (capacity.node_capacity(state, name).memory_mib for name in ("n1", "n2"))
     one, two = (max(0, mib - QEMU_MIB) for mib in taken)
     return one, two
 
 
 def test_a_guest_counts_while_it_is_on() -> None:
     state = told(empty(), c.CreateVm(vm=vm("a")))
-    assert capacity.load(state, "n1") == NodeLoad(
+    assert capacity.node_capacity(state, "n1") == NodeLoad(
         memory_mib=256 + QEMU_MIB, most_memory_mib=ROOM, vcpus=1, most_vcpus=16
     )
     state = seen(state, "a")
@@ -147,7 +147,7 @@ def test_a_guest_counts_while_it_is_on() -> None:
     assert memory(state) == (256, 0), "it is still on"
     state = seen(state, "a", VmState.STOPPED)
     assert memory(state) == (0, 0)
-    assert state.loads["n1"].off_mib == 256 + QEMU_MIB
+    assert state.loads["n1"].stopped_mib == 256 + QEMU_MIB
     state = told(state, order(state, "a", Power.RUNNING))
     assert memory(state) == (256, 0), "it is about to be"
     state = seen(state, "a")
@@ -186,7 +186,7 @@ def test_who_returns_first_has_the_room() -> None:
     for name in "ab":
         state = seen(told(state, c.CreateVm(vm=vm(name, 600, on="n2", home="n1"))), name)
     state = told(state, c.SetPlacementRules(rules=PlacementRules()))
-    assert capacity.load(state, "n1").memory_mib == 2 * (600 + QEMU_MIB + 1)
+    assert capacity.node_capacity(state, "n1").memory_mib == 2 * (600 + QEMU_MIB + 1)
     refused(state, c.CreateVm(vm=vm("c", 64)))
     state = told(state, move(state, "a"))
     assert "697 are taken, VM b needs 697" in refused(state, move(state, "b")).message
@@ -248,7 +248,7 @@ def test_a_guest_that_is_on_is_never_refused_its_start() -> None:
 
 def test_without_a_limit_nothing_is_refused() -> None:
     state = told(empty(enforced=False), c.CreateVm(vm=vm("a", 1500)))
-    assert capacity.why_no_room(state, "n1", state.vms["a"]).endswith("VM a needs 1598")
+    assert capacity.capacity_blocker(state, "n1", state.vms["a"]).endswith("VM a needs 1598")
     strict = empty()
     _, outcome = say(strict, c.CreateVm(vm=vm("a", 1500)), level=c.PLACEMENT_LEVEL - 1)
     assert outcome.code is None, "the rules of older commands do not change"
@@ -313,7 +313,7 @@ def test_an_upgrade_makes_room_for_all_that_there_is(memory_mib: int) -> None:
     state = told(state, c.SetPlacementRules(rules=replace(rules, enforced=True)))
     for name in "bcd":
         state = told(seen(state, name, VmState.STOPPED), order(state, name, Power.RUNNING))
-    load = capacity.load(state, "n1")
+    load = capacity.node_capacity(state, "n1")
     assert load.vcpus == load.most_vcpus == 24
     assert 0 <= load.most_memory_mib - load.memory_mib < 2
     refused(state, c.CreateVm(vm=vm("e", 64)))
@@ -328,4 +328,4 @@ def test_an_upgrade_makes_room_for_all_that_there_is(memory_mib: int) -> None:
 
 def test_an_empty_cluster_that_is_upgraded_keeps_the_usual_rules() -> None:
     state = replace(empty(), level=c.PLACEMENT_LEVEL - 1)
-    assert capacity.fitting(state) == PlacementRules(enforced=False)
+    assert capacity.initial_rules(state) == PlacementRules(enforced=False)

@@ -13,7 +13,7 @@ from blixard.model.record import ImageRecord, Outcome
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.results import FUTURE_SLACK_MS, taken_from_ms
+from blixard.state.results import FUTURE_SLACK_MS, earliest_accepted_ms
 
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
 KEPT_MS = HOUR + FUTURE_SLACK_MS
@@ -67,7 +67,7 @@ def test_a_clock_that_is_ahead_for_hours_takes_nothing_with_it() -> None:
         wrong = log.ask(NOW + DAY + minutes * MINUTE, age_ms=minutes * MINUTE)
         assert log.take(wrong).code is Code.NOT_FOUND
     now = NOW + 6 * HOUR
-    assert taken_from_ms(log.state, now) <= now
+    assert earliest_accepted_ms(log.state, now) <= now
     assert log.take(log.ask(now, age_ms=6 * HOUR)).code is Code.NOT_FOUND
     assert log.state.clock_ms == now, "the state's clock is right again"
 

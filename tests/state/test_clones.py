@@ -14,7 +14,7 @@ from blixard.model.vm import Power, VmSpec, VmState
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.vm.clones import why_not_cloned
+from blixard.state.vm.clones import disk_in_use_blocker
 
 SHA = "ab" * 32
 OFF = VmReport(state=VmState.STOPPED)
@@ -171,7 +171,7 @@ def test_the_disk_of_a_saved_guest_is_neither_cloned_nor_kept_in_a_snapshot(
     state: ClusterState,
 ) -> None:
     saved = told(state, c.ReportVm(uuid="u-a", report=replace(OFF, saved=True)))
-    assert "start it" in why_not_cloned(saved.vms["u-a"])
+    assert "start it" in disk_in_use_blocker(saved.vms["u-a"])
     assert refused(saved, c.CreateVm(vm=clone())) == (Code.CONFLICT, "clone_of")
     revision = saved.vms["u-a"].revision
     body = c.CreateVmSnapshot(uuid="u-a", expect_revision=revision, name="s")

@@ -25,11 +25,11 @@ def state() -> ClusterState:
     return machine.state
 
 
-@pytest.mark.parametrize("count", [0, 1, 15, 16, 2 * codec.PIECE_RECORDS + 1, 1 << 16])
+@pytest.mark.parametrize("count", [0, 1, 15, 16, 2 * codec.RECORDS_PER_PART + 1, 1 << 16])
 def test_pieces_amount_to_the_whole(state: ClusterState, count: int) -> None:
     some = next(iter(state.vms.values()))
     vms = {f"{number:08}": replace(some, uuid=f"{number:08}") for number in range(count)}
-    pieces = list(codec.pieces(replace(state, vms=HashTrieMap(vms))))
+    pieces = list(codec.encode_parts(replace(state, vms=HashTrieMap(vms))))
     whole = b"".join(pieces)
     # What msgpack reads and writes again is written in the shortest form.
     assert msgspec.msgpack.encode(msgspec.msgpack.decode(whole)) == whole

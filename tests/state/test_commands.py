@@ -7,7 +7,7 @@ import typing
 from blixard.model import command as c
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
-from blixard.state.feature_levels import why_not_yet
+from blixard.state.feature_levels import level_blocker
 
 
 def test_each_command_has_its_row() -> None:
@@ -16,15 +16,15 @@ def test_each_command_has_its_row() -> None:
 
 def test_what_is_said_of_a_command_is_in_it() -> None:
     for body, row in COMMANDS.items():
-        if isinstance(row.about, str) and "{" in row.about:
-            first = row.about.partition("{0.")[2].partition("}")[0].partition(".")[0]
+        if isinstance(row.audit_resource, str) and "{" in row.audit_resource:
+            first = row.audit_resource.partition("{0.")[2].partition("}")[0].partition(".")[0]
             assert first in body.__struct_fields__, body
 
 
 def test_what_older_members_lack_is_said() -> None:
     old = ClusterState(level=c.MEMBERS_LEVEL)
-    assert why_not_yet(old, COMMANDS[c.PutQuota].level) == (
+    assert level_blocker(old, COMMANDS[c.PutQuota].level) == (
         "not all members know of tenants, quotas and policies: install this version on each of "
         "them first"
     )
-    assert not why_not_yet(old, COMMANDS[c.CreateVm].level)
+    assert not level_blocker(old, COMMANDS[c.CreateVm].level)

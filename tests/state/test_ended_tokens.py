@@ -9,7 +9,7 @@ from blixard.model import command as c
 from blixard.model.cluster import Role
 from blixard.model.member import EnrolmentRecord, MemberRole
 from blixard.model.record import TokenRecord
-from blixard.state.access.tokens import ENDED_KEPT_MS
+from blixard.state.access.tokens import ENDED_RETENTION_MS
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 
@@ -62,31 +62,31 @@ def enrolment(name: str, expires_at_ms: int) -> c.CreateEnrolment:
 )
 def test_api_tokens_go_a_while_after_they_ended(after_ms: int, level: int, left: set[str]) -> None:
     """One expires at 10, and one that would be good for much longer is revoked at 20."""
-    made = (token("good"), token("expired", 10), token("revoked", 9 * ENDED_KEPT_MS))
+    made = (token("good"), token("expired", 10), token("revoked", 9 * ENDED_RETENTION_MS))
     state = run(run(ClusterState(), 1, *made), 20, c.RevokeToken(id="revoked"))
-    state = run(state, after_ms + ENDED_KEPT_MS, token("new"), level=level)
+    state = run(state, after_ms + ENDED_RETENTION_MS, token("new"), level=level)
     assert set(state.tokens) == left | {"new"}
 
 
 def test_of_a_token_that_an_older_level_revoked_the_time_runs_from_when_it_is_seen() -> None:
     state = run(ClusterState(), 1, token("old"), c.RevokeToken(id="old"), level=LEVEL - 1)
     assert state.tokens["old"].expires_at_ms == 0
-    state = run(state, 5 * ENDED_KEPT_MS, token("b"))
-    assert set(run(state, 6 * ENDED_KEPT_MS - 1, token("c")).tokens) == {"old", "b", "c"}
-    assert set(run(state, 6 * ENDED_KEPT_MS, token("c")).tokens) == {"b", "c"}
+    state = run(state, 5 * ENDED_RETENTION_MS, token("b"))
+    assert set(run(state, 6 * ENDED_RETENTION_MS - 1, token("c")).tokens) == {"old", "b", "c"}
+    assert set(run(state, 6 * ENDED_RETENTION_MS, token("c")).tokens) == {"b", "c"}
 
 
 def test_a_clock_that_once_ran_ahead_takes_no_good_token() -> None:
-    state = run(ClusterState(), 9 * ENDED_KEPT_MS, token("a"))
+    state = run(ClusterState(), 9 * ENDED_RETENTION_MS, token("a"))
     state = run(state, 5, token("brief", 1000), enrolment("brief", 1000))
     state = run(state, 6, token("b"), enrolment("b", 1000))
-    assert state.clock_ms == 9 * ENDED_KEPT_MS
+    assert state.clock_ms == 9 * ENDED_RETENTION_MS
     assert (set(state.tokens), set(state.enrolments)) == ({"a", "brief", "b"}, {"brief", "b"})
 
 
 def test_enrolment_tokens_go_a_while_after_they_expired() -> None:
     state = run(ClusterState(), 1, enrolment("a", 10), enrolment("b", 11))
-    new, at_ms = enrolment("new", 9 * ENDED_KEPT_MS), 10 + ENDED_KEPT_MS
+    new, at_ms = enrolment("new", 9 * ENDED_RETENTION_MS), 10 + ENDED_RETENTION_MS
     assert set(run(state, at_ms - 1, new).enrolments) == {"a", "b", "new"}
     assert set(run(state, at_ms, new).enrolments) == {"b", "new"}
     assert set(run(state, at_ms, new, level=LEVEL - 1).enrolments) == {"a", "b", "new"}

@@ -13,7 +13,7 @@ from blixard.model.snapshot import SnapshotRecord
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.backup import restores
-from blixard.services.authz.actions import actions
+from blixard.services.authz.actions import command_actions
 from blixard.services.backup.fencing import Fence
 from blixard.state.cluster import ClusterState
 from tests.state.test_operations import TO_TARGET, VM, S, begin, led, refused, step, told
@@ -64,7 +64,7 @@ def test_the_old_node_loses_the_permit_and_keeps_its_disks(state: ClusterState) 
 
 
 def test_policies_judge_it_as_a_failover_on_both_nodes(state: ClusterState) -> None:
-    judged = actions(state, restore(state), "VmService/RestoreVm")
+    judged = command_actions(state, restore(state), "VmService/RestoreVm")
     nodes = {action.resource.node for action in judged if action.method == "VmService/RecoverVm"}
     assert nodes == {"n1", "n3"}
 
@@ -93,14 +93,14 @@ def test_a_disc_that_only_the_dead_host_has_is_left_out(state: ClusterState) -> 
     disc = replace(state.images["tiny:1"], name="disc", sha256="cd" * 32, holders=("n1",))
     state = replace(state, images=state.images.insert(disc.key, disc))
     vm = state.vms[VM]
-    fit = restores.fitted(
+    fit = restores.adapt_spec(
         state,
         replace(vm.spec, cdrom=disc.key),
         vm.name,
-        old=vm,
-        same=True,
+        replaced_vm=vm,
+        keep_identity=True,
         discs={"cdrom": disc.sha256},
-        taken=frozenset(state.volumes),
+        used_volume_names=frozenset(state.volumes),
         lost_node="n1",
     )
     assert (fit.spec.cdrom, fit.spec.disks) == ("", vm.spec.disks)

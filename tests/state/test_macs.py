@@ -21,9 +21,9 @@ nics = st.lists(st.sampled_from([A, B]), unique=True).map(
 @given(st.lists(st.tuples(st.sampled_from("123"), nics)))
 def test_it_holds_what_the_vms_have_whatever_the_order(history: list[tuple[str, tuple]]) -> None:
     have: dict[str, tuple[NicSpec, ...]] = {}
-    index: macs.Macs = HashTrieMap()
+    index: macs.MacIndex = HashTrieMap()
     for uuid, new in history:
-        index = macs.moved(index, uuid, have.get(uuid, ()), new)
+        index = macs.update_index(index, uuid, have.get(uuid, ()), new)
         have[uuid] = new
     expected = {
         mac: tuple(sorted(uuid for uuid, own in have.items() if NicSpec(mac=mac) in own))
@@ -33,10 +33,10 @@ def test_it_holds_what_the_vms_have_whatever_the_order(history: list[tuple[str, 
 
 
 def test_an_address_given_away_meanwhile_is_a_conflict() -> None:
-    index = macs.moved(HashTrieMap(), "u1", (), (NicSpec(mac=A),))
-    macs.check(index, "u1", (), (NicSpec(mac=A), NicSpec(mac=B)))
-    macs.check(index, "u2", (NicSpec(mac=A),), (NicSpec(mac=A),))  # an old log's: not judged again
+    index = macs.update_index(HashTrieMap(), "u1", (), (NicSpec(mac=A),))
+    macs.check_unique(index, "u1", (), (NicSpec(mac=A), NicSpec(mac=B)))
+    macs.check_unique(index, "u2", (NicSpec(mac=A),), (NicSpec(mac=A),))  # an old log's: not judged again
     with pytest.raises(Refused) as caught:
-        macs.check(index, "u2", (), (NicSpec(mac=A),))
+        macs.check_unique(index, "u2", (), (NicSpec(mac=A),))
     assert (caught.value.outcome.code, caught.value.outcome.field) == (Code.CONFLICT, "spec.nics")
     assert A in caught.value.outcome.message

@@ -333,8 +333,8 @@ def test_the_oldest_that_are_over_are_forgotten(
     idle: ClusterState, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """But for those that have left something somewhere."""
-    assert operation_table.KEPT == 1000
-    monkeypatch.setattr(operation_table, "KEPT", 3)
+    assert operation_table.FINISHED_RETAINED == 1000
+    monkeypatch.setattr(operation_table, "FINISHED_RETAINED", 3)
     state = told(idle, begin(idle, id="o0", target="n3"))
     state = led(state, ("n1", S.CANCELLED))
     for number in range(1, 7):

@@ -199,13 +199,13 @@ def test_no_node_speaks_of_it_as_of_a_move(draining: ClusterState) -> None:
 def test_a_move_is_remembered_until_its_plan_knows_the_end(
     draining: ClusterState, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(operation_table, "KEPT", 1)
+    monkeypatch.setattr(operation_table, "FINISHED_RETAINED", 1)
     state = told(draining, moved(draining, "a"))
     over = replace(state.operations["m-a"], state=_S.COMPLETED)
     state = operation_table.put(state, over)
     for number in range(3):
         old = replace(over, id=f"old-{number}", part_of=UNSET)
-        state = operation_table.with_new(state, old)
+        state = operation_table.add(state, old)
     assert "m-a" in state.operations
     assert sum(one.ended for one in state.operations.values()) < 4
 

@@ -16,7 +16,7 @@ from blixard.model.vm import Power
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import selects
+from blixard.state.images.replicas import matching_selector
 from tests.state.test_apply import SHA, WINDOW_MS, image, vm
 
 NODES = ("n1", "n2", "n3")
@@ -169,6 +169,6 @@ def test_starts_are_forgotten_with_the_last_image_of_the_name(spread: ClusterSta
 
 def test_nodes_are_named_by_name_by_label_or_all() -> None:
     node = NodeRecord(name="n1", labels={"zone": "a"})
-    assert selects(("n2", "zone=a"), node) == "zone=a"
-    assert selects(("*",), node) == "*"
-    assert selects(("n2", "zone=b", "rack="), node) == ""
+    assert matching_selector(("n2", "zone=a"), node) == "zone=a"
+    assert matching_selector(("*",), node) == "*"
+    assert matching_selector(("n2", "zone=b", "rack="), node) == ""

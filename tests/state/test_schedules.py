@@ -22,5 +22,5 @@ def test_a_schedule_outlives_a_vm_that_was_removed_with_its_node(
 ) -> None:
     state = told(cluster(record("a", node="n2")), PutSchedule(spec=SPEC))
     run = BeginRun(schedule="nightly", uuid="a", number=1, expect_revision=1)
-    state = removal.without(told(state, run, proposer="n2"), "n2")
+    state = removal.without_node(told(state, run, proposer="n2"), "n2")
     assert not told(state, change).runs

@@ -20,8 +20,8 @@ from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.model.vm import DiskSpec, NicSpec, Power, VmSpec, VmState
 from blixard.model.vm_recovery import OldDiskState
 from blixard.model.volume import VolumeRecord
-from blixard.scheduler.replication.failover import Planned, plan_recovery
-from blixard.services.authz.actions import actions
+from blixard.scheduler.replication.failover import FailoverPlan, plan_failover
+from blixard.services.authz.actions import command_actions
 from blixard.state import codec
 from blixard.state.audit import describe
 from blixard.state.cluster import ClusterState
@@ -99,9 +99,9 @@ def state() -> ClusterState:
     )
 
 
-def planned(state: ClusterState, **more: Any) -> Planned:
+def planned(state: ClusterState, **more: Any) -> FailoverPlan:
     wish = {"node": "", "host_is_off": True, "force": False} | more
-    return plan_recovery(state, state.vms[VM], **wish)
+    return plan_failover(state, state.vms[VM], **wish)
 
 
 def why_not(state: ClusterState, **more: Any) -> str:
@@ -125,7 +125,7 @@ def with_node(state: ClusterState, name: str, **fields: Any) -> ClusterState:
 
 def test_the_permit_and_the_volumes_in_the_copy_go_in_one_step(state: ClusterState) -> None:
     state = with_vm(state, snapshots=(SnapshotRecord(name="before"),))
-    assert planned(state).told.notes == (
+    assert planned(state).summary.notes == (
         "volume late is not in the copy: it is detached, and stays on n1",
         "snapshots are not in a copy: the VM no longer has before",
     )
@@ -176,8 +176,8 @@ def test_nothing_changes_the_disks_until_the_copy_is_in_place(state: ClusterStat
 
 def test_which_copy_is_taken(state: ClusterState) -> None:
     assert planned(state).body.node == "n3"
-    assert planned(state, node="n2").told.notes[0] == "a newer copy is on n3"
-    away = planned(told(state, c.NoteSilence(node="n3", silent=True))).told
+    assert planned(state, node="n2").summary.notes[0] == "a newer copy is on n3"
+    away = planned(told(state, c.NoteSilence(node="n3", silent=True))).summary
     assert (away.target, away.copy_at_ms) == ("n2", 1000)
     assert away.notes[0] == "a newer copy is on n3, which does not answer"
     cordoned = why_not(told(state, c.CordonNode(node="n3")))
@@ -189,12 +189,12 @@ def test_which_copy_is_taken(state: ClusterState) -> None:
 
 
 def test_the_copy_of_a_vm_that_has_been_off_since_lacks_nothing(state: ClusterState) -> None:
-    assert not planned(state).told.off_since
+    assert not planned(state).summary.off_since
     off = with_vm(state, report=VmReport(state=VmState.STOPPED, power_generation=1))
-    assert not planned(off).told.off_since
+    assert not planned(off).summary.off_since
     current = with_vm(off, standbys=(replace(NEWER, at_rest=off.vms[VM].rest),))
-    assert planned(current, host_is_off=False).told.off_since
-    unseen = planned(current).told
+    assert planned(current, host_is_off=False).summary.off_since
+    unseen = planned(current).summary
     assert not unseen.off_since, "a host that is cut off can start the VM without the cluster"
     assert "vm start --alone" in unseen.notes[-1]
 
@@ -216,15 +216,15 @@ def test_only_a_stopped_vm_stays_stopped(
     state = with_vm(state, report=report, power_generation=orders)
     plan = planned(state)
     assert recovered(state).vms[VM].power is power
-    assert plan.told.starts is (power is Power.RUNNING)
-    judged = {action.method for action in actions(state, plan.body, "VmService/RecoverVm")}
-    assert ("VmService/StartVm" in judged) is plan.told.starts
+    assert plan.summary.starts is (power is Power.RUNNING)
+    judged = {action.method for action in command_actions(state, plan.body, "VmService/RecoverVm")}
+    assert ("VmService/StartVm" in judged) is plan.summary.starts
 
 
 def test_a_cluster_with_older_nodes_gets_a_command_that_they_can_read(state: ClusterState) -> None:
     off = with_vm(state, report=VmReport(state=VmState.STOPPED, power_generation=1))
     older = replace(off, level=c.INTEGRITY_LEVEL - 1)
-    assert (planned(older).body.stays_off, planned(older).told.starts) == (UNSET, True)
+    assert (planned(older).body.stays_off, planned(older).summary.starts) == (UNSET, True)
     cordoned = replace(told(state, c.CordonNode(node="n3")), level=older.level)
     assert "blixard node uncordon n3" in why_not(cordoned, force=True)
 
@@ -254,7 +254,7 @@ def test_force_overrides_the_placement(state: ClusterState) -> None:
     labelled = replace(state.vms[VM].spec, placement=PlacementSpec(node_labels={"disk": "fast"}))
     state = with_vm(state, spec=labelled)
     assert "; force overrides that" in why_not(state)
-    assert planned(state, force=True).told.notes[-1].startswith("overridden: ")
+    assert planned(state, force=True).summary.notes[-1].startswith("overridden: ")
 
 
 def test_what_the_new_node_cannot_give_is_left_out(state: ClusterState) -> None:
@@ -263,7 +263,7 @@ def test_what_the_new_node_cannot_give_is_left_out(state: ClusterState) -> None:
     spec = replace(state.vms[VM].spec, cdrom=disc.key)
     state = with_vm(state, spec=spec, cdrom_sha256=disc.sha256)
     state = with_node(state, "n3", nat_subnet="10.9.0.0/24")
-    notes = " ".join(planned(state).told.notes)
+    notes = " ".join(planned(state).summary.notes)
     assert "disc:1" in notes
     assert "10.0.0.7" in notes
     vm = recovered(state).vms[VM]
@@ -304,8 +304,8 @@ def test_an_old_disk_stays_until_its_node_has_removed_it(state: ClusterState) ->
     assert refused(state, kept, "n2").code is Code.PERMISSION_DENIED
     state = told(state, kept, back, c.DeleteOldDisk(id=key))
     assert old_disks.state_of(state, state.old_disks[key]) is OldDiskState.DELETING
-    assert not Scope(["acme"]).of(state).old_disks
-    assert Scope(["default"]).of(state).old_disks == state.old_disks
+    assert not Scope(["acme"]).view(state).old_disks
+    assert Scope(["default"]).view(state).old_disks == state.old_disks
     assert not told(state, c.ReportOldDisk(id=key)).old_disks
 
 
@@ -319,7 +319,7 @@ def test_a_removal_keeps_vms_with_a_copy_and_says_so_before(state: ClusterState)
     assert (vm.node, vm.power, vm.recovering) == ("n3", Power.STOPPED, True)
     assert list(after.volumes) == ["data"]
     (old,) = after.old_disks.values()
-    assert (old_disks.state_of(after, old), old_disks.counted(after)) == (OldDiskState.REMOVED, [])
+    assert (old_disks.state_of(after, old), old_disks.disks_using_space(after)) == (OldDiskState.REMOVED, [])
     assert not told(after, c.DeleteOldDisk(id=old.id), proposer="n2").old_disks
     again = told(after, c.RemoveMember(name="n3", id=0, data_lost=True), proposer="n2")
     assert (again.vms[VM].node, again.vms[VM].kept_standbys) == ("n2", (OLDER,))
@@ -333,7 +333,7 @@ def test_the_audit_log_and_the_policies_hear_of_both_nodes(state: ClusterState) 
     assert (event.resource, event.tenant) == ("vm/web1", "default")
     assert event.fields == ("from=n1", "to=n3", "host_is_off=n1", "copy_of=1970-01-01T00:00:02Z")
     judged = {
-        (one.method, one.resource.node) for one in actions(state, body, "VmService/RecoverVm")
+        (one.method, one.resource.node) for one in command_actions(state, body, "VmService/RecoverVm")
     }
     assert judged == {
         ("VmService/RecoverVm", "n1"),

@@ -87,5 +87,5 @@ def test_indexes_are_as_if_made_anew(writes: list[VmRecord | str]) -> None:
             state = vm_table.put(state, one)
         elif one in state.vms:
             state = vm_table.remove(state, state.vms[one])
-        assert state == vm_table.filled(state, state.vms.values())
+        assert state == vm_table.with_all_vms(state, state.vms.values())
     assert codec.decode(codec.encode(state)) == state

@@ -9,7 +9,7 @@ import tarfile
 Member = tuple[str, bytes] | tarfile.TarInfo
 
 
-def packed(*members: Member, format_: int = tarfile.GNU_FORMAT) -> bytes:
+def pack_tar(*members: Member, format_: int = tarfile.GNU_FORMAT) -> bytes:
     target = io.BytesIO()
     with tarfile.open(fileobj=target, mode="w", format=format_) as archive:
         for member in members:
@@ -22,15 +22,15 @@ def packed(*members: Member, format_: int = tarfile.GNU_FORMAT) -> bytes:
     return target.getvalue()
 
 
-def summed(manifest: bytes, disk: bytes, name: str = "disk.raw") -> bytes:
+def checksum_file(manifest: bytes, disk: bytes, name: str = "disk.raw") -> bytes:
     lines = ((manifest, "vm.json"), (disk, name))
     return "".join(f"{hashlib.sha256(d).hexdigest()}  {n}\n" for d, n in lines).encode()
 
 
-def whole(manifest: bytes, disk: bytes, name: str = "disk.raw") -> bytes:
+def valid_archive(manifest: bytes, disk: bytes, name: str = "disk.raw") -> bytes:
     """Return an archive with correct checksums for arbitrary content."""
-    sums = summed(manifest, disk, name)
-    return packed(("SHA256SUMS", sums), ("vm.json", manifest), (name, disk))
+    sums = checksum_file(manifest, disk, name)
+    return pack_tar(("SHA256SUMS", sums), ("vm.json", manifest), (name, disk))
 
 
 MANIFEST = b'{"kind": "blixard-vm", "version": 1, "spec": {"name": "archived"}}'

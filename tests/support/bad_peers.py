@@ -10,21 +10,21 @@ from pathlib import Path
 
 from blixard.dataplane.channel.identity import Peer
 from blixard.dataplane.channel.link import SocketLink
-from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.dataplane.channel.ports import Link, LinkBrokenError
 from blixard.images.blobs.serving import open_stored
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.engine import Swarm
-from blixard.images.swarm.pieces import Pieces
+from blixard.images.swarm.pieces import PieceLayout
 from blixard.model.transfer import Carrier
 
-Bend = Callable[[Link, str], None]
+ServeFunction = Callable[[Link, str], None]
 """A function that serves an image over a link, with custom behavior."""
 
 
 class BadPeer:
-    """A peer that a `tests.support.movers.Host` can use in place of another Host."""
+    """A peer that a `tests.support.movers.MoverHost` can use in place of another Host."""
 
-    def __init__(self, name: str, serve: Bend) -> None:
+    def __init__(self, name: str, serve: ServeFunction) -> None:
         self.peer = Peer(name=name, uri=f"urn:{name}", host=name)
         self.hides_port = False
         self._serve = serve
@@ -34,7 +34,7 @@ class BadPeer:
         return self
 
     @property
-    def keeper(self) -> BadPeer:
+    def supervisor(self) -> BadPeer:
         return self
 
     async def admit(self, peer: Peer, sha256: str) -> tuple[int, bytes]:
@@ -49,38 +49,38 @@ class BadPeer:
         threading.Thread(target=self._serve, args=(link, sha256), daemon=True).start()
 
 
-class Bent:
+class TamperingLink:
     """A serving link that passes each outgoing piece through a hook.
 
-    :param at_piece: receives the piece's sequence number (from 1) and bytes, and returns the bytes
+    :param on_piece: receives the piece's sequence number (from 1) and bytes, and returns the bytes
         to send.
     """
 
-    def __init__(self, link: Link, at_piece: Callable[[int, bytearray], bytes]) -> None:
+    def __init__(self, link: Link, on_piece: Callable[[int, bytearray], bytes]) -> None:
         self.peer = link.peer
         self.carrier = link.carrier
-        self.receive = link.receive
-        self.taken = link.taken
+        self.receive_snapshot = link.receive_snapshot
+        self.send_stats = link.send_stats
         self.close = link.close
         self._link = link
-        self._at_piece = at_piece
-        self._given = 0
+        self._on_piece = on_piece
+        self._pieces_sent = 0
 
     def send(self, header: bytes, body: bytes | bytearray | memoryview = b"") -> None:
         """Send a frame, with the hook applied if the frame carries a piece."""
-        if isinstance(m.from_serving(header), m.Give):
-            self._given += 1
-            body = self._at_piece(self._given, bytearray(body))
+        if isinstance(m.decode_from_server(header), m.PieceData):
+            self._pieces_sent += 1
+            body = self._on_piece(self._pieces_sent, bytearray(body))
         self._link.send(header, body)
 
 
-def bent(root: Path, at_piece: Callable[[int, bytearray], bytes]) -> Bend:
-    """Return a function that serves from a store through `at_piece`; see `Bent`."""
-    swarm = Swarm(root, "bad", _no_dial)
-    return lambda link, sha256: swarm.serve(Bent(link, at_piece), sha256)
+def serve_with_hook(root: Path, on_piece: Callable[[int, bytearray], bytes]) -> ServeFunction:
+    """Return a function that serves from a store through `on_piece`; see `TamperingLink`."""
+    swarm = Swarm(root, "bad", _refuse_dial)
+    return lambda link, sha256: swarm.serve(TamperingLink(link, on_piece), sha256)
 
 
-def wrong_bytes(number: int, data: bytearray) -> bytes:
+def corrupt_pieces(number: int, data: bytearray) -> bytes:
     """Flip one bit in every tenth piece."""
     data[len(data) // 2] ^= number % 10 == 0
     return data
@@ -97,7 +97,7 @@ def stalls_after(pieces: int) -> Callable[[int, bytearray], bytes]:
     return wait
 
 
-def vanishes_after(pieces: int) -> Callable[[int, bytearray], bytes]:
+def disconnects_after(pieces: int) -> Callable[[int, bytearray], bytes]:
     """Return a hook that breaks every link after `pieces` pieces in total."""
     given = 0
 
@@ -105,13 +105,13 @@ def vanishes_after(pieces: int) -> Callable[[int, bytearray], bytes]:
         nonlocal given
         given += 1
         if given > pieces:
-            raise LinkBroken("it is gone")
+            raise LinkBrokenError("it is gone")
         return data
 
     return leave
 
 
-def slow(bytes_per_second: float) -> Callable[[int, bytearray], bytes]:
+def rate_limited(bytes_per_second: float) -> Callable[[int, bytearray], bytes]:
     """Return a hook that limits the send rate."""
 
     def wait(number: int, data: bytearray) -> bytes:
@@ -121,19 +121,19 @@ def slow(bytes_per_second: float) -> Callable[[int, bytearray], bytes]:
     return wait
 
 
-def liar(root: Path) -> Bend:
+def announce_without_sending(root: Path) -> ServeFunction:
     """Return a function that announces all pieces and never sends any."""
 
-    def lie(link: Link, sha256: str) -> None:
+    def serve(link: Link, sha256: str) -> None:
         stored = open_stored(root, sha256)
         stored.close()
-        link.receive()
-        link.send(m.encode(m.News(tuple(range(Pieces(stored.manifest).count)))))
-        while link.receive() is not None:
+        link.receive_snapshot()
+        link.send(m.encode(m.HavePieces(tuple(range(PieceLayout(stored.manifest).count)))))
+        while link.receive_snapshot() is not None:
             pass
 
-    return lie
+    return serve
 
 
-def _no_dial(peer: str, sha256: str) -> Link:
-    raise LinkBroken("it only serves")
+def _refuse_dial(peer: str, sha256: str) -> Link:
+    raise LinkBrokenError("it only serves")

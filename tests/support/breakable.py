@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from tests.support.partitions import Partitions
 
 
-class Breakable(ABC):
+class FaultableCluster(ABC):
     """A cluster of named members. All traffic between members goes through `network`."""
 
     names: Sequence[str]
@@ -25,11 +25,11 @@ class Breakable(ABC):
         """Return the PID of each running member, including frozen members."""
 
     @abstractmethod
-    async def end(self, name: str) -> None:
+    async def kill_process(self, name: str) -> None:
         """Kill a running member with SIGKILL."""
 
     @abstractmethod
-    async def begin(self, name: str) -> None:
+    async def start_member(self, name: str) -> None:
         """Start a stopped member on its existing data, and wait until it serves."""
 
     @abstractmethod
@@ -37,34 +37,34 @@ class Breakable(ABC):
         """Wait for a leader and return its name."""
 
     @abstractmethod
-    async def settle(self) -> None:
+    async def wait_converged(self) -> None:
         """Wait until every member is a voter and has caught up."""
 
-    def runs(self, name: str) -> bool:
+    def is_running(self, name: str) -> bool:
         """Return whether the member's process exists, even if frozen."""
         return name in self.pids()
 
     async def kill(self, name: str) -> None:
         """Kill the member with SIGKILL if it is running."""
         self.frozen.discard(name)
-        if self.runs(name):
-            await self.end(name)
+        if self.is_running(name):
+            await self.kill_process(name)
 
     def freeze(self, name: str) -> None:
         """Suspend the member with SIGSTOP if it is running, as a hypervisor or a full disk may."""
-        if self.runs(name):
+        if self.is_running(name):
             os.kill(self.pids()[name], signal.SIGSTOP)
             self.frozen.add(name)
 
-    async def repair(self) -> None:
+    async def clear_faults(self) -> None:
         """Heal the network, and resume or restart all members. Do not wait for them to catch up."""
         self.network.heal()
         for name in self.frozen:
             os.kill(self.pids()[name], signal.SIGCONT)
         self.frozen.clear()
-        await asyncio.gather(*(self.begin(name) for name in self.names if not self.runs(name)))
+        await asyncio.gather(*(self.start_member(name) for name in self.names if not self.is_running(name)))
 
-    async def mend(self) -> None:
+    async def recover(self) -> None:
         """Repair the cluster and wait until all voters have caught up."""
-        await self.repair()
-        await self.settle()
+        await self.clear_faults()
+        await self.wait_converged()

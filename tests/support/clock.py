@@ -12,9 +12,9 @@ class LoopClock:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         loop = asyncio.get_running_loop()
-        self._time, self._ahead = loop.time, 0.0
-        monkeypatch.setattr(loop, "time", lambda: self._time() + self._ahead)
+        self._time, self._offset = loop.time, 0.0
+        monkeypatch.setattr(loop, "time", lambda: self._time() + self._offset)
 
     def advance(self, seconds: float) -> None:
         """Move the clock forward."""
-        self._ahead += seconds
+        self._offset += seconds

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-CLOCK = """\
+STARTUP_CODE = """\
 import pathlib, time
 _true, _off = time.time_ns, pathlib.Path({path!r})
 def _aside():
@@ -26,14 +26,14 @@ def set_offset(offset: Path, seconds: int) -> None:
 
 
 @contextmanager
-def aside(root: Path) -> Iterator[Callable[[int], None]]:
+def offset_clock(root: Path) -> Iterator[Callable[[int], None]]:
     """Apply an offset to programs started with this process's `sys.path`, and yield its setter.
 
     :param root: a working directory.
     """
     offset = root / "clock" / "offset"
     offset.parent.mkdir()
-    (offset.parent / "sitecustomize.py").write_text(CLOCK.format(path=str(offset)))
+    (offset.parent / "sitecustomize.py").write_text(STARTUP_CODE.format(path=str(offset)))
     sys.path.insert(0, str(offset.parent))
     try:
         yield lambda seconds: set_offset(offset, seconds)

@@ -25,24 +25,24 @@ from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Member, MemberState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
-from tests.support.breakable import Breakable
+from tests.support.breakable import FaultableCluster
 from tests.support.daemon import ROOT, DaemonProcess
 from tests.support.partitions import Partitions
 
-PATIENCE_SECONDS = 180
+TIMEOUT_SECONDS = 180
 
 
-class Cluster(Breakable):
+class Cluster(FaultableCluster):
     """An async context manager for the members ``n1`` to ``nSIZE``.
 
     :param root: a directory with a short path.
     :param agents: the number of additional agent nodes, named from ``a1`` on.
     :param settings: settings for every daemon, overriding the test defaults.
-    :param each: settings by member name, overriding `settings`.
+    :param member_settings: settings by member name, overriding `settings`.
     :param network: the class that relays traffic between members.
     :param prelude: Python statements that every daemon runs first, to inject a fault.
     :param program: see DaemonProcess.
-    :param founded: blocking hook, called with the first daemon before the others join. It must
+    :param on_bootstrapped: blocking hook, called with the first daemon before the others join. It must
         leave that daemon running as the only member.
     """
 
@@ -53,19 +53,19 @@ class Cluster(Breakable):
         size: int = 3,
         agents: int = 0,
         settings: Mapping[str, str | None] | None = None,
-        each: Mapping[str, Mapping[str, str | None]] | None = None,
+        member_settings: Mapping[str, Mapping[str, str | None]] | None = None,
         network: type[Partitions] = Partitions,
         prelude: str = "",
         program: Path = ROOT,
-        founded: Callable[[DaemonProcess], None] = lambda founder: None,
+        on_bootstrapped: Callable[[DaemonProcess], None] = lambda founder: None,
     ) -> None:
         super().__init__()
         self._root = root
         self._settings = dict(settings or {})
-        self._each = dict(each or {})
+        self._member_settings = dict(member_settings or {})
         self._prelude = prelude
         self._program = program
-        self._founded = founded
+        self._on_bootstrapped = on_bootstrapped
         self._voters = size
         self.names = (
             *(f"n{number}" for number in range(1, size + 1)),
@@ -88,11 +88,11 @@ class Cluster(Breakable):
             await stack.enter_async_context(self.network)
             stack.callback(self._close)
             founder, *others = self.names
-            await self._make(founder, {})
-            await asyncio.to_thread(self._founded, self.daemons[founder])
+            await self._create_member(founder, {})
+            await asyncio.to_thread(self._on_bootstrapped, self.daemons[founder])
             for name in others:
-                await self._make(name, await self._invitation(founder, name))
-            await self.settle()
+                await self._create_member(name, await self._join_settings(founder, name))
+            await self.wait_converged()
             self._stack = stack.pop_all()
         return self
 
@@ -110,36 +110,36 @@ class Cluster(Breakable):
 
     def pids(self) -> dict[str, int]:
         """See Breakable."""
-        return {name: daemon.pid for name, daemon in self.daemons.items() if daemon.runs}
+        return {name: daemon.pid for name, daemon in self.daemons.items() if daemon.is_running}
 
-    async def end(self, name: str) -> None:
+    async def kill_process(self, name: str) -> None:
         """See Breakable."""
         await asyncio.to_thread(self.daemons[name].kill)
 
-    async def begin(self, name: str) -> None:
+    async def start_member(self, name: str) -> None:
         """See Breakable."""
         await asyncio.to_thread(self.daemons[name].start)
 
     async def leader(self) -> str:
         """Wait for a leader and return its name."""
-        return next(member.name for member in await self._until(_led) if member.leads)
+        return next(member.name for member in await self._poll_members(_has_leader) if member.leads)
 
-    async def settle(self) -> None:
+    async def wait_converged(self) -> None:
         """Wait until all voters can vote and have caught up."""
-        await self._until(lambda members: _whole(members, self._voters))
+        await self._poll_members(lambda members: _are_voters_ready(members, self._voters))
 
-    async def _until(self, holds: Callable[[tuple[Member, ...]], bool]) -> tuple[Member, ...]:
-        """Poll the members until one reports a member list that satisfies `holds`; return it."""
-        async with asyncio.timeout(PATIENCE_SECONDS):
+    async def _poll_members(self, predicate: Callable[[tuple[Member, ...]], bool]) -> tuple[Member, ...]:
+        """Poll the members until one reports a member list that satisfies `predicate`; return it."""
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while True:
-                for name in filter(self._answers, self.names):
+                for name in filter(self._is_responsive, self.names):
                     members = await self._members(name)
-                    if holds(members):
+                    if predicate(members):
                         return members
                 await asyncio.sleep(0.1)  # member status can only be polled
 
-    def _answers(self, name: str) -> bool:
-        return self.runs(name) and name not in self.frozen
+    def _is_responsive(self, name: str) -> bool:
+        return self.is_running(name) and name not in self.frozen
 
     async def _members(self, name: str) -> tuple[Member, ...]:
         """Return the member list as `name` reports it, or () if that member is unavailable."""
@@ -151,7 +151,7 @@ class Cluster(Breakable):
                     raise
                 return ()
 
-    async def _make(self, name: str, joining: Mapping[str, str]) -> None:
+    async def _create_member(self, name: str, join_settings: Mapping[str, str]) -> None:
         root = self._root / name
         root.mkdir(mode=0o711)
         own = {
@@ -161,21 +161,21 @@ class Cluster(Breakable):
         self.daemons[name] = DaemonProcess(
             root,
             name=name,
-            settings=own | dict(joining) | self._settings | dict(self._each.get(name, {})),
+            settings=own | dict(join_settings) | self._settings | dict(self._member_settings.get(name, {})),
             prelude=self._prelude,
             program=self._program,
         )
         await asyncio.to_thread(self.daemons[name].start)
 
-    async def _invitation(self, founder: str, name: str) -> dict[str, str]:
+    async def _join_settings(self, first_member: str, name: str) -> dict[str, str]:
         """Create an enrolment token and return the settings with which `name` joins."""
-        async with AsyncClient(self.endpoint(founder)) as client:
+        async with AsyncClient(self.endpoint(first_member)) as client:
             role = MemberRole.VOTER if name.startswith("n") else MemberRole.AGENT
             token, _ = await client.create_enrolment(role=role)
         file = self._root / f"{name}.token"
         file.write_text(token)
         file.chmod(0o600)
-        address = self.daemons[founder].ready["grpc"]
+        address = self.daemons[first_member].ready["grpc"]
         return {"cluster.join": address, "cluster.join_token_file": str(file)}
 
     def _close(self) -> None:
@@ -191,11 +191,11 @@ def _free_port() -> int:
         return port
 
 
-def _led(members: tuple[Member, ...]) -> bool:
+def _has_leader(members: tuple[Member, ...]) -> bool:
     return any(member.leads for member in members)
 
 
-def _whole(members: tuple[Member, ...], size: int) -> bool:
+def _are_voters_ready(members: tuple[Member, ...], size: int) -> bool:
     """Return whether all voters are ready. Only the leader's view has replication progress."""
     ready = [member for member in members if member.votes and member.state is MemberState.READY]
-    return len(ready) == size and _led(members)
+    return len(ready) == size and _has_leader(members)

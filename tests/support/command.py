@@ -16,7 +16,7 @@ from tempfile import TemporaryFile
 from tests.support.daemon import ROOT
 from tests.support.fork_server import ForkServer
 
-SECONDS = 300.0
+TIMEOUT_SECONDS = 300.0
 
 _PROGRAM = "from blixard.cli.__main__ import start\nraise SystemExit(start())\n"
 _MODULES = (
@@ -30,7 +30,7 @@ _fork_servers: list[ForkServer] = []
 
 
 @contextmanager
-def forking() -> Iterator[None]:
+def use_fork_server() -> Iterator[None]:
     """Start commands from a fork server within this block, which is faster."""
     _fork_servers.append(ForkServer(ROOT, _MODULES))
     try:
@@ -39,9 +39,9 @@ def forking() -> Iterator[None]:
         _fork_servers.pop().close()
 
 
-def run_command(*words: str, given: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+def run_command(*arguments: str, given: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
     """Run the command with `given` on stdin, and no BLIXARD_* variables except `variables`."""
-    command = [sys.executable, "-c", _PROGRAM, *words]
+    command = [sys.executable, "-c", _PROGRAM, *arguments]
     environment = {k: v for k, v in os.environ.items() if not k.startswith("BLIXARD_")} | variables
     with TemporaryFile("w+") as stdin, TemporaryFile("w+") as out, TemporaryFile("w+") as err:
         stdin.write(given)
@@ -54,9 +54,9 @@ def run_command(*words: str, given: str = "", **variables: str) -> subprocess.Co
                 command, cwd=ROOT, env=environment, stdin=stdin, stdout=out, stderr=err
             )
         try:
-            code = process.wait(SECONDS)
+            code = process.wait(TIMEOUT_SECONDS)
         finally:
             process.send_signal(signal.SIGKILL)
         out.seek(0)
         err.seek(0)
-        return subprocess.CompletedProcess(words, code, out.read(), err.read())
+        return subprocess.CompletedProcess(arguments, code, out.read(), err.read())

@@ -46,7 +46,7 @@ Such a daemon starts at a third of the cost.
 """
 
 _PROGRAM = "from blixard.daemon.main import main\nmain()\n"
-_OURS = ("blixard.daemon.main", "blixard.daemon.wiring", "blixard.hypervisor.fake.backend")
+_BLIXARD_MODULES = ("blixard.daemon.main", "blixard.daemon.wiring", "blixard.hypervisor.fake.backend")
 _LIBRARIES = (
     *("aiohttp.web", "aioquic.asyncio", "cedarpy", "grpc.aio", "prometheus_client", "yaml"),
     *("google.protobuf.descriptor_pb2", "h2.connection", "msgspec", "rpds", "structlog"),
@@ -56,9 +56,9 @@ _starts = itertools.count()
 
 
 @contextmanager
-def forking() -> Iterator[None]:
+def use_fork_servers() -> Iterator[None]:
     """Start this checkout's daemons from fork servers within this block, which is faster."""
-    _fork_servers.extend(ForkServer(ROOT, modules) for modules in (_OURS, _OURS, _LIBRARIES))
+    _fork_servers.extend(ForkServer(ROOT, modules) for modules in (_BLIXARD_MODULES, _BLIXARD_MODULES, _LIBRARIES))
     try:
         yield
     finally:
@@ -186,21 +186,21 @@ class DaemonProcess:
         :raises DaemonFailed: if the process exits or the wait times out.
         """
         # Earlier versions send only READY=1 when they serve.
-        if not self._notified(lambda told: told in ("READY=1", "READY=1\nSTATUS=serving"), seconds):
-            code = self.running().poll()
+        if not self._receive_notification(lambda told: told in ("READY=1", "READY=1\nSTATUS=serving"), seconds):
+            code = self.process().poll()
             why = "was not ready in time" if code is None else f"ended with {code}"
             raise DaemonFailed(f"blixardd {why}:\n{self.log}")
 
-    def wait_told(self, beginning: str, seconds: float = START_SECONDS) -> str:
-        """Wait for an sd_notify message that starts with `beginning`, and return it.
+    def wait_notification(self, prefix: str, seconds: float = START_SECONDS) -> str:
+        """Wait for an sd_notify message that starts with `prefix`, and return it.
 
         :raises DaemonFailed: if the process exits or the wait times out.
         """
-        if not (message := self._notified(lambda told: told.startswith(beginning), seconds)):
-            raise DaemonFailed(f"blixardd did not say {beginning}:\n{self.log}")
+        if not (message := self._receive_notification(lambda told: told.startswith(prefix), seconds)):
+            raise DaemonFailed(f"blixardd did not say {prefix}:\n{self.log}")
         return message
 
-    def _notified(self, wanted: Callable[[str], bool], seconds: float) -> str:
+    def _receive_notification(self, predicate: Callable[[str], bool], seconds: float) -> str:
         """Return the first matching notification, or '' if the process exits or time runs out."""
         assert self._notifications is not None
         deadline = time.monotonic() + seconds
@@ -209,7 +209,7 @@ class DaemonProcess:
             while (left := deadline - time.monotonic()) > 0:
                 ready, _, _ = select.select([self._notifications, pidfd], [], [], left)
                 if self._notifications in ready:
-                    if wanted(message := self._notifications.recv(4096).decode()):
+                    if predicate(message := self._notifications.recv(4096).decode()):
                         return message
                 elif ready:
                     return ""
@@ -217,7 +217,7 @@ class DaemonProcess:
         finally:
             os.close(pidfd)
 
-    def running(self) -> subprocess.Popen[bytes] | Fork:
+    def process(self) -> subprocess.Popen[bytes] | Fork:
         """Return the process.
 
         :raises AssertionError: if the daemon was not started.
@@ -226,18 +226,18 @@ class DaemonProcess:
         return self._process
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         """Whether a process was started and not ended by `wait`, `stop` or `kill`."""
         return self._process is not None
 
     @property
     def pid(self) -> int:
         """The daemon's process id."""
-        return self.running().pid
+        return self.process().pid
 
     def wait(self, seconds: float = STOP_SECONDS) -> int:
         """Wait for the process to exit, and return its exit code."""
-        code = self.running().wait(seconds)
+        code = self.process().wait(seconds)
         assert self._notifications is not None
         self._notifications.close()
         self._process = self._notifications = None
@@ -245,7 +245,7 @@ class DaemonProcess:
 
     def stop(self, number: signal.Signals = signal.SIGTERM, seconds: float = STOP_SECONDS) -> int:
         """Send a signal, wait for the process to exit, and return its exit code."""
-        self.running().send_signal(number)
+        self.process().send_signal(number)
         return self.wait(seconds)
 
     def kill(self) -> None:
@@ -254,7 +254,7 @@ class DaemonProcess:
 
     def close(self) -> None:
         """Kill the process if it is running."""
-        if self.runs:
+        if self.is_running:
             self.kill()
 
     @property

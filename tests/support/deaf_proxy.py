@@ -7,37 +7,37 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 
-class DeafProxy:
-    """Forwards `port` on 127.0.0.1 to the server. Drops responses from `lose_answers` to `mend`."""
+class ResponseDroppingProxy:
+    """Forwards `port` on 127.0.0.1 to the server. Drops responses from `drop_responses` to `heal`."""
 
     def __init__(self) -> None:
         self.port = 0
-        self._hearing = asyncio.Event()
-        self._hearing.set()
-        self._ends: set[asyncio.StreamWriter] = set()
+        self._forwarding_responses = asyncio.Event()
+        self._forwarding_responses.set()
+        self._writers: set[asyncio.StreamWriter] = set()
 
-    def lose_answers(self) -> None:
+    def drop_responses(self) -> None:
         """Drop all data from the server from now on."""
-        self._hearing.clear()
+        self._forwarding_responses.clear()
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Abort existing connections, which have lost data, and forward normally again."""
-        for end in self._ends:
+        for end in self._writers:
             end.transport.abort()
-        self._ends.clear()
-        self._hearing.set()
+        self._writers.clear()
+        self._forwarding_responses.set()
 
     async def serve(
         self, to_port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Relay one connection."""
         server_reader, back = await asyncio.open_connection("127.0.0.1", to_port)
-        self._ends |= {writer, back}
+        self._writers |= {writer, back}
 
         async def pump(source: asyncio.StreamReader, end: asyncio.StreamWriter, mute: bool) -> None:
             try:
                 while data := await source.read(65536):
-                    if not mute or self._hearing.is_set():
+                    if not mute or self._forwarding_responses.is_set():
                         end.write(data)
                         await end.drain()
             except ConnectionError:
@@ -48,9 +48,9 @@ class DeafProxy:
 
 
 @asynccontextmanager
-async def deaf_proxy(to_port: int) -> AsyncIterator[DeafProxy]:
+async def response_dropping_proxy(to_port: int) -> AsyncIterator[ResponseDroppingProxy]:
     """Run a proxy in front of a server on loopback."""
-    proxy = DeafProxy()
+    proxy = ResponseDroppingProxy()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await proxy.serve(to_port, reader, writer)
@@ -61,4 +61,4 @@ async def deaf_proxy(to_port: int) -> AsyncIterator[DeafProxy]:
         yield proxy
     finally:
         server.close()
-        proxy.mend()
+        proxy.heal()

@@ -13,11 +13,11 @@ from ipaddress import IPv4Address
 DISCOVER, OFFER, REQUEST, ACK = 1, 2, 3, 5
 _COOKIE = b"\x63\x82\x53\x63"
 _ANY, _ALL = bytes(4), b"\xff" * 4
-_SECONDS = 20.0
+_TIMEOUT_SECONDS = 20.0
 
 
 @contextlib.contextmanager
-def cable(bridge: str, name: str) -> Iterator[str]:
+def veth_pair(bridge: str, name: str) -> Iterator[str]:
     """Create a veth pair with one end in the bridge, and yield the name of the other end."""
     far = f"{name}b"
     _ip("link", "add", name, "type", "veth", "peer", "name", far)
@@ -40,15 +40,15 @@ def lease(interface: str, mac: str, *, machine_id: bytes = b"", renewing: str = 
     identifier = b"\xff" + bytes(4) + b"\x00\x02" + bytes(4) + machine_id if machine_id else b""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0800)) as raw:
         raw.bind((interface, 0))
-        raw.settimeout(_SECONDS)
+        raw.settimeout(_TIMEOUT_SECONDS)
         wanted, server = renewing, ""
         if not renewing:
-            _, wanted, server = _ask(raw, mac, DISCOVER, identifier)
-        kind, got, _ = _ask(raw, mac, REQUEST, identifier, wanted, server)
+            _, wanted, server = _exchange(raw, mac, DISCOVER, identifier)
+        kind, got, _ = _exchange(raw, mac, REQUEST, identifier, wanted, server)
         return got if kind == ACK else ""
 
 
-def _ask(
+def _exchange(
     raw: socket.socket, mac: str, kind: int, identifier: bytes, wanted: str = "", server: str = ""
 ) -> tuple[int, str, str]:
     """Send a message. Return the reply's type, the offered address and the server's address."""
@@ -58,7 +58,7 @@ def _ask(
     options += [(54, IPv4Address(server).packed)] if server else []
     raw.send(_frame(bytes.fromhex(mac.replace(":", "")), number, options))
     while True:
-        found = _read(raw.recv(2048), number)
+        found = _parse_reply(raw.recv(2048), number)
         if found is not None:
             return found
 
@@ -80,7 +80,7 @@ def _checksum(head: bytes) -> bytes:
     return (~((total & 0xFFFF) + (total >> 16)) & 0xFFFF).to_bytes(2, "big")
 
 
-def _read(frame: bytes, number: bytes) -> tuple[int, str, str] | None:
+def _parse_reply(frame: bytes, number: bytes) -> tuple[int, str, str] | None:
     body = frame[14 + 20 + 8 :]
     if frame[23] != 17 or body[:1] != b"\x02" or body[4:8] != number:
         return None

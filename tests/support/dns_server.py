@@ -14,11 +14,11 @@ import dns.rrset
 
 
 class DnsServer(asyncio.DatagramProtocol):
-    """`records` maps (name, type) to the record texts. `asked` lists the queries received."""
+    """`records` maps (name, type) to the record texts. `queries` lists the queries received."""
 
     def __init__(self) -> None:
         self.records: dict[tuple[str, str], list[str]] = {}
-        self.asked: list[tuple[str, str]] = []
+        self.queries: list[tuple[str, str]] = []
         self.port = 0
         self._transport: Any = None
 
@@ -31,7 +31,7 @@ class DnsServer(asyncio.DatagramProtocol):
         question = query.question[0]
         name = question.name.to_text(omit_final_dot=True)
         kind = dns.rdatatype.to_text(question.rdtype)
-        self.asked.append((name, kind))
+        self.queries.append((name, kind))
         reply = dns.message.make_response(query)
         if not any(name == known for known, _ in self.records):
             reply.set_rcode(dns.rcode.NXDOMAIN)

@@ -15,15 +15,15 @@ from typing import Self
 
 from blixard.model.transport import TransportKind
 from tests.support.partitions import Partitions
-from tests.support.udp_relay import Path, UdpRelay
+from tests.support.udp_relay import LinkConditions, UdpRelay
 
 
-class Doors(Partitions):
+class TransportPartitions(Partitions):
     """Partitions with a UDP relay at each member's address. `cut` and `split` affect only TCP."""
 
     async def __aenter__(self) -> Self:
         self.udp: dict[str, UdpRelay] = {}
-        self._shut: set[tuple[str, TransportKind]] = set()
+        self._blocked: set[tuple[str, TransportKind]] = set()
         self._callers: dict[str, set[asyncio.StreamWriter]] = {
             name: set() for name in self._targets
         }
@@ -33,11 +33,11 @@ class Doors(Partitions):
             self.udp[name] = await self._servers.enter_async_context(relay)
         return self
 
-    def shut(self, name: str, kind: TransportKind) -> None:
+    def block(self, name: str, kind: TransportKind) -> None:
         """Close a member's connections on one transport, and refuse new connections."""
-        if (name, kind) in self._shut:
+        if (name, kind) in self._blocked:
             return
-        self._shut.add((name, kind))
+        self._blocked.add((name, kind))
         if kind is TransportKind.IROH:
             self.udp[name].close()
         else:
@@ -45,26 +45,26 @@ class Doors(Partitions):
                 caller.transport.abort()
             self._callers[name].clear()
 
-    def open(self, name: str, kind: TransportKind) -> None:
+    def unblock(self, name: str, kind: TransportKind) -> None:
         """Accept connections on the transport again."""
-        if (name, kind) in self._shut:
-            self._shut.remove((name, kind))
+        if (name, kind) in self._blocked:
+            self._blocked.remove((name, kind))
             if kind is TransportKind.IROH:
                 self.udp[name].open()
 
     def heal(self) -> None:
         """Heal all partitions, reopen all transports and clear UDP faults."""
         super().heal()
-        for name, kind in tuple(self._shut):
-            self.open(name, kind)
+        for name, kind in tuple(self._blocked):
+            self.unblock(name, kind)
         for relay in self.udp.values():
-            relay.silent, relay.path = False, Path()
+            relay.drop_all, relay.path = False, LinkConditions()
 
-    def _accepting(self, target: str) -> Callable[..., None]:
-        accept = super()._accepting(target)
+    def _accept_callback(self, target: str) -> Callable[..., None]:
+        accept = super()._accept_callback(target)
 
-        def unless_shut(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            if (target, TransportKind.GRPC) in self._shut:
+        def accept_unless_blocked(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            if (target, TransportKind.GRPC) in self._blocked:
                 writer.transport.abort()
                 return
             callers = self._callers[target]
@@ -72,4 +72,4 @@ class Doors(Partitions):
             callers.add(writer)
             accept(reader, writer)
 
-        return unless_shut
+        return accept_unless_blocked

@@ -19,9 +19,9 @@ WRITES = frozenset({"write", "pwrite64", "writev", "pwritev", "pwritev2", "sendt
 SYNCS = frozenset({"fdatasync", "fsync"})
 
 _PREFIX = re.compile(r"^(?:\[pid\s+)?(\d+)?\]?\s*(?:\d+[.:][\d.:]*\s+)?(.*)$")
-_WHOLE = re.compile(r"^(\w+)\((.*)\)\s+= (-?\d+)")
-_BEGUN = re.compile(r"^(\w+)\((.*)<unfinished \.\.\.>$")
-_ENDED = re.compile(r"^<\.\.\. (\w+) resumed>(.*)\)\s+= (-?\d+)")
+_COMPLETE_CALL = re.compile(r"^(\w+)\((.*)\)\s+= (-?\d+)")
+_UNFINISHED_CALL = re.compile(r"^(\w+)\((.*)<unfinished \.\.\.>$")
+_RESUMED_CALL = re.compile(r"^<\.\.\. (\w+) resumed>(.*)\)\s+= (-?\d+)")
 _FILE = re.compile(r"^\d+<([^>]*)>")
 
 
@@ -57,12 +57,12 @@ def _calls(trace_lines: Iterable[str]) -> Iterator[Call]:
         prefix = _PREFIX.match(raw.rstrip("\n"))
         assert prefix is not None
         thread, line = prefix[1] or "", prefix[2]
-        if begun := _BEGUN.match(line):
+        if begun := _UNFINISHED_CALL.match(line):
             unfinished[thread] = (number, begun[1], begun[2])
-        elif ended := _ENDED.match(line):
+        elif ended := _RESUMED_CALL.match(line):
             began, name, arguments = unfinished.pop(thread, (number, ended[1], ""))
             yield _call(name, arguments + ended[2], began, number, int(ended[3]))
-        elif whole := _WHOLE.match(line):
+        elif whole := _COMPLETE_CALL.match(line):
             yield _call(whole[1], whole[2], number, number, int(whole[3]))
 
 
@@ -99,15 +99,15 @@ def check(
     return [
         Violation(found, answer.began, reason)
         for found, answer in answers
-        if (reason := _objection(answer, logged.get(found), syncs))
+        if (reason := _violation_reason(answer, logged.get(found), syncs))
     ]
 
 
-def _objection(answer: Call, write: Call | None, syncs: list[Call]) -> str:
+def _violation_reason(reply: Call, write: Call | None, syncs: list[Call]) -> str:
     """Return the reason why the reply was sent too early, or an empty string."""
-    if write is None or write.began >= answer.began:
+    if write is None or write.began >= reply.began:
         return "the answer left before its entry was written to the log"
     for sync in syncs:
-        if sync.file == write.file and sync.began > write.ended and sync.ended < answer.began:
+        if sync.file == write.file and sync.began > write.ended and sync.ended < reply.began:
             return ""
     return f"no sync of {write.file} lies between the log write and the answer"

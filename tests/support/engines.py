@@ -26,12 +26,12 @@ from typing import Any, Protocol
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.options import Options
-from blixard.consensus.storage.raft.creating import create_founder
+from blixard.consensus.storage.raft.creating import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.security.pki import NodeCredentials
 from blixard.transport.grpc.listener import Listener
-from blixard.transport.grpc.peer import Peers, PeerWire
+from blixard.transport.grpc.peer import PeerCallbacks, PeerNetwork
 from blixard.transport.limits import Limits
 from blixard.transport.listening import tcp_listener
 from tests.support.members import CLUSTER, authority, member
@@ -57,7 +57,7 @@ class Service(Protocol):
 
 
 @dataclass(frozen=True, kw_only=True)
-class _Place:
+class _MemberConfig:
     """The configuration of one process. `dial` has the peer address of each member."""
 
     number: int
@@ -91,7 +91,7 @@ class Engines:
         voters = ConfState(voters=tuple(self.numbers))
         for number in self.numbers:
             identity = Identity(cluster_id=CLUSTER, node_id=number, incarnation=1)
-            create_founder(self._directory(number), identity, voters, service().snapshot())
+            create_for_bootstrap(self._directory(number), identity, voters, service().snapshot())
 
     def address(self, number: int) -> str:
         """Return a member's client address."""
@@ -104,7 +104,7 @@ class Engines:
 
     def start(self, number: int) -> None:
         """Start a member on its existing files, without waiting."""
-        place = _Place(
+        place = _MemberConfig(
             number=number,
             directory=self._directory(number),
             credentials=self._credentials[number],
@@ -157,34 +157,34 @@ def free_ports(count: int) -> list[int]:
         return [probe.getsockname()[1] for probe in taken]
 
 
-def _run(service: type[Service], place: _Place) -> None:
+def _run(service: type[Service], config: _MemberConfig) -> None:
     sys.stdin.close()
-    with place.directory.with_suffix(".log").open("ab") as log:
+    with config.directory.with_suffix(".log").open("ab") as log:
         for stream in (sys.stdout, sys.stderr):
             os.dup2(log.fileno(), stream.fileno())
-    asyncio.run(_serve(service(), place))
+    asyncio.run(_serve(service(), config))
 
 
-async def _serve(service: Service, place: _Place) -> None:
-    wire = PeerWire(
-        member(place.number),
-        place.credentials,
+async def _serve(service: Service, config: _MemberConfig) -> None:
+    wire = PeerNetwork(
+        member(config.number),
+        config.credentials,
         # Agents announce their own address.
-        Peers(admits=lambda *_: True, address=lambda number: place.dial.get(number, "")),
+        PeerCallbacks(is_member=lambda *_: True, address=lambda number: config.dial.get(number, "")),
         incarnation=1,
-        address=place.dial[place.number],
+        address=config.dial[config.number],
     )
     engine = service.engine = RaftEngine(
         service,
         wire,
-        open_store=partial(RaftStore.open, place.directory),
+        open_store=partial(RaftStore.open, config.directory),
         random=SystemRandom().randrange,
-        options=place.options,
+        options=config.options,
     )
-    await wire.listen(place.bind, engine)
+    await wire.listen(config.bind, engine)
     await engine.start()
     clients = Listener(Limits())
     clients.add_generic_rpc_handlers((service,))
-    host, port = place.clients.rsplit(":", 1)
+    host, port = config.clients.rsplit(":", 1)
     clients.listen(tcp_listener(host, int(port)))
     await asyncio.Event().wait()

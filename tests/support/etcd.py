@@ -90,9 +90,9 @@ class Etcd:
         """Resume a frozen process."""
         self._processes[member].send_signal(signal.SIGCONT)
 
-    def ctl(self, *words: str, user: str = "") -> str:
+    def ctl(self, *arguments: str, user: str = "") -> str:
         """Run etcdctl against the running members until it succeeds, and return its output."""
-        command = ["etcdctl", "--endpoints", ",".join(self._running()), *words]
+        command = ["etcdctl", "--endpoints", ",".join(self._running_endpoints()), *arguments]
         if user:
             command += ["--user", user]
         environment = {"PATH": os.environ["PATH"], "ETCDCTL_API": "3"}
@@ -104,7 +104,7 @@ class Etcd:
             if done.returncode == 0:
                 return done.stdout
             if time.monotonic() > deadline:
-                raise AssertionError(f"{words}: {done.stderr}")
+                raise AssertionError(f"{arguments}: {done.stderr}")
             time.sleep(0.1)
 
     def close(self) -> None:
@@ -113,7 +113,7 @@ class Etcd:
             self.thaw(member)
             self.kill(member)
 
-    def _running(self) -> Iterator[str]:
+    def _running_endpoints(self) -> Iterator[str]:
         return (self.endpoints[member] for member in sorted(self._processes))
 
 

@@ -34,13 +34,13 @@ def connect(address: str) -> socket.socket:
     return socket.create_connection((host, int(port)), timeout=CALL_SECONDS)
 
 
-def whole(address: str) -> None:
+def complete_handshake(address: str) -> None:
     """Complete one handshake and close the connection."""
     with connect(address) as plain, context().wrap_socket(plain):
         pass
 
 
-def half(address: str) -> socket.socket:
+def stall_handshake(address: str) -> socket.socket:
     """Send a ClientHello, wait for the server's first byte, and return the stalled socket."""
     outgoing = ssl.MemoryBIO()
     client = context().wrap_bio(ssl.MemoryBIO(), outgoing)
@@ -56,8 +56,8 @@ def main(count: int, addresses: Sequence[str]) -> None:
     """Open `count` connections, spread over `addresses`."""
     targets = list(islice(cycle(addresses), count // 2))
     with ThreadPoolExecutor(THREADS) as threads:
-        silent = threads.map(half, targets)
-        made = threads.map(whole, targets)
+        silent = threads.map(stall_handshake, targets)
+        made = threads.map(complete_handshake, targets)
         held = list(silent)
         print(len(list(made)), len(held))
 

@@ -29,7 +29,7 @@ class ForkServer:
     def __init__(self, directory: Path, modules: Sequence[str]) -> None:
         self._directory = directory
         self._modules = modules
-        self._line: socket.socket | None = None
+        self._socket: socket.socket | None = None
         self._lock = threading.Lock()
 
     def run(
@@ -42,14 +42,14 @@ class ForkServer:
         request = json.dumps({"command": command, "environment": environment}).encode()
         local_end, remote_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with remote_end, self._lock:
-            self._line = self._line or self._start()
-            socket.send_fds(self._line, [request], [remote_end.fileno(), *files])
+            self._socket = self._socket or self._start()
+            socket.send_fds(self._socket, [request], [remote_end.fileno(), *files])
         return Fork(command, local_end)
 
     def close(self) -> None:
         """Stop the server. Its forks keep running."""
-        if self._line is not None:
-            self._line.close()
+        if self._socket is not None:
+            self._socket.close()
             self._process.wait()
 
     def _start(self) -> socket.socket:
@@ -68,21 +68,21 @@ class ForkServer:
 class Fork:
     """The subset of Popen that tests use."""
 
-    def __init__(self, command: Sequence[str], line: socket.socket) -> None:
+    def __init__(self, command: Sequence[str], connection: socket.socket) -> None:
         self._command = command
-        self._line = line
+        self._socket = connection
         self._lock = threading.Lock()
-        self.pid = int(line.recv(32))
+        self.pid = int(connection.recv(32))
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
         """Return the exit code, the negated signal number, or None if the process is running."""
         with self._lock:
-            if self.returncode is None and _readable(self._line, 0):
-                self.returncode = int(self._line.recv(32))
-                self._line.shutdown(socket.SHUT_WR)  # the PID may now be reused
-                self._line.recv(1)
-                self._line.close()
+            if self.returncode is None and _wait_readable(self._socket, 0):
+                self.returncode = int(self._socket.recv(32))
+                self._socket.shutdown(socket.SHUT_WR)  # the PID may now be reused
+                self._socket.recv(1)
+                self._socket.close()
         return self.returncode
 
     def wait(self, timeout: float) -> int:
@@ -91,7 +91,7 @@ class Fork:
         :raises subprocess.TimeoutExpired: if it is still running after `timeout`.
         """
         if self.returncode is None:
-            _readable(self._line, timeout)
+            _wait_readable(self._socket, timeout)
         if (code := self.poll()) is None:
             raise subprocess.TimeoutExpired(self._command, timeout)
         return code
@@ -102,28 +102,28 @@ class Fork:
             os.kill(self.pid, number)
 
 
-def _readable(line: socket.socket, seconds: float) -> bool:
+def _wait_readable(connection: socket.socket, seconds: float) -> bool:
     poll = select.poll()
-    poll.register(line, select.POLLIN)
+    poll.register(connection, select.POLLIN)
     return bool(poll.poll(seconds * 1000))
 
 
-def _serve(line: socket.socket) -> dict[str, Any]:
+def _serve(connection: socket.socket) -> dict[str, Any]:
     """Fork for each request. Return only in the fork, with its request."""
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     while True:
-        data, fds, _, _ = socket.recv_fds(line, _REQUEST_BYTES, 4)
+        data, fds, _, _ = socket.recv_fds(connection, _REQUEST_BYTES, 4)
         if not data:
             sys.exit()
         caller, files = socket.socket(fileno=fds[0]), fds[1:]
         if os.fork() == 0:
-            line.close()
+            connection.close()
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             for standard, file in enumerate(files):
                 os.dup2(file, standard)
                 os.close(file)
             if pid := os.fork():
-                _watch(pid, caller)
+                _report_child(pid, caller)
             caller.close()
             return json.loads(data)
         caller.close()
@@ -131,7 +131,7 @@ def _serve(line: socket.socket) -> dict[str, Any]:
             os.close(file)
 
 
-def _watch(pid: int, caller: socket.socket) -> None:
+def _report_child(pid: int, caller: socket.socket) -> None:
     """Report the child's PID and exit status to the caller. Only a parent can read the status."""
     try:
         caller.send(b"%d" % pid)

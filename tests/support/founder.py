@@ -27,7 +27,7 @@ def free_address() -> str:
         return f"127.0.0.1:{server.getsockname()[1]}"
 
 
-def settings_of(root: Path, name: str, **cluster: object) -> s.Settings:
+def node_settings(root: Path, name: str, **cluster: object) -> s.Settings:
     """Return settings for a node whose files are under the existing directory `root`."""
     return s.Settings(
         node=s.Node(name=name, data_dir=str(root / "data"), run_dir=str(root)),
@@ -41,7 +41,7 @@ def settings_of(root: Path, name: str, **cluster: object) -> s.Settings:
     )
 
 
-class Founder:
+class SeedNode:
     """The first member of a cluster.
 
     `cluster` sets that section; `settings` replaces all settings.
@@ -50,13 +50,13 @@ class Founder:
     def __init__(
         self, root: Path, *, settings: s.Settings | None = None, **cluster: object
     ) -> None:
-        self.daemon = Daemon(settings or settings_of(root, "founder", **cluster))
+        self.daemon = Daemon(settings or node_settings(root, "founder", **cluster))
         self.node: Node = self.daemon._node
         self.ca_sha256 = ""
 
     async def start(self) -> None:
         await self.daemon.start()
-        self.ca_sha256 = self.runtime.core.ca_sha256
+        self.ca_sha256 = self.runtime.node_ctx.ca_sha256
         async for _ in self.node.consensus.watch():
             if self.state.members:  # the membership loop has admitted the node
                 return
@@ -73,7 +73,7 @@ class Founder:
     def address(self, wire: str = "grpc") -> str:
         return self.daemon.addresses[wire]
 
-    async def do(self, body: c.Body) -> None:
+    async def commit(self, body: c.Body) -> None:
         outcome = await self.node.propose(body)
         assert outcome.code is None, outcome
 
@@ -90,14 +90,14 @@ class Founder:
             created_at_ms=unix_ms(),
             expires_at_ms=unix_ms() + valid_ms,
         )
-        await self.do(c.CreateEnrolment(enrolment=record))
+        await self.commit(c.CreateEnrolment(enrolment=record))
         return text
 
 
 @asynccontextmanager
-async def founder(root: Path, **cluster: object) -> AsyncIterator[Founder]:
+async def seed_node(root: Path, **cluster: object) -> AsyncIterator[SeedNode]:
     """Run a Founder for the duration of the block."""
-    made = Founder(root, **cluster)
+    made = SeedNode(root, **cluster)
     await made.start()
     try:
         yield made

@@ -29,32 +29,32 @@ class Passthrough:
         os.write(sys.stdout.fileno(), b"mounted\n")
 
     def getattr(self, path: str, fh: int | None = None) -> dict[str, Any]:
-        facts = self._real(path).lstat()
+        facts = self._backing_path(path).lstat()
         return {name: getattr(facts, name) for name in _STAT} | {"st_mtime": facts.st_mtime_ns}
 
     def readdir(self, path: str, fh: int) -> list[str]:
-        return [".", "..", *(entry.name for entry in self._real(path).iterdir())]
+        return [".", "..", *(entry.name for entry in self._backing_path(path).iterdir())]
 
     def mkdir(self, path: str, mode: int) -> None:
-        self._real(path).mkdir(mode)
+        self._backing_path(path).mkdir(mode)
 
     def rmdir(self, path: str) -> None:
-        self._real(path).rmdir()
+        self._backing_path(path).rmdir()
 
     def unlink(self, path: str) -> None:
-        self._real(path).unlink()
+        self._backing_path(path).unlink()
 
     def rename(self, old: str, new: str) -> None:
-        self._real(old).rename(self._real(new))
+        self._backing_path(old).rename(self._backing_path(new))
 
     def utimens(self, path: str, times: object = None) -> None:
-        os.utime(self._real(path))
+        os.utime(self._backing_path(path))
 
     def create(self, path: str, mode: int, fi: object = None) -> int:
-        return os.open(self._real(path), os.O_RDWR | os.O_CREAT, mode)
+        return os.open(self._backing_path(path), os.O_RDWR | os.O_CREAT, mode)
 
     def open(self, path: str, flags: int) -> int:
-        return os.open(self._real(path), flags)
+        return os.open(self._backing_path(path), flags)
 
     def flush(self, path: str, fh: int) -> None:
         """Do nothing. Without this method, the kernel would stop sending FLUSH on close."""
@@ -63,7 +63,7 @@ class Passthrough:
         os.close(fh)
 
     def read(self, path: str, size: int, offset: int, fh: int) -> bytes:
-        self._hang_if_asked("read")
+        self._hang_if_requested("read")
         rule = self._faults / "eio"
         if rule.exists():
             part, count = rule.read_text().split()
@@ -75,17 +75,17 @@ class Passthrough:
         return os.pread(fh, size, offset)
 
     def write(self, path: str, data: bytes, offset: int, fh: int) -> int:
-        self._hang_if_asked("write")
+        self._hang_if_requested("write")
         return os.pwrite(fh, data, offset)
 
-    def _hang_if_asked(self, operation: str) -> None:
+    def _hang_if_requested(self, operation: str) -> None:
         rule = self._faults / f"hang-at-{operation}"
         if rule.exists():
             rule.unlink()
             os.write(sys.stdout.fileno(), b"hung\n")
             signal.raise_signal(signal.SIGSTOP)
 
-    def _real(self, path: str) -> Path:
+    def _backing_path(self, path: str) -> Path:
         return self._backing / path.lstrip("/")
 
 

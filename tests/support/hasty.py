@@ -1,6 +1,6 @@
 """A prelude that shortens a daemon's stream intervals."""
 
-HASTY = """
+SHORT_INTERVALS = """
 import functools, blixard.daemon.listeners as listeners
 listeners.Limits = functools.partial(listeners.Limits, quiet_seconds=0.2, head_seconds=0.1)
 """

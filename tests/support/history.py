@@ -10,21 +10,21 @@ import pytest
 from tests.support.daemon import ROOT
 
 
-def has(commit: str) -> bool:
+def has_commit(commit: str) -> bool:
     """Return whether this checkout has a Git history that contains the commit."""
     asked = ["git", "-C", ROOT, "cat-file", "-e", f"{commit}^{{commit}}"]
     known = subprocess.run(asked, capture_output=True, check=False).returncode == 0
     return known and (ROOT / ".git").exists()
 
 
-def program_of(commit: str, directory: Path, *folders: str) -> Path:
+def extract_version(commit: str, directory: Path, *folders: str) -> Path:
     """Extract the package at `commit` into a new directory, for `DaemonProcess.program`.
 
     Skips the test if the commit is not available.
 
     :param folders: directories to extract instead of the package.
     """
-    if not has(commit):
+    if not has_commit(commit):
         pytest.skip(f"commit {commit} is not in this checkout's history")
     directory.mkdir()
     archive = subprocess.run(

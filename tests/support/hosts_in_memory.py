@@ -20,9 +20,9 @@ from msgspec.structs import replace
 
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfState
-from blixard.consensus.raft.membership import Membership, Standing
+from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.contract.migration import Sockets
+from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.hypervisor.fake import FakeBackend, Faults
 from blixard.hypervisor.fake.domains import FACTS
 from blixard.hypervisor.host.layout import Layout
@@ -44,19 +44,19 @@ from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.tunnel import TunnelOffer
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
-from blixard.reconcile.drain.loop import PlanLoop, PlanPorts
-from blixard.reconcile.images.replicas import ImageCopies
+from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
+from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
-from blixard.reconcile.replication.ports import Admit, StandbyPorts
-from blixard.reconcile.replication.source_loop import ProtectLoop
-from blixard.reconcile.replication.target_loop import HolderLoop
+from blixard.reconcile.replication.ports import AdmitCallback, ReplicationPorts
+from blixard.reconcile.replication.source_loop import ReplicationSourceLoop
+from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
-from blixard.replication.store import StandbyStore
-from blixard.scheduler.migration.plan import Move, plan_move
+from blixard.replication.store import ReplicaStore
+from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 
@@ -71,7 +71,7 @@ IMAGE = ImageRecord(
 )
 
 
-class Log:
+class SharedLog:
     """The one log of all hosts. `leader` is the number of the host that leads it."""
 
     def __init__(self) -> None:
@@ -94,7 +94,7 @@ class Log:
         return outcome
 
 
-class Images:
+class FakeImages:
     """Every host has the one image."""
 
     def __init__(self, path: Path) -> None:
@@ -108,58 +108,58 @@ class Images:
         """It is there."""
 
 
-class Tunnels:
-    """They lead nowhere: guests of the fake backend need none. `ready` counts `make_ready`."""
+class FakeTunnels:
+    """They lead nowhere: guests of the fake backend need none. `ready` counts `prestart`."""
 
     def __init__(self) -> None:
         self.ready = 0
 
-    async def make_ready(self) -> None:
+    async def prestart(self) -> None:
         self.ready += 1
 
-    async def admit(self, peer: str, operation: str, sockets: Sockets) -> TunnelOffer:
+    async def admit(self, peer: str, operation: str, sockets: MigrationSockets) -> TunnelOffer:
         return TunnelOffer(node="", operation=operation, host="", port=1, ticket=b"")
 
-    async def open(self, offer: TunnelOffer, sockets: Sockets) -> Tunnels:
+    async def open(self, offer: TunnelOffer, sockets: MigrationSockets) -> FakeTunnels:
         return self
 
-    async def ended(self) -> str:
+    async def wait_ended(self) -> str:
         return ""
 
     async def close(self) -> None:
         """Nothing is open."""
 
 
-class Ways:
+class InProcessReplicaTransport:
     """Connections for standby copies, within this process. `tamper` may put another end between."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self.admit: Admit | None = None
+        self.admit: AdmitCallback | None = None
         self.tamper: Callable[[str, socket.socket], socket.socket] = lambda holder, end: end
 
-    def serve(self, admit: Admit) -> None:
+    def serve(self, admit: AdmitCallback) -> None:
         self.admit = admit
 
     @asynccontextmanager
-    async def connect(self, holder: str, uuid: str, epoch: int) -> AsyncIterator[socket.socket]:
-        if (admit := self._host.hosts[holder].ways.admit) is None:
-            raise BlixardError(Code.UNAVAILABLE, f"{holder} does not answer")
+    async def connect(self, replica_node: str, uuid: str, epoch: int) -> AsyncIterator[socket.socket]:
+        if (admit := self._host.hosts[replica_node].replica_transport.admit) is None:
+            raise BlixardError(Code.UNAVAILABLE, f"{replica_node} does not answer")
         serve = await admit(self._host.name, uuid, epoch)
         ours, theirs = socket.socketpair()
         with ours:
-            serve(self.tamper(holder, theirs))
+            serve(self.tamper(replica_node, theirs))
             yield ours
 
 
-class Leadership:
+class FakeLeadership:
     """Who leads, as one host sees it; nobody else is asked for the log's members here."""
 
-    def __init__(self, log: Log, number: int) -> None:
+    def __init__(self, log: SharedLog, number: int) -> None:
         self._log, self._number = log, number
 
-    def standing(self) -> Standing:
-        return Standing(
+    def status(self) -> RaftStatus:
+        return RaftStatus(
             node=self._number,
             leader=self._log.leader,
             term=self._log.terms.value,
@@ -168,15 +168,15 @@ class Leadership:
             configuration=ConfState(),
         )
 
-    async def standings(self) -> AsyncIterator[Standing]:
+    async def watch_status(self) -> AsyncIterator[RaftStatus]:
         async for _ in self._log.terms.watch():
-            yield self.standing()
+            yield self.status()
 
 
 class Host:
     """One host; start and stop it, also several times."""
 
-    def __init__(self, name: str, root: Path, log: Log, hosts: dict[str, Host]) -> None:
+    def __init__(self, name: str, root: Path, log: SharedLog, hosts: dict[str, Host]) -> None:
         self.name = name
         self.log = log
         self.hosts = hosts
@@ -184,17 +184,17 @@ class Host:
         self.faults = Faults()
         self.permits = PermitFiles(self.root / "run", self.root, boot="now", issuer=f"c {name}")
         self.defects: list[BaseException] = []
-        self.patience = 60
-        self.cluster_at_once = 0
-        self.tunnels = Tunnels()
-        self.ways = Ways(self)
+        self.timeout_seconds = 60
+        self.cluster_concurrency = 0
+        self.tunnels = FakeTunnels()
+        self.replica_transport = InProcessReplicaTransport(self)
         self.sent: list[tuple[int, bool]] = []
         self.scrub_interval_seconds = 3600.0
         self.scrubs, self.damage_found = Watermark(), Watermark()
         self.number = len(hosts) + 1
         self.layout = Layout(self.root)
         self.backend: FakeBackend
-        self.moves: MigrationLoop
+        self.migration_loop: MigrationLoop
         hosts[name] = self
 
     async def start(self) -> None:
@@ -202,73 +202,73 @@ class Host:
         self.permits.open()
         self.backend = FakeBackend(self.root / "fake", faults=self.faults)
         await self.backend.open()
-        ports = Ports(
+        ports = ReconcilePorts(
             node=self.name,
             state=lambda: self.log.state,
             watch=self.log.applied.watch,
             read_index=self.read_index,
             propose=self.propose,
             files=self.layout.vm,
-            images=cast("ImageCopies", Images(self.root.parent / "tiny")),
+            images=cast("ImageReplicas", FakeImages(self.root.parent / "tiny")),
             user_data=lambda record: "",
             backend=self.backend,
             volumes=VolumeFiles(self.backend, self.layout.volume),
             permits=self.permits,
-            standbys=StandbyStore(self.layout, self.backend, lambda _: self.root.parent / "tiny"),
+            replicas=ReplicaStore(self.layout, self.backend, lambda _: self.root.parent / "tiny"),
         )
-        self.standbys = ports.standbys
-        self.hands = ports.hands
+        self.replicas = ports.replicas
+        self.vm_locks = ports.vm_locks
         moving = MigrationPorts(
             vms=ports,
             guests=self.backend,
-            ask=self.ask,
+            call_peer=self.ask,
             tunnels=self.tunnels,
             permits=self.permits,
-            stop_timeout_seconds=self.patience,
-            cluster_at_once=self.cluster_at_once,
+            stop_timeout_seconds=self.timeout_seconds,
+            cluster_concurrency=self.cluster_concurrency,
         )
-        self.moves = MigrationLoop(moving, on_failure=self.defects.append)
+        self.migration_loop = MigrationLoop(moving, on_failure=self.defects.append)
         self.vms = ReconcileLoop(ports, on_failure=self.defects.append)
-        self.vms.on_change = self.moves.changed
-        plans = PlanPorts(
+        self.vms.on_change = self.migration_loop.on_domain_event
+        plans = BatchPorts(
             state=ports.state,
             watch=ports.watch,
             propose=ports.propose,
-            membership=cast("Membership", Leadership(self.log, self.number)),
+            membership=cast("Membership", FakeLeadership(self.log, self.number)),
             age_ms=lambda: self.log.state.age_ms,
             random=os.urandom,
         )
-        self.plans = PlanLoop(plans, on_failure=self.defects.append)
+        self.plans = BatchLoop(plans, on_failure=self.defects.append)
         self.deadlines = DeadlineLoop(plans, on_failure=self.defects.append)
         self.old_disks = OldDiskLoop(ports, self.layout, on_failure=self.defects.append)
         self.old_disks.start()
-        standbys = StandbyPorts(
+        standbys = ReplicationPorts(
             vms=ports,
-            ways=self.ways,
+            transport=self.replica_transport,
             now_ms=lambda: time.time_ns() // 1_000_000,
-            sent=lambda count, whole: self.sent.append((count, whole)),
+            on_sent=lambda count, whole: self.sent.append((count, whole)),
             scrub_interval_seconds=self.scrub_interval_seconds,
             scrub_bytes_per_second=1 << 40,
-            scrubbed=lambda count: self.scrubs.advance(self.scrubs.value + 1),
-            found_damage=lambda: self.damage_found.advance(self.damage_found.value + 1),
+            on_scrubbed=lambda count: self.scrubs.advance(self.scrubs.value + 1),
+            on_damage=lambda: self.damage_found.advance(self.damage_found.value + 1),
         )
-        self.protect = ProtectLoop(standbys, on_failure=self.defects.append)
-        self.holder = HolderLoop(standbys, on_failure=self.defects.append)
-        self.protect.start()
-        self.holder.start()
+        self.source_loop = ReplicationSourceLoop(standbys, on_failure=self.defects.append)
+        self.target_loop = ReplicationTargetLoop(standbys, on_failure=self.defects.append)
+        self.source_loop.start()
+        self.target_loop.start()
         self.vms.start()
-        self.moves.start()
+        self.migration_loop.start()
         self.plans.start()
         self.deadlines.start()
 
     async def stop(self) -> None:
         await self.old_disks.close()
-        await self.protect.close()
-        self.ways.admit = None
-        await self.holder.close()
+        await self.source_loop.close()
+        self.replica_transport.admit = None
+        await self.target_loop.close()
         await self.deadlines.close()
         await self.plans.close()
-        await self.moves.close()
+        await self.migration_loop.close()
         await self.vms.close()
         await self.backend.close()
         assert not self.defects, self.defects
@@ -285,10 +285,10 @@ class Host:
         await asyncio.sleep(0)
         if isinstance(request, r.AdmitMigrationRequest):
             one = self.log.state.operations[request.id]
-            return r.AdmitMigrationReply(offer=await self.hosts[node].moves.admit(one))
+            return r.AdmitMigrationReply(offer=await self.hosts[node].migration_loop.admit(one))
         return r.OperationReply()
 
-    async def seen(self, uuid: str) -> DomainState | None:
+    async def domain_state(self, uuid: str) -> DomainState | None:
         """What this host's hypervisor has of a VM."""
         found = await self.backend.observe(uuid)
         return None if found is None else found.state
@@ -298,7 +298,7 @@ class Hosts:
     """Some hosts, and VMs on them."""
 
     def __init__(self, root: Path, count: int = 3) -> None:
-        self.log = Log()
+        self.log = SharedLog()
         self.by_name: dict[str, Host] = {}
         for number in range(1, count + 1):
             name = f"n{number}"
@@ -310,11 +310,11 @@ class Hosts:
                 level=c.FEATURE_LEVEL,
                 offer=FACTS.offer or UNSET,
             )
-            self.done(c.PutNode(node=node), name)
-        self.done(c.PutImage(image=IMAGE))
+            self.commit(c.PutNode(node=node), name)
+        self.commit(c.PutImage(image=IMAGE))
         for name in self.by_name:
-            self.done(c.HoldImage(sha256=SHA, node=name), name)
-        self.done(c.ActivateLevel(level=c.FEATURE_LEVEL))
+            self.commit(c.HoldImage(sha256=SHA, node=name), name)
+        self.commit(c.ActivateLevel(level=c.FEATURE_LEVEL))
 
     def __getitem__(self, name: str) -> Host:
         return self.by_name[name]
@@ -331,7 +331,7 @@ class Hosts:
         for host in self.by_name.values():
             await host.stop()
 
-    def done(self, body: c.Body, proposer: str = "n1") -> Outcome:
+    def commit(self, body: c.Body, proposer: str = "n1") -> Outcome:
         outcome = self.log.propose(body, proposer)
         assert outcome.code is None, outcome
         return outcome
@@ -352,17 +352,17 @@ class Hosts:
             power=Power.RUNNING if on else Power.STOPPED,
             power_generation=int(on),
         )
-        self.done(c.CreateVm(vm=record))
+        self.commit(c.CreateVm(vm=record))
         wanted = VmState.RUNNING if on else VmState.STOPPED
         await self.until(lambda: self.state.vms[record.uuid].report.state is wanted)
         return self.state.vms[record.uuid]
 
-    def lead(self, name: str) -> None:
+    def set_leader(self, name: str) -> None:
         """Another host leads from now on."""
         self.log.leader = self[name].number
         self.log.terms.advance(self.log.terms.value + 1)
 
-    def plan(self, kind: OperationKind, *steps: StepRecord, **more: Any) -> str:
+    def start_operation(self, kind: OperationKind, *steps: StepRecord, **more: Any) -> str:
         """Begin an operation with several VMs; its id."""
         ends = {name: more.pop(name, "") for name in ("source", "target")}
         key = f"{len(self.state.operations) + 1:08x}"
@@ -375,7 +375,7 @@ class Hosts:
             plan=PlanRecord(steps=steps, **more),
             **ends,
         )
-        self.done(c.BeginPlan(operation=one))
+        self.commit(c.BeginPlan(operation=one))
         return key
 
     def drain(self, node: str, **more: Any) -> str:
@@ -384,34 +384,34 @@ class Hosts:
             StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE)
             for vm in sorted(self.state.vms_on(node), key=lambda vm: vm.name)
         ]
-        return self.plan(OperationKind.DRAIN_NODE, *steps, source=node, **more)
+        return self.start_operation(OperationKind.DRAIN_NODE, *steps, source=node, **more)
 
-    def move(self, name: str, target: str, **more: Any) -> str:
+    def migrate(self, name: str, target: str, **more: Any) -> str:
         """Order a VM's move; the id of the operation."""
-        body = plan_move(self.state, Move(vm=name, target=target, **more))
+        body = plan_migration(self.state, MigrationRequest(vm=name, target=target, **more))
         key = f"{len(self.state.operations) + 1:08x}"
-        self.done(replace(body, operation=replace(body.operation, id=key)))
+        self.commit(replace(body, operation=replace(body.operation, id=key)))
         return key
 
-    async def over(self, key: str) -> OperationRecord:
+    async def wait_finished(self, key: str) -> OperationRecord:
         """An operation once nothing of it is left to do."""
         await self.until(lambda: self.state.operations[key].ended)
         await self.until(lambda: not self.state.operations[key].leftovers)
         return self.state.operations[key]
 
-    async def until(self, holds: Callable[[], bool], seconds: float = 30) -> None:
+    async def until(self, predicate: Callable[[], bool], seconds: float = 30) -> None:
         """Wait, on changes of the state, until something holds."""
         async with asyncio.timeout(seconds):
             async for _ in self.log.applied.watch():
-                if holds():
+                if predicate():
                     return
 
-    async def seen(self, uuid: str) -> dict[str, DomainState]:
+    async def domain_states(self, uuid: str) -> dict[str, DomainState]:
         """The hosts that have a VM, and what it does there."""
-        found = {name: await host.seen(uuid) for name, host in self.by_name.items()}
+        found = {name: await host.domain_state(uuid) for name, host in self.by_name.items()}
         return {name: state for name, state in found.items() if state is not None}
 
     async def running(self, uuid: str) -> list[str]:
         """The hosts on which a guest runs."""
         hosts = self.by_name.values()
-        return [host.name for host in hosts if await host.seen(uuid) is DomainState.RUNNING]
+        return [host.name for host in hosts if await host.domain_state(uuid) is DomainState.RUNNING]

@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.images.blobs.serving import open_stored
-from blixard.images.download.incoming import arrive
+from blixard.images.download.incoming import open_incoming
 from blixard.images.ports import FetchOrder
 from blixard.images.store import ImageStore
 from blixard.model import command as c
@@ -25,13 +25,13 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import NodeRecord
 from blixard.model.transfer import Source, Transfer, TransferPhase
 from blixard.reconcile.images.loop import ImageLoop
-from blixard.reconcile.images.replicas import CopyPorts, ImageCopies
-from blixard.services.images.orphan_sweep import Arrivals
+from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
+from blixard.services.images.orphan_sweep import ImportTracker
 from tests.support.node import InProcessNode
 
 
 class StoreMover:
-    """An ImageMover that reads the other nodes' stores. Nodes in `away` are unreachable.
+    """An ImageMover that reads the other nodes' stores. Nodes in `unreachable` are unreachable.
 
     `orders` records all fetch requests. While `gate` is not set, each transfer pauses halfway.
     """
@@ -39,26 +39,26 @@ class StoreMover:
     def __init__(self, node: str, stores: dict[str, ImageStore]) -> None:
         self._node = node
         self._stores = stores
-        self.away: set[str] = set()
+        self.unreachable: set[str] = set()
         self.orders: list[FetchOrder] = []
         self.gate = asyncio.Event()
         self.gate.set()
         self._running: dict[str, Transfer] = {}
         self._cancelled: set[str] = set()
-        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
         self.orders.append(order)
-        async with self._turns[order.sha256], aclosing(self._fetch(order)) as items:
+        async with self._locks[order.sha256], aclosing(self._fetch(order)) as items:
             async for transfer in items:
                 yield transfer
 
     async def _fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
-        giver = next((holder for holder in order.holders if holder not in self.away), None)
+        giver = next((holder for holder in order.holders if holder not in self.unreachable), None)
         if giver is None:
             raise BlixardError(Code.UNAVAILABLE, f"none of {', '.join(order.holders)} answers")
         stored = await asyncio.to_thread(open_stored, self._stores[giver].root, order.sha256)
-        arriving = await asyncio.to_thread(arrive, self._stores[self._node].root, stored.manifest)
+        arriving = await asyncio.to_thread(open_incoming, self._stores[self._node].root, stored.manifest)
         manifest, total = stored.manifest, stored.manifest.size_bytes
         try:
             for index in range(manifest.count):
@@ -100,8 +100,8 @@ class StoreMover:
 
     async def confirm(self, sha256: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
         """Return the reachable nodes whose store has an intact replica."""
-        found = [node for node in nodes if node not in self.away]
-        return tuple([node for node in found if await self._stores[node].is_sound(sha256)])
+        found = [node for node in nodes if node not in self.unreachable]
+        return tuple([node for node in found if await self._stores[node].is_intact(sha256)])
 
     def transfers(self) -> tuple[Transfer, ...]:
         return tuple(self._running.values())
@@ -121,15 +121,15 @@ class ImageNode:
         self._stores = stores
         self.store = stores[name] = ImageStore(root)
         self.mover = StoreMover(name, stores)
-        self.ports = CopyPorts(
+        self.ports = ImageReplicaPorts(
             node=name,
             images=self.store,
-            mover=self.mover,
+            transfers=self.mover,
             state=lambda: log.state,
             propose=lambda body: log.propose(body, name),
             confirm=self.mover.confirm,
         )
-        self.copies = ImageCopies(self.ports)
+        self.replicas = ImageReplicas(self.ports)
         self.loop: ImageLoop | None = None
 
     async def start(self, **labels: str) -> None:
@@ -141,9 +141,9 @@ class ImageNode:
         watch = self._log.node.consensus.watch
         self.loop = ImageLoop(
             self.ports,
-            self.copies,
+            self.replicas,
             watch,
-            sweep=Arrivals(self.store, self.ports.state).sweep,
+            sweep=ImportTracker(self.store, self.ports.state).sweep,
             on_failure=self._log.defects.append,
         )
         self.loop.start()

@@ -17,16 +17,16 @@ class Lab:
         self.name = name
         self.directory = ROOT / ".lab" / name
 
-    def __call__(self, *words: str) -> str:
+    def __call__(self, *arguments: str) -> str:
         """Run the script and return its standard output. A failure raises with the output."""
-        done = self.attempt(*words)
-        assert done.returncode == 0, f"scripts/lab {' '.join(words)}: {done.stdout}{done.stderr}"
+        done = self.try_run(*arguments)
+        assert done.returncode == 0, f"scripts/lab {' '.join(arguments)}: {done.stdout}{done.stderr}"
         return done.stdout
 
-    def attempt(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def try_run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run the script and return the result, even if it failed."""
         return subprocess.run(
-            [ROOT / "scripts" / "lab", "--name", self.name, *words],
+            [ROOT / "scripts" / "lab", "--name", self.name, *arguments],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -34,7 +34,7 @@ class Lab:
             timeout=TIMEOUT_S,
         )
 
-    def on(self, host: str, command: str) -> str:
+    def run_on(self, host: str, command: str) -> str:
         """Run a shell command on a host and return its output."""
         return self("ssh", host, command).strip()
 

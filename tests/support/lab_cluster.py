@@ -15,13 +15,13 @@ from blixard.transport.endpoint import Endpoint
 from tests.support.lab import Lab
 from tests.support.load import Load
 
-SECONDS = 300
+TIMEOUT_SECONDS = 300
 
 
-def wait_until(holds: Callable[[], object]) -> None:
-    """Poll until `holds` returns a true value."""
-    deadline = time.monotonic() + SECONDS
-    while not holds():
+def wait_until(predicate: Callable[[], object]) -> None:
+    """Poll until `predicate` returns a true value."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not predicate():
         assert time.monotonic() < deadline
         time.sleep(0.3)
 
@@ -38,25 +38,25 @@ class LabCluster:
         self.names = names
         for name in names[1:]:
             self.join(name)
-        self.settle()
+        self.wait_converged()
         ca = directory / "ca.pem"
-        ca.write_text(lab.on(names[0], "cat /var/lib/blixard/ca.pem"))
-        token = lab.on(names[0], "blixard token create --name tests --role admin --quiet")
+        ca.write_text(lab.run_on(names[0], "cat /var/lib/blixard/ca.pem"))
+        token = lab.run_on(names[0], "blixard token create --name tests --role admin --quiet")
         self._addresses = {name: line.split()[1] for name, line in lab.status().items()}
         self._credentials = Credentials(token=token, ca_file=str(ca))
 
-    def invitation(self, *options: str) -> str:
+    def create_enrolment_token(self, *options: str) -> str:
         """Create an enrolment token."""
-        return self.lab.on(self.names[0], f"blixard cluster token create {' '.join(options)}")
+        return self.lab.run_on(self.names[0], f"blixard cluster token create {' '.join(options)}")
 
     def join(self, name: str) -> None:
         """Join a standalone or removed host to the cluster."""
-        error = attempt_to_join(self.lab, name, self.invitation(), self.names[0])
+        error = attempt_to_join(self.lab, name, self.create_enrolment_token(), self.names[0])
         assert not error, error
 
     def members(self, name: str) -> list[dict[str, Any]]:
         """Return the members as reported by one host."""
-        status = json.loads(self.lab.on(name, "blixard cluster status -o json"))
+        status = json.loads(self.lab.run_on(name, "blixard cluster status -o json"))
         found: list[dict[str, Any]] = status["members"]
         return found
 
@@ -65,11 +65,11 @@ class LabCluster:
         members = self.members(seen_by or self.names[0])
         return next((member["name"] for member in members if member["leads"]), "")
 
-    def settle(self) -> None:
+    def wait_converged(self) -> None:
         """Wait until every member is a voter and has caught up."""
 
-        def whole() -> bool:
-            found = self.lab.attempt("ssh", self.names[0], "blixard cluster status -o json")
+        def is_converged() -> bool:
+            found = self.lab.try_run("ssh", self.names[0], "blixard cluster status -o json")
             if found.returncode:
                 return False
             members = json.loads(found.stdout)["members"]
@@ -80,24 +80,24 @@ class LabCluster:
             }
             return ready == set(self.names) and any(member["leads"] for member in members)
 
-        wait_until(whole)
+        wait_until(is_converged)
 
     def load(self) -> Load:
         """Return a load whose clients run on this machine and call all members."""
-        return Load({name: self._wire(name) for name in self.names})
+        return Load({name: self._endpoint(name) for name in self.names})
 
-    def _wire(self, name: str) -> Endpoint:
+    def _endpoint(self, name: str) -> Endpoint:
         return open_wire(parse(f"https://{self._addresses[name]}:8001"), self._credentials)
 
     async def check(self, load: Load) -> None:
         """Assert that every member has all the writes that were acknowledged to the load."""
         for name in self.names:
-            async with AsyncClient(wire=self._wire(name)) as client:
+            async with AsyncClient(wire=self._endpoint(name)) as client:
                 await load.check(client)
 
 
 def attempt_to_join(lab: Lab, name: str, token: str, member: str) -> str:
     """Try to join a host. Return the error text, or '' on success."""
     join = f"echo '{token}' | blixard cluster join {member}:8001 --token-file -"
-    done = lab.attempt("ssh", name, join)
+    done = lab.try_run("ssh", name, join)
     return done.stderr if done.returncode else ""

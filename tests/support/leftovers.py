@@ -16,9 +16,9 @@ from pathlib import Path
 from tests.support.daemon import SCRATCH_PREFIX
 
 
-def virsh(*words: str) -> str:
+def virsh(*arguments: str) -> str:
     """Run virsh and return its output, which is empty on failure."""
-    command = ["virsh", "-c", "qemu:///system", *words]
+    command = ["virsh", "-c", "qemu:///system", *arguments]
     return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
@@ -34,16 +34,16 @@ def remove_domain(uuid: str) -> None:
     virsh("undefine", uuid, "--nvram", "--tpm", "--snapshots-metadata")
 
 
-def remove_leftovers() -> None:
+def remove_stale_domains() -> None:
     """Remove the domains under scratch directories that are no longer locked."""
     mine = re.compile(re.escape(f"{tempfile.gettempdir()}/{SCRATCH_PREFIX}") + r"[^/'\"]+")
     for uuid in virsh("list", "--all", "--uuid").split():
         found = mine.search(virsh("dumpxml", uuid))
-        if found and not in_use(Path(found.group())):
+        if found and not is_in_use(Path(found.group())):
             remove_domain(uuid)
 
 
-def in_use(directory: Path) -> bool:
+def is_in_use(directory: Path) -> bool:
     """Return whether a process holds the lock of a scratch directory."""
     try:
         lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)

@@ -5,7 +5,7 @@
 
 The search is Wing and Gong's, in Lowe's just-in-time form. It processes calls and responses in time
 order, and keeps every possible state of the object together with the calls that took effect before
-their response. Such a combination is a configuration (`_Way`). Each key is a separate object.
+their response. Such a combination is a configuration (`_Configuration`). Each key is a separate object.
 
 A call without a response (a lost call) may take effect at any later time, or never, so it stays
 open forever. Three rules keep the search small:
@@ -99,12 +99,12 @@ def check(operations: Iterable[Operation], model: Model) -> Violation | None:
     found = [
         violation
         for history in by_key.values()
-        if (violation := _Object(history, model).violation())
+        if (violation := _Search(history, model).violation())
     ]
     return min(found, key=lambda violation: violation.operation.ended, default=None)
 
 
-class _Way(NamedTuple):
+class _Configuration(NamedTuple):
     """A configuration: a state, and the open calls that have already taken effect.
 
     `answered` are calls whose response is still to come, and `lost` are calls that never get one.
@@ -115,28 +115,28 @@ class _Way(NamedTuple):
     lost: _Numbers
 
 
-class _Ways:
+class _ConfigurationSet:
     """A set of configurations in which none makes another redundant."""
 
     def __init__(self) -> None:
         self._lost: dict[tuple[State, _Numbers], list[_Numbers]] = {}
 
-    def add(self, way: _Way) -> bool:
+    def add(self, configuration: _Configuration) -> bool:
         """Add a configuration. Return False if an equivalent one has used no other lost calls."""
-        kept = self._lost.setdefault((way.state, way.answered), [])
-        if any(lost <= way.lost for lost in kept):
+        kept = self._lost.setdefault((configuration.state, configuration.answered), [])
+        if any(lost <= configuration.lost for lost in kept):
             return False
-        kept[:] = [lost for lost in kept if not way.lost <= lost]
-        kept.append(way.lost)
+        kept[:] = [lost for lost in kept if not configuration.lost <= lost]
+        kept.append(configuration.lost)
         return True
 
-    def __iter__(self) -> Iterator[_Way]:
+    def __iter__(self) -> Iterator[_Configuration]:
         for (state, answered), kept in self._lost.items():
             for lost in kept:
-                yield _Way(state, answered, lost)
+                yield _Configuration(state, answered, lost)
 
 
-class _Object:
+class _Search:
     """The search through the history of one object."""
 
     def __init__(self, operations: Sequence[Operation], model: Model) -> None:
@@ -149,12 +149,12 @@ class _Object:
 
     def violation(self) -> Violation | None:
         """Return the first impossible response, or None."""
-        ways = [_Way(self._model.initial, frozenset(), frozenset())]
+        ways = [_Configuration(self._model.initial, frozenset(), frozenset())]
         for number, ends in _events(self._operations):
             if not ends:
                 self._open(number)
                 continue
-            after = self._answered(ways, number)
+            after = self._after_response(ways, number)
             if not after:
                 states = dict.fromkeys(way.state for way in ways)
                 return Violation(self._operations[number], tuple(states))
@@ -172,62 +172,62 @@ class _Object:
         else:
             self._changes.add(number)
 
-    def _answered(self, ways: Iterable[_Way], number: int) -> list[_Way]:
+    def _after_response(self, configurations: Iterable[_Configuration], number: int) -> list[_Configuration]:
         """Return the configurations in which call `number`, now answered, has taken effect.
 
         Other open calls may take effect before or after it. Later responses decide which.
         """
-        seen, after = _Ways(), _Ways()
+        seen, after = _ConfigurationSet(), _ConfigurationSet()
         # Sort by the number of lost calls, so that redundant configurations come later.
-        level = sorted(ways, key=lambda way: len(way.lost))
+        level = sorted(configurations, key=lambda way: len(way.lost))
         while level:
-            following: list[_Way] = []
+            following: list[_Configuration] = []
             for way in map(self._with_reads, level):
                 if number in way.answered:
                     after.add(way._replace(answered=way.answered - {number}))
                 elif seen.add(way):
-                    following += self._next(way)
+                    following += self._successors(way)
             level = following
-        return self._laziest(after)
+        return self._drop_redundant(after)
 
-    def _laziest(self, ways: Iterable[_Way]) -> list[_Way]:
+    def _drop_redundant(self, configurations: Iterable[_Configuration]) -> list[_Configuration]:
         """Drop configurations that applied lost calls which could equally take effect later."""
-        kept: list[_Way] = []
-        for way in sorted(ways, key=lambda way: len(way.lost)):
+        kept: list[_Configuration] = []
+        for way in sorted(configurations, key=lambda way: len(way.lost)):
             if not any(self._leads_to(earlier, way) for earlier in kept):
                 kept.append(way)
         return kept
 
-    def _leads_to(self, earlier: _Way, way: _Way) -> bool:
-        """Return whether `way` follows from `earlier` by only lost calls, in call order."""
-        if earlier.answered != way.answered or not earlier.lost < way.lost:
+    def _leads_to(self, earlier: _Configuration, configuration: _Configuration) -> bool:
+        """Return whether `configuration` follows from `earlier` by only lost calls, in call order."""
+        if earlier.answered != configuration.answered or not earlier.lost < configuration.lost:
             return False
         states = {earlier.state}
-        for number in sorted(way.lost - earlier.lost):
+        for number in sorted(configuration.lost - earlier.lost):
             states = {after for state in states for after in self._step(state, number)}
-        return way.state in states
+        return configuration.state in states
 
-    def _with_reads(self, way: _Way) -> _Way:
+    def _with_reads(self, configuration: _Configuration) -> _Configuration:
         """Return the configuration with all matching open reads applied."""
         fitting = [
             number
-            for number in self._reads - way.answered
-            if [*self._step(way.state, number)] == [way.state]
+            for number in self._reads - configuration.answered
+            if [*self._step(configuration.state, number)] == [configuration.state]
         ]
-        return way._replace(answered=way.answered.union(fitting)) if fitting else way
+        return configuration._replace(answered=configuration.answered.union(fitting)) if fitting else configuration
 
-    def _next(self, way: _Way) -> Iterator[_Way]:
+    def _successors(self, configuration: _Configuration) -> Iterator[_Configuration]:
         """Yield the configurations that apply one more call."""
-        state, answered, lost = way
+        state, answered, lost = configuration
         for number in (self._changes | self._reads) - answered:
             for then in self._step(state, number):
-                yield _Way(then, answered | {number}, lost)
+                yield _Configuration(then, answered | {number}, lost)
         for equal in self._lost.values():
             oldest = next((number for number in equal if number not in lost), None)
             if oldest is not None:
                 for then in self._step(state, oldest):
                     if then != state:
-                        yield _Way(then, answered, lost | {oldest})
+                        yield _Configuration(then, answered, lost | {oldest})
 
     def _step(self, state: State, number: int) -> Iterable[State]:
         operation = self._operations[number]

@@ -7,12 +7,12 @@ import threading
 from collections.abc import Callable
 
 from blixard.dataplane.channel.link import SocketLink
-from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.dataplane.channel.ports import Link, LinkBrokenError
 from blixard.images.swarm.engine import Swarm
 from blixard.model.transfer import Carrier
 
 
-class Switchboard:
+class SwarmNetwork:
     """Connects swarms by name. `wrap` can intercept the link on the fetching side."""
 
     def __init__(self) -> None:
@@ -25,7 +25,7 @@ class Switchboard:
 
         def dial(peer: str, sha256: str) -> Link:
             if peer not in self.swarms:
-                raise LinkBroken(f"{peer} is not there")
+                raise LinkBrokenError(f"{peer} is not there")
             here, remote_end = socket.socketpair()
             thread = threading.Thread(
                 target=self._serve,

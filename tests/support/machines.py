@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 from blixard.model.boot_state import VARIABLES_BYTES
-from tests.support.archives import packed
+from tests.support.archives import pack_tar
 
 PROXMOX = """\
 #Buchf%C3%BChrung%3A ask Kim
@@ -87,9 +87,9 @@ ask Kim</description>
 """
 
 
-def _item(instance: int, kind: int, **said: object) -> str:
-    said |= {"InstanceID": instance, "ResourceType": kind}
-    lines = (f"        <rasd:{tag}>{text}</rasd:{tag}>\n" for tag, text in sorted(said.items()))
+def _item(instance: int, kind: int, **fields: object) -> str:
+    fields |= {"InstanceID": instance, "ResourceType": kind}
+    lines = (f"        <rasd:{tag}>{text}</rasd:{tag}>\n" for tag, text in sorted(fields.items()))
     return f"      <Item>\n{''.join(lines)}      </Item>\n"
 
 
@@ -151,7 +151,7 @@ def convert(source: Path, target: Path, format_: str) -> Path:
     return target
 
 
-def exported(directory: Path, system: Path) -> Path:
+def write_ovf_export(directory: Path, system: Path) -> Path:
     """Write `OVF` and its files as ovftool does, with `system` as the first disk.
 
     Return the path of the .ovf file.
@@ -171,12 +171,12 @@ def exported(directory: Path, system: Path) -> Path:
 
 
 def ova(directory: Path, *names: str) -> bytes:
-    """Pack the files written by `exported` as an OVA, or only `names` in the given order."""
+    """Pack the files written by `write_ovf_export` as an OVA, or only `names` in the given order."""
     names = names or ("shop.ovf", "shop.mf", "shop-disk1.vmdk", "shop data.vmdk", "shop.nvram")
-    return packed(*((name, (directory / name).read_bytes()) for name in names))
+    return pack_tar(*((name, (directory / name).read_bytes()) for name in names))
 
 
-def on_proxmox(root: Path, system: Path, variables: Path, tpm: bytes) -> Path:
+def write_proxmox_vm(root: Path, system: Path, variables: Path, tpm: bytes) -> Path:
     """Write the files of `PROXMOX` under `root` in Proxmox's layout. Return the config path."""
     images, conf = root / "var/lib/vz/images/104", root / "etc/pve/qemu-server/104.conf"
     for directory in (images, conf.parent):
@@ -189,7 +189,7 @@ def on_proxmox(root: Path, system: Path, variables: Path, tpm: bytes) -> Path:
     return conf
 
 
-def holds_data(volume: Path, scratch: Path) -> bool:
+def has_sample_data(volume: Path, scratch: Path) -> bool:
     """Return whether a volume's content equals `DATA`."""
     command = ("qemu-img", "convert", "-U", "-f", "qcow2", "-O", "raw", volume, scratch / "read")
     subprocess.run(command, check=True)

@@ -30,18 +30,18 @@ class Authority:
         self.certificate = new_ca(self._key, cluster_id=cluster, now=_now())
 
     def issue(
-        self, who: NodeIdentity, *, ends_in: datetime.timedelta = datetime.timedelta(days=1)
+        self, identity: NodeIdentity, *, expires_in: datetime.timedelta = datetime.timedelta(days=1)
     ) -> NodeCredentials:
-        """Issue a member's key and certificate. A negative `ends_in` makes it already expired."""
-        names = [x509.DNSName(who.host), x509.UniformResourceIdentifier(who.uri)]
-        return self._issue(who.name, names, ends_in)
+        """Issue a member's key and certificate. A negative `expires_in` makes it already expired."""
+        names = [x509.DNSName(identity.host), x509.UniformResourceIdentifier(identity.uri)]
+        return self._issue(identity.name, names, expires_in)
 
     def issue_client(self, name: str) -> NodeCredentials:
         """Issue a key and certificate for a client that is not a member."""
         return self._issue(name, [x509.DNSName(name)], datetime.timedelta(days=1))
 
     def _issue(
-        self, name: str, names: list[x509.GeneralName], ends_in: datetime.timedelta
+        self, name: str, names: list[x509.GeneralName], expires_in: datetime.timedelta
     ) -> NodeCredentials:
         key, now = new_key(), _now()
         usage = x509.ExtendedKeyUsage(
@@ -54,7 +54,7 @@ class Authority:
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
             .not_valid_before(now - datetime.timedelta(hours=1))
-            .not_valid_after(now + ends_in)
+            .not_valid_after(now + expires_in)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(usage, critical=False)
             .add_extension(
@@ -70,7 +70,7 @@ class Authority:
             ca_fingerprint=self.certificate.fingerprint(hashes.SHA256()).hex(),
             not_after=certificate.not_valid_after_utc,
             node_file=Path("unused"),
-            issued="for a test",
+            issue_reason="for a test",
         )
 
 

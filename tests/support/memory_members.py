@@ -9,11 +9,11 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 
 from blixard.aiokit.watermark import Watermark
-from blixard.consensus.core.confchange import apply_change, restored
-from blixard.consensus.core.errors import ConfChangeRefused
+from blixard.consensus.core.confchange import apply_change, restore
+from blixard.consensus.core.errors import ConfChangeRejected
 from blixard.consensus.core.messages import ConfChange, ConfState
 from blixard.consensus.core.tracker import Tracker
-from blixard.consensus.raft.membership import Following, Standing
+from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
@@ -63,9 +63,9 @@ class MemoryMember:
     def __init__(self, log: MemoryLog, node: int) -> None:
         self._log, self.node = log, node
 
-    def standing(self) -> Standing:
+    def status(self) -> RaftStatus:
         applied = self._log.applied.value
-        return Standing(
+        return RaftStatus(
             node=self.node,
             leader=self._log.leader,
             term=1,
@@ -74,36 +74,36 @@ class MemoryMember:
             configuration=self._log.configuration,
         )
 
-    async def standings(self) -> AsyncIterator[Standing]:
+    async def watch_status(self) -> AsyncIterator[RaftStatus]:
         async for _ in self._log.changes.watch():
-            yield self.standing()
+            yield self.status()
 
-    def following(self) -> Mapping[int, Following]:
-        if not self.standing().leads:
+    def member_progress(self) -> Mapping[int, MemberProgress]:
+        if not self.status().is_leader:
             return {}
         configuration = self._log.configuration
         return {
-            node: Following(
+            node: MemberProgress(
                 matched=max(1, self._log.applied.value), active=node not in self._log.down
             )
             for node in (*configuration.voters, *configuration.learners)
             if node != self.node
         }
 
-    async def change(self, change: ConfChange) -> ConfState:
+    async def change_configuration(self, change: ConfChange) -> ConfState:
         self._check_leads()
         tracker = Tracker(self.node, 1, 1)
-        tracker.install(*restored(tracker, self._log.configuration, 1))
+        tracker.install(*restore(tracker, self._log.configuration, 1))
         try:
             changed = apply_change(tracker, change, 1).conf_state
-        except ConfChangeRefused as error:
+        except ConfChangeRejected as error:
             raise BlixardError(Code.CONFLICT, str(error)) from error
         self._log.configuration = changed
         self._log.history.append(changed)
         self._log.lead(self._log.leader)
         return changed
 
-    async def transfer(self, to: int) -> None:
+    async def transfer_leadership(self, to: int) -> None:
         self._check_leads()
         if to not in self._log.configuration.voters:
             raise BlixardError(Code.FAILED_PRECONDITION, f"{to} is no voter", field="to")
@@ -112,5 +112,5 @@ class MemoryMember:
         self._log.lead(to)
 
     def _check_leads(self) -> None:
-        if not self.standing().leads:
+        if not self.status().is_leader:
             raise BlixardError(Code.FAILED_PRECONDITION, "this node does not lead")

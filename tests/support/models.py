@@ -78,7 +78,7 @@ class Refusal(Enum):
 
 
 @dataclass(frozen=True, order=True)
-class Seen:
+class VmView:
     """A VM as a read returns it, with the mark of its last change and its revision."""
 
     name: str
@@ -123,7 +123,7 @@ class ListAll:
 
 
 VmCall: TypeAlias = Create | Update | Delete | Get | ListAll
-_Table: TypeAlias = frozenset[Seen]
+_Table: TypeAlias = frozenset[VmView]
 
 
 class VmGroup:
@@ -138,7 +138,7 @@ class VmGroup:
         """See Model."""
         assert isinstance(state, frozenset)
         if isinstance(call, ListAll):
-            return _listed(state, answer)
+            return _states_after_list(state, answer)
         assert isinstance(call, Create | Update | Delete | Get), call
         held = next((vm for vm in state if vm.name == call.name), None)
         others = state - {held}
@@ -147,7 +147,7 @@ class VmGroup:
         return [
             others if after is None else others | {after}
             for now in may_be
-            for result, after in [_one(now, call)]
+            for result, after in [_apply_to_vm(now, call)]
             if answer in (result, UNKNOWN)
         ]
 
@@ -158,7 +158,7 @@ class VmGroup:
     def simplified(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         """See Model. Marks that no read returned are made equal."""
         answers = [operation.answer for operation in operations]
-        seen = {answer.mark for answer in answers if isinstance(answer, Seen)}
+        seen = {answer.mark for answer in answers if isinstance(answer, VmView)}
         seen |= {vm.mark for answer in answers if isinstance(answer, frozenset) for vm in answer}
         return [
             replace(operation, call=replace(operation.call, mark="unseen"))
@@ -168,7 +168,7 @@ class VmGroup:
         ]
 
 
-def _listed(state: _Table, answer: Hashable) -> Iterable[State]:
+def _states_after_list(state: _Table, answer: Hashable) -> Iterable[State]:
     if answer is UNKNOWN:
         return [state]
     assert isinstance(answer, frozenset)
@@ -176,17 +176,17 @@ def _listed(state: _Table, answer: Hashable) -> Iterable[State]:
     return [answer] if answer <= state and all(vm.deleting for vm in gone) else []
 
 
-def _one(held: Seen | None, call: VmCall) -> tuple[Hashable, Seen | None]:
+def _apply_to_vm(vm: VmView | None, call: VmCall) -> tuple[Hashable, VmView | None]:
     """Return the response to a call on one VM, and the VM's state afterwards."""
     match call:
         case Create(name, mark):
-            return (DONE, Seen(name, mark)) if held is None else (Refusal.EXISTS, held)
-        case _ if held is None:
+            return (DONE, VmView(name, mark)) if vm is None else (Refusal.EXISTS, vm)
+        case _ if vm is None:
             return Refusal.NOT_FOUND, None
-        case Update(name, mark) if not held.deleting:
-            return DONE, Seen(name, mark, held.revision + 1)
+        case Update(name, mark) if not vm.deleting:
+            return DONE, VmView(name, mark, vm.revision + 1)
         case Update():
-            return Refusal.BEING_DELETED, held
+            return Refusal.BEING_DELETED, vm
         case Delete(name):
-            return DONE, Seen(name, deleting=True)
-    return held, held
+            return DONE, VmView(name, deleting=True)
+    return vm, vm

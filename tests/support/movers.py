@@ -8,11 +8,11 @@ from pathlib import Path
 
 from blixard.dataplane.channel.identity import Credentials, Peer
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.formats.manifest import Kind
+from blixard.images.formats.manifest import HashKind
 from blixard.images.mover import messages as m
 from blixard.images.mover import process
-from blixard.images.mover.client import Mover
-from blixard.images.mover.ports import Offer
+from blixard.images.mover.client import MoverClient
+from blixard.images.mover.ports import ChannelOffer
 from blixard.images.ports import FetchOrder
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
@@ -20,14 +20,14 @@ from blixard.model.transfer import Carrier, Transfer
 from tests.support.members import authority, member
 
 
-class Host:
+class MoverHost:
     """One node: its image mover, and the peer connections that its daemon would provide."""
 
-    def __init__(self, root: Path, number: int, others: dict[str, Host]) -> None:
+    def __init__(self, root: Path, number: int, others: dict[str, MoverHost]) -> None:
         who = member(number)
         self.peer = Peer(name=who.name, uri=who.uri, host=who.host)
         self.store = ImageStore(root / who.name, manifest_kind=lambda: self.kind)
-        self.kind = Kind.BLAKE3
+        self.kind = HashKind.BLAKE3
         self.others = others
         self.address = "127.0.0.1"
         self.port = 0
@@ -35,7 +35,7 @@ class Host:
         self.hides_port = False
         self.refused = Counter[str]()
         self.started: list[process.MoverProcess] = []
-        self.mover = Mover(who.name, self._start, self, observer=self, on_failure=self._failed)
+        self.mover = MoverClient(who.name, self._start, self, observer=self, on_failure=self._on_failure)
         others[who.name] = self
         held = authority().issue(who)
         self.begin = m.Begin(
@@ -52,42 +52,42 @@ class Host:
                 self.started.append(await process.start(self.begin, listening))
         return self.started[-1]
 
-    def _failed(self, error: BaseException) -> None:
+    def _on_failure(self, error: BaseException) -> None:
         raise error
 
-    async def ask(self, peer: str, sha256: str) -> Offer | None:
+    async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | None:
         """Implement Ways.ask."""
-        other = self._other(peer)
-        port, ticket = await other.mover.keeper.admit(self.peer, sha256)
+        other = self._peer_host(peer)
+        port, ticket = await other.mover.supervisor.admit(self.peer, sha256)
         if other.hides_port:
             with socket.create_server(("127.0.0.1", 0)) as free:
                 port = free.getsockname()[1]
         if not port:
             return None
-        return Offer(peer=other.peer, host=other.address, port=port, ticket=ticket)
+        return ChannelOffer(peer=other.peer, host=other.address, port=port, ticket=ticket)
 
-    async def carry(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
+    async def open_relay(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
         """Implement Ways.carry."""
         local_end, remote_end = socket.socketpair()
         with remote_end:
-            await self._other(peer).mover.keeper.serve(
+            await self._peer_host(peer).mover.supervisor.serve(
                 self.peer.name, sha256, Carrier.GRPC, remote_end
             )
         return local_end, Carrier.GRPC
 
-    def _other(self, name: str) -> Host:
+    def _peer_host(self, name: str) -> MoverHost:
         if name not in self.others:
             raise BlixardError(Code.UNAVAILABLE, f"{name} does not answer")
         return self.others[name]
 
-    def moved(self, before: Transfer, after: Transfer) -> None:
+    def on_progress(self, before: Transfer, after: Transfer) -> None:
         """Implement Observer.moved."""
 
-    def lane_refused(self, why: str) -> None:
+    def on_channel_refused(self, reason: str) -> None:
         """Implement Observer.lane_refused."""
-        self.refused[why] += 1
+        self.refused[reason] += 1
 
-    async def take_in(self, content: bytes) -> StoredImage:
+    async def import_image(self, content: bytes) -> StoredImage:
         """Import an image."""
         async with await self.store.begin(size=len(content)) as upload:
             await upload.write(content)

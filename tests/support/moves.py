@@ -20,7 +20,7 @@ from blixard.model.operation import (
 from tests.support.node import InProcessNode
 
 
-def operation(name: str, uuid: str, **more: Any) -> OperationRecord:
+def migration_record(name: str, uuid: str, **more: Any) -> OperationRecord:
     """Return the record of an offline migration from n1 to n5 that has not started."""
     values = {"source": "n1", "target": "n5", "way": MigrationWay.OFFLINE} | more
     return OperationRecord(
@@ -32,14 +32,14 @@ def operation(name: str, uuid: str, **more: Any) -> OperationRecord:
     )
 
 
-async def begin(node: InProcessNode, vm: str, name: str, **more: Any) -> None:
+async def begin_migration(node: InProcessNode, vm: str, name: str, **more: Any) -> None:
     """Begin a migration of a stopped VM in the state."""
     record = node.vm(vm)
-    migration = replace(operation(name, record.uuid, **more), name=vm)
+    migration = replace(migration_record(name, record.uuid, **more), name=vm)
     await node.propose(c.BeginMigration(operation=migration, expect_revision=record.revision))
 
 
-async def advance(
+async def advance_migration(
     node: InProcessNode, name: str, proposer: str, *states: OperationState, **more: Any
 ) -> None:
     """Propose, as `proposer`, that an operation advances from the first state to the second."""
@@ -49,7 +49,7 @@ async def advance(
     await node.propose(body, proposer)
 
 
-async def under_way(node: InProcessNode) -> None:
+async def begin_two_migrations(node: InProcessNode) -> None:
     """Set up two migrations in progress.
 
     `leaving` migrates from n1 to n5. `coming` has arrived completely on n1, but its source n5 is
@@ -62,20 +62,20 @@ async def under_way(node: InProcessNode) -> None:
     for name in ("leaving", "coming"):
         await node.apply(name, image="tiny", on_node="n1")
         await node.until(lambda name=name: bool(node.vm(name).report.state != "creating"))
-    await begin(node, "leaving", "0000000a")
-    await begin(node, "coming", "0000000b")
-    await advance(node, "0000000b", "n5", state.PREPARING, state.TRANSFERRING)
-    await advance(node, "0000000b", "n1", state.TRANSFERRING, state.COMPLETING)
-    await advance(node, "0000000b", "n5", state.COMPLETING, state.COMPLETED)
+    await begin_migration(node, "leaving", "0000000a")
+    await begin_migration(node, "coming", "0000000b")
+    await advance_migration(node, "0000000b", "n5", state.PREPARING, state.TRANSFERRING)
+    await advance_migration(node, "0000000b", "n1", state.TRANSFERRING, state.COMPLETING)
+    await advance_migration(node, "0000000b", "n5", state.COMPLETING, state.COMPLETED)
     await node.propose(c.TidyOperation(id="0000000b", node="n1"))
-    await begin(node, "coming", "0000000c", source="n5", target="n1")
-    await advance(node, "0000000c", "n1", state.PREPARING, state.TRANSFERRING)
+    await begin_migration(node, "coming", "0000000c", source="n5", target="n1")
+    await advance_migration(node, "0000000c", "n1", state.PREPARING, state.TRANSFERRING)
     transferring = (state.TRANSFERRING, state.TRANSFERRING)
-    await advance(node, "0000000c", "n1", *transferring, arrived=True)
+    await advance_migration(node, "0000000c", "n1", *transferring, arrived=True)
     await node.propose(c.NoteSilence(node="n5", silent=True))
 
 
-async def was_drained(node: InProcessNode, name: str, *vms: str) -> None:
+async def record_drain(node: InProcessNode, name: str, *vms: str) -> None:
     """Record a completed drain of node `name` that migrated `vms` to n1."""
     steps = tuple(
         StepRecord(
@@ -84,7 +84,7 @@ async def was_drained(node: InProcessNode, name: str, *vms: str) -> None:
         for vm in vms
     )
     drain = replace(
-        operation("0000000d", "", source=name, target="", way=MigrationWay.LIVE),
+        migration_record("0000000d", "", source=name, target="", way=MigrationWay.LIVE),
         kind=OperationKind.DRAIN_NODE,
         plan=PlanRecord(steps=steps),
     )

@@ -12,8 +12,8 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
 from blixard.model.tunnel import TunnelOffer
-from blixard.reconcile.replication.ports import StandbyWays
-from blixard.services.base.node_context import Ask
+from blixard.reconcile.replication.ports import ReplicationTransport
+from blixard.services.base.node_context import PeerCaller
 
 
 class NoPeers:
@@ -21,29 +21,29 @@ class NoPeers:
 
     def __init__(self) -> None:
         self.address = "127.0.0.1:2"
-        self.answer: Ask = _unreachable
+        self.answer: PeerCaller = _unreachable
         self.mover: ImageMover = DisabledMover()
-        self.image_mover: ImageMover = _ForwardingMover(self)
+        self.image_transfers: ImageMover = _ForwardingMover(self)
         self.tunnels: Tunnels = _NoDataChannels()
-        self.standby_ways: StandbyWays = _NoDataChannels()
+        self.replication_transport: ReplicationTransport = _NoDataChannels()
 
-    async def ask(self, node: str, request: Value) -> Value:
+    async def call_peer(self, node: str, request: Value) -> Value:
         return await self.answer(node, request)
 
-    def strays(self) -> Mapping[int, str]:
+    def changed_addresses(self) -> Mapping[int, str]:
         return {}
 
-    def locate(self, member: int, address: str) -> None:
+    def set_peer_address(self, member: int, address: str) -> None:
         pass
 
-    def transports(self) -> NoReturn:
+    def transport_status(self) -> NoReturn:
         raise BlixardError(Code.UNSUPPORTED, "this node calls no others")
 
 
 class NoClusterSwitch:
     """Moves for a node that no daemon would restart."""
 
-    async def enter(self, addresses: Sequence[str], token: str) -> NoReturn:
+    async def join(self, addresses: Sequence[str], token: str) -> NoReturn:
         raise BlixardError(Code.UNSUPPORTED, "this node cannot join another cluster")
 
     async def leave(self) -> None:
@@ -54,7 +54,7 @@ class NoCertificates:
     """Certificates for a node without listeners."""
 
     @property
-    def held(self) -> NoReturn:
+    def current(self) -> NoReturn:
         raise BlixardError(Code.UNSUPPORTED, "this node has no certificate")
 
     async def renew(self) -> NoReturn:
@@ -76,7 +76,7 @@ class _ForwardingMover:
 
 
 class _NoDataChannels:
-    async def make_ready(self) -> None:
+    async def prestart(self) -> None:
         pass
 
     async def admit(self, peer: str, operation: str, sockets: object) -> NoReturn:
@@ -85,8 +85,8 @@ class _NoDataChannels:
     async def open(self, offer: TunnelOffer, sockets: object) -> NoReturn:
         raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {offer.node} yet")
 
-    def connect(self, holder: str, uuid: str, epoch: int) -> NoReturn:
-        raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {holder} yet")
+    def connect(self, replica_node: str, uuid: str, epoch: int) -> NoReturn:
+        raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {replica_node} yet")
 
     def serve(self, admit: object) -> None:
         pass

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from blixard.aiokit.watermark import Watermark
 from blixard.config import settings as s
-from blixard.consensus.raft.alone import Alone
+from blixard.consensus.raft.alone import NoNetwork
 from blixard.daemon.cluster.timekeeping import unix_ms
-from blixard.daemon.host.hypervisor import networks
+from blixard.daemon.host.hypervisor import configured_networks
 from blixard.daemon.node import Node
 from blixard.daemon.runtime import NodeRuntime, open_secrets
 from blixard.hypervisor.fake import FakeBackend, Faults
@@ -39,7 +39,7 @@ from tests.support.memory_members import MemoryLog, MemoryMember
 from tests.support.no_peers import NoCertificates, NoClusterSwitch, NoPeers
 
 ROLES = {role: Principal(kind="token", name=f"the-{role.value}", role=role) for role in Role}
-OUTER = ("role", "tenants", "request_id", "body")
+CALL_KEYWORDS = ("role", "tenants", "request_id", "body")
 """Keyword arguments that belong to the call rather than to the request."""
 Failure = Callable[[str, str], BlixardError | None]
 
@@ -56,10 +56,10 @@ class InProcessNode:
         self.import_dir = root / "import"
         self.import_dir.mkdir(parents=True, exist_ok=True)
         (root / "vms").mkdir(exist_ok=True)
-        self.far_url = ""
-        self.ahead_ms = 0
+        self.remote_url = ""
+        self.clock_offset_ms = 0
         self.calls: Counter[str] = Counter()
-        self._asked_times = Watermark()
+        self._call_count = Watermark()
         self.fail: Failure = lambda operation, uuid: None
         self.deaf = False
         self.log = MemoryLog()
@@ -75,14 +75,14 @@ class InProcessNode:
             vm=s.Vm(backend="fake", stop_timeout_seconds=30),
             networks={"lan": s.Network(bridge="br0")},
         )
-        self.with_backups(str(root / "backups"))
+        self.use_backup_store(str(root / "backups"))
         self.node: Node
         self.peers: NoPeers
         self.runtime: NodeRuntime
         self.pipeline: Pipeline
         self.backend: FakeBackend
 
-    def with_backups(self, store: str, old_keys: tuple[str, ...] = ()) -> None:
+    def use_backup_store(self, store: str, old_keys: tuple[str, ...] = ()) -> None:
         """Use the directory `store` as the backup store ``nas`` from the next start on."""
         backup = s.Backup(stores={"nas": store}, old_keys=old_keys)
         self.settings = replace(self.settings, backup=backup)
@@ -91,8 +91,8 @@ class InProcessNode:
         """Start a new node on the existing files. Without `serve`, it does not manage VMs."""
         self.node = Node(
             self.settings,
-            Alone(),
-            now_ms=lambda: unix_ms() + self.ahead_ms,
+            NoNetwork(),
+            now_ms=lambda: unix_ms() + self.clock_offset_ms,
             on_failure=self.defects.append,
         )
         await self.node.open()
@@ -109,9 +109,9 @@ class InProcessNode:
         )
         await self.runtime.open()
         self.pipeline = self.runtime.pipeline
-        faults = Faults(failure=self._asked, ignores_power_button=lambda uuid: self.deaf)
+        faults = Faults(failure=self._on_backend_call, ignores_power_button=lambda uuid: self.deaf)
         self.backend = FakeBackend(
-            self.root / "fake", faults=faults, networks=networks(self.settings)
+            self.root / "fake", faults=faults, networks=configured_networks(self.settings)
         )
         await self.backend.open()
         if serve:
@@ -136,9 +136,9 @@ class InProcessNode:
         await self.backend.close()
         assert not self.defects, self.defects
 
-    def _asked(self, operation: str, uuid: str) -> BlixardError | None:
+    def _on_backend_call(self, operation: str, uuid: str) -> BlixardError | None:
         self.calls[operation] += 1
-        self._asked_times.advance(self.calls.total())
+        self._call_count.advance(self.calls.total())
         return self.fail(operation, uuid)
 
     @property
@@ -147,7 +147,7 @@ class InProcessNode:
 
     @property
     def images(self) -> ImageStore:
-        return self.runtime.core.images
+        return self.runtime.node_ctx.images
 
     def digest(self) -> str:
         return codec.digest(self.state)
@@ -158,7 +158,7 @@ class InProcessNode:
         return record
 
     def new_id(self, issued_ago_ms: int = 0) -> str:
-        now = unix_ms() + self.ahead_ms
+        now = unix_ms() + self.clock_offset_ms
         return ids.new(now - issued_ago_ms, os.urandom(ids.RANDOM_BYTES))
 
     def _call(
@@ -177,11 +177,11 @@ class InProcessNode:
             method=BY_KEY[key],
             request=request,
             principal=replace(ROLES[role], tenants=tenants),
-            wire="test",
+            transport="test",
             request_id=request_id,
             body=body,
             inputs=inputs,
-            asked=asked,
+            entry_node=asked,
         )
 
     async def call(self, key: str, request: Value, **more: Any) -> Any:
@@ -228,15 +228,15 @@ class InProcessNode:
 
     async def upload(self, content: bytes, **more: Any) -> r.ImageReply:
         """Upload `content` as tiny:1, unless `name` or `version` is given."""
-        outer = {name: more.pop(name) for name in OUTER if name in more}
+        outer = {name: more.pop(name) for name in CALL_KEYWORDS if name in more}
         request = r.UploadVmImageRequest(**({"name": "tiny", "version": "1"} | more))
-        outer.setdefault("body", pieces(content))
+        outer.setdefault("body", iter_chunks(content))
         reply: r.ImageReply = await self.call("VmImageService/UploadVmImage", request, **outer)
         return reply
 
     async def apply(self, name: str = "web1", **more: Any) -> r.ApplyVmReply:
         """Call ApplyVm. Keyword arguments may be fields of the spec or of the request."""
-        outer = {key: more.pop(key) for key in OUTER if key in more}
+        outer = {key: more.pop(key) for key in CALL_KEYWORDS if key in more}
         fields = set(VmSpec.__struct_fields__)
         spec = VmSpec(name=name, **{key: more.pop(key) for key in list(more) if key in fields})
         request = r.ApplyVmRequest(spec=spec, **more)
@@ -252,28 +252,28 @@ class InProcessNode:
         reply: r.WaitVmReply = await self.call("VmService/WaitVm", request)
         return reply
 
-    async def until(self, holds: Callable[[], bool], seconds: float = 60) -> None:
-        """Wait until `holds` is true, checking after each state change."""
+    async def until(self, predicate: Callable[[], bool], seconds: float = 60) -> None:
+        """Wait until `predicate` is true, checking after each state change."""
         async with asyncio.timeout(seconds):
             async for _ in self.node.consensus.watch():
-                if holds():
+                if predicate():
                     return
 
-    async def made(self, holds: Callable[[], bool], seconds: float = 60) -> None:
-        """Wait until `holds` is true, checking at each backend call."""
+    async def until_backend(self, predicate: Callable[[], bool], seconds: float = 60) -> None:
+        """Wait until `predicate` is true, checking at each backend call."""
         async with asyncio.timeout(seconds):
-            async for _ in self._asked_times.watch():
-                if holds():
+            async for _ in self._call_count.watch():
+                if predicate():
                     return
 
-    async def called(self, operation: str, times: int = 1, seconds: float = 60) -> None:
+    async def wait_called(self, operation: str, times: int = 1, seconds: float = 60) -> None:
         """Wait until the backend operation has been called `times` times."""
         async with asyncio.timeout(seconds):
-            async for _ in self._asked_times.watch():
+            async for _ in self._call_count.watch():
                 if self.calls[operation] >= times:
                     return
 
 
-async def pieces(content: bytes, size: int = 700) -> AsyncIterator[bytes]:
+async def iter_chunks(content: bytes, size: int = 700) -> AsyncIterator[bytes]:
     for at in range(0, len(content), size):
         yield content[at : at + size]

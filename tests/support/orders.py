@@ -31,7 +31,7 @@ class _Moved(msgspec.Struct, tag=True):
     transfer: Transfer
 
 
-_steps = msgspec.json.Decoder(_Failed | _Moved)
+_decoder = msgspec.json.Decoder(_Failed | _Moved)
 
 
 def plant() -> None:
@@ -44,7 +44,7 @@ def plant() -> None:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             order = msgspec.json.decode(await reader.readline(), type=FetchOrder)
             try:
-                async with aclosing(self.peers.image_mover.fetch(order)) as steps:
+                async with aclosing(self.peers.image_transfers.fetch(order)) as steps:
                     async for step in steps:
                         writer.write(msgspec.json.encode(_Moved(step)) + b"\n")
                         await writer.drain()
@@ -52,7 +52,7 @@ def plant() -> None:
                 writer.write(msgspec.json.encode(_Failed(error.code, error.message)) + b"\n")
             writer.close()
 
-        await asyncio.start_unix_server(serve, _socket(Path(self.node.settings.node.run_dir)))
+        await asyncio.start_unix_server(serve, _socket_path(Path(self.node.settings.node.run_dir)))
         await run(self, *arguments, **options)  # type: ignore[arg-type]
 
     NodeRuntime.start_local_loops = run_and_serve  # type: ignore[method-assign]
@@ -60,11 +60,11 @@ def plant() -> None:
 
 async def fetch(daemon: DaemonProcess, order: FetchOrder) -> AsyncIterator[Transfer]:
     """Call ImageMover.fetch in the daemon and yield its progress."""
-    reader, writer = await asyncio.open_unix_connection(_socket(daemon.run_dir))
+    reader, writer = await asyncio.open_unix_connection(_socket_path(daemon.run_dir))
     try:
         writer.write(msgspec.json.encode(order) + b"\n")
         while line := await reader.readline():
-            step = _steps.decode(line)
+            step = _decoder.decode(line)
             if isinstance(step, _Failed):
                 raise BlixardError(step.code, step.message)
             yield step.transfer
@@ -72,5 +72,5 @@ async def fetch(daemon: DaemonProcess, order: FetchOrder) -> AsyncIterator[Trans
         writer.close()
 
 
-def _socket(run_dir: Path) -> Path:
+def _socket_path(run_dir: Path) -> Path:
     return run_dir / "orders.sock"

@@ -24,7 +24,7 @@ from typing import Self, TypeAlias
 
 Address: TypeAlias = tuple[str, int]
 
-_PIECE = 65536
+_READ_BYTES = 65536
 
 
 class Partitions:
@@ -52,7 +52,7 @@ class Partitions:
 
     async def __aenter__(self) -> Self:
         for name in self._targets:
-            server = await asyncio.start_server(self._accepting(name), self._host, 0)
+            server = await asyncio.start_server(self._accept_callback(name), self._host, 0)
             self._servers.push_async_callback(server.wait_closed)
             self._servers.callback(server.close)
             self._addresses[name] = server.sockets[0].getsockname()
@@ -89,7 +89,7 @@ class Partitions:
         for way in self._open.values():
             way.set()
 
-    def _accepting(self, target: str) -> Callable[..., None]:
+    def _accept_callback(self, target: str) -> Callable[..., None]:
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             task = asyncio.get_running_loop().create_task(self._relay(target, reader, writer))
             self._connections.add(task)
@@ -101,11 +101,11 @@ class Partitions:
         self, target: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         with closing(writer), suppress(OSError):  # either process may exit at any time
-            source = owner(writer.get_extra_info("peername"), self._pids())
+            source = socket_owner(writer.get_extra_info("peername"), self._pids())
             if source is None:  # the process has exited, or is unknown
                 return
             forward, back = self._open[source, target], self._open[target, source]
-            await _passable(forward)
+            await _wait_open(forward)
             far_reader, far_writer = await asyncio.open_connection(*self._targets[target])
             with closing(far_writer):
                 async with asyncio.TaskGroup() as both:
@@ -114,24 +114,24 @@ class Partitions:
 
 
 async def _pump(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, way: asyncio.Event
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, link_open: asyncio.Event
 ) -> None:
     """Forward data and the end of the stream, pausing while the link is cut."""
     with suppress(OSError):
-        while piece := await reader.read(_PIECE):
-            await _passable(way)
+        while piece := await reader.read(_READ_BYTES):
+            await _wait_open(link_open)
             writer.write(piece)
             await writer.drain()
-    await _passable(way)
+    await _wait_open(link_open)
     with suppress(OSError):
         if writer.can_write_eof():
             writer.write_eof()
 
 
-async def _passable(way: asyncio.Event) -> None:
+async def _wait_open(link_open: asyncio.Event) -> None:
     """Wait until a link is open. Loop, because it may be cut again before this task resumes."""
-    while not way.is_set():
-        await way.wait()
+    while not link_open.is_set():
+        await link_open.wait()
 
 
 def _set_event() -> asyncio.Event:
@@ -140,7 +140,7 @@ def _set_event() -> asyncio.Event:
     return event
 
 
-def owner(address: Address, pids: Mapping[str, int]) -> str | None:
+def socket_owner(address: Address, pids: Mapping[str, int]) -> str | None:
     """Return the name of the process whose socket has this local IPv4 address, or None."""
     packed = f"{int.from_bytes(socket.inet_aton(address[0]), 'little'):08X}"
     # gRPC uses IPv6 sockets with IPv4-mapped addresses (::ffff:127.0.0.1).

@@ -36,12 +36,12 @@ class Truncate(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Name:
+class DirectoryChange:
     """A directory change: ``path`` now refers to ``inode``, or is removed if that is None."""
 
     path: str
     inode: int | None
-    was: str | None = None  # the old name, for a rename
+    old_path: str | None = None  # the old name, for a rename
 
 
 @dataclass(frozen=True)
@@ -49,7 +49,7 @@ class File:
     durable: bytes = b""
     pending: tuple[Write | Truncate, ...] = ()
 
-    def now(self) -> bytes:
+    def current_content(self) -> bytes:
         content = self.durable
         for change in self.pending:
             content = _apply(content, change)
@@ -57,13 +57,13 @@ class File:
 
 
 @dataclass(frozen=True)
-class Moment:
+class CrashPoint:
     """The durable and the pending state of the disk after one step."""
 
     step: str
     acknowledged: int
     names: dict[str, int]
-    pending_names: tuple[Name, ...]
+    pending_names: tuple[DirectoryChange, ...]
     files: dict[int, File]
 
     def image(self, rng: random.Random) -> dict[str, bytes]:
@@ -74,7 +74,7 @@ class Moment:
             if rng.random() < share:
                 _rename(names, change)
         mood = rng.choice(["nothing", "everything", "torn", "torn"])
-        return {path: _lose(self.files[inode], mood, rng) for path, inode in names.items()}
+        return {path: _content_after_crash(self.files[inode], mood, rng) for path, inode in names.items()}
 
     def every_image(self, limit: int, rng: random.Random) -> Iterator[dict[str, bytes]]:
         """Yield every distinct tree that complete sectors and names can produce, in no particular
@@ -85,10 +85,10 @@ class Moment:
         changes = self.pending_names
         named = {*self.names.values(), *(change.inode for change in changes)}
         by_inode = {
-            inode: _outcomes(file, limit) for inode, file in self.files.items() if inode in named
+            inode: _possible_contents(file, limit) for inode, file in self.files.items() if inode in named
         }
         count = 2 ** len(changes) * math.prod(map(len, by_inode.values()))
-        numbers = range(count) if count <= limit else _draw(count, limit, rng)
+        numbers = range(count) if count <= limit else _sample_indexes(count, limit, rng)
         seen: set[tuple[tuple[str, bytes], ...]] = set()
         for number in numbers:
             rest, names = number, dict(self.names)
@@ -118,9 +118,9 @@ class Disk:
     root: Path
     acknowledged: Callable[[], int]
     lies: frozenset[str] = frozenset()
-    moments: list[Moment] = field(default_factory=list)
+    crash_points: list[CrashPoint] = field(default_factory=list)
     _names: dict[str, int] = field(default_factory=dict)
-    _pending_names: list[Name] = field(default_factory=list)
+    _pending_names: list[DirectoryChange] = field(default_factory=list)
     _files: dict[int, File] = field(default_factory=dict)
     _fds: dict[int, tuple[str, int | None]] = field(default_factory=dict)
     _lock: threading.RLock = field(default_factory=threading.RLock)
@@ -135,7 +135,7 @@ class Disk:
         }  # fmt: skip
         real = {name: getattr(os, name) for name in watched}
 
-        def between(name: str) -> Callable[..., Any]:
+        def intercept(name: str) -> Callable[..., Any]:
             def call(*args: Any, **named: Any) -> Any:
                 with self._lock:
                     result = real[name](*args, **named)
@@ -146,50 +146,50 @@ class Disk:
 
         try:
             for name in watched:
-                setattr(os, name, between(name))
+                setattr(os, name, intercept(name))
             yield
         finally:
             for name, function in real.items():
                 setattr(os, name, function)
 
-    def final(self) -> Moment:
+    def final(self) -> CrashPoint:
         """Return the current disk state, with everything acknowledged so far."""
-        return self._moment("end")
+        return self._crash_point("end")
 
-    def _moment(self, step: str) -> Moment:
-        return Moment(
+    def _crash_point(self, step: str) -> CrashPoint:
+        return CrashPoint(
             step, self.acknowledged(), dict(self._names), tuple(self._pending_names),
             dict(self._files),
         )  # fmt: skip
 
-    def _note(self, step: str) -> None:
-        self.moments.append(self._moment(step))
+    def _record_step(self, step: str) -> None:
+        self.crash_points.append(self._crash_point(step))
 
-    def _inside(self, path: Any) -> str | None:
+    def _relative_path(self, path: Any) -> str | None:
         path = os.fspath(path)
         return os.path.relpath(path, self.root) if Path(path).is_relative_to(self.root) else None
 
-    def _current(self) -> dict[str, int]:
+    def _current_names(self) -> dict[str, int]:
         names = dict(self._names)
         for change in self._pending_names:
             _rename(names, change)
         return names
 
     def _open(self, fd: int, path: Any, flags: int, *_: Any) -> None:
-        if (name := self._inside(path)) is None:
+        if (name := self._relative_path(path)) is None:
             return
         if flags & os.O_DIRECTORY:
             self._fds[fd] = (name, None)
             return
-        inode = self._current().get(name)
+        inode = self._current_names().get(name)
         if inode is None:
             inode = len(self._files) + 1
             self._files[inode] = File()
-            self._pending_names.append(Name(name, inode))
+            self._pending_names.append(DirectoryChange(name, inode))
         elif flags & os.O_TRUNC:
             self._change(inode, Truncate(0))
         self._fds[fd] = (name, inode)
-        self._note(f"open {name}")
+        self._record_step(f"open {name}")
 
     def _close(self, _: None, fd: int) -> None:
         self._fds.pop(fd, None)
@@ -205,13 +205,13 @@ class Disk:
         # Where the write began, also after a seek or a read.
         offset = os.lseek(fd, 0, os.SEEK_CUR) - written
         self._change(inode, Write(offset, bytes(data)[:written]))
-        self._note(f"write {name}")
+        self._record_step(f"write {name}")
 
     def _ftruncate(self, _: None, fd: int, size: int) -> None:
         name, inode = self._fds.get(fd, ("", None))
         if inode is not None:
             self._change(inode, Truncate(size))
-            self._note(f"ftruncate {name}")
+            self._record_step(f"ftruncate {name}")
 
     def _fdatasync(self, _: None, fd: int) -> None:
         self._sync("fdatasync", fd)
@@ -225,29 +225,29 @@ class Disk:
         name, inode = self._fds[fd]
         if call not in self.lies:
             if inode is not None:
-                self._files[inode] = File(durable=self._files[inode].now())
+                self._files[inode] = File(durable=self._files[inode].current_content())
             else:
                 here = [c for c in self._pending_names if (os.path.dirname(c.path) or ".") == name]
                 for change in here:
                     _rename(self._names, change)
                     self._pending_names.remove(change)
-        self._note(f"{call} {name}")
+        self._record_step(f"{call} {name}")
 
     def _replace(self, _: None, old: Any, new: Any) -> None:
-        source, target = self._inside(old), self._inside(new)
+        source, target = self._relative_path(old), self._relative_path(new)
         if source is not None and target is not None:
-            self._pending_names.append(Name(target, self._current()[source], was=source))
-            self._note(f"rename {source} {target}")
+            self._pending_names.append(DirectoryChange(target, self._current_names()[source], old_path=source))
+            self._record_step(f"rename {source} {target}")
 
     def _unlink(self, _: None, path: Any) -> None:
-        if (name := self._inside(path)) is not None:
-            self._pending_names.append(Name(name, None))
-            self._note(f"unlink {name}")
+        if (name := self._relative_path(path)) is not None:
+            self._pending_names.append(DirectoryChange(name, None))
+            self._record_step(f"unlink {name}")
 
 
-def _rename(names: dict[str, int], change: Name) -> None:
-    if change.was is not None:
-        names.pop(change.was, None)
+def _rename(names: dict[str, int], change: DirectoryChange) -> None:
+    if change.old_path is not None:
+        names.pop(change.old_path, None)
     if change.inode is None:
         names.pop(change.path, None)
     else:
@@ -261,22 +261,22 @@ def _apply(content: bytes, change: Write | Truncate) -> bytes:
     return padded[: change.offset] + change.data + padded[change.offset + len(change.data) :]
 
 
-def _draw(count: int, limit: int, rng: random.Random) -> list[int]:
+def _sample_indexes(count: int, limit: int, rng: random.Random) -> list[int]:
     """Return the first, the last and random numbers below ``count``, which may be too large for
     sample().
     """
     return [0, count - 1, *(rng.randrange(count) for _ in range(limit - 2))]
 
 
-def _outcomes(file: File, limit: int) -> list[bytes]:
+def _possible_contents(file: File, limit: int) -> list[bytes]:
     """Return the possible contents of a file, simplest first, limited to about ``limit``.
 
     For each prefix of the pending changes, any subset of the changed sectors may be written.
     """
-    found = dict.fromkeys([file.durable, file.now()])
+    found = dict.fromkeys([file.durable, file.current_content()])
     for count in range(1, len(file.pending) + 1):
-        new = replace(file, pending=file.pending[:count]).now()
-        lengths = sorted({len(new), len(file.durable), *_ends(file.pending[:count], len(new))})
+        new = replace(file, pending=file.pending[:count]).current_content()
+        lengths = sorted({len(new), len(file.durable), *_end_offsets(file.pending[:count], len(new))})
         old = file.durable.ljust(len(new), b"\0")
         changed = [
             start for start in range(0, len(new), SECTOR)
@@ -292,19 +292,19 @@ def _outcomes(file: File, limit: int) -> list[bytes]:
     return list(found)
 
 
-def _ends(changes: tuple[Write | Truncate, ...], longest: int) -> list[int]:
+def _end_offsets(changes: tuple[Write | Truncate, ...], longest: int) -> list[int]:
     """Return the end offsets of the pending changes, up to ``longest``."""
     ends = [c.offset + len(c.data) if isinstance(c, Write) else c.size for c in changes]
     return [end for end in ends if end <= longest]
 
 
-def _lose(file: File, mood: str, rng: random.Random) -> bytes:
+def _content_after_crash(file: File, mode: str, rng: random.Random) -> bytes:
     """Return the durable content plus none, all or some sectors of the pending changes."""
-    if mood == "nothing" or not file.pending:
+    if mode == "nothing" or not file.pending:
         return file.durable
     arrived = rng.choice([len(file.pending), rng.randint(1, len(file.pending))])
-    full = replace(file, pending=file.pending[:arrived]).now()
-    if mood == "everything":
+    full = replace(file, pending=file.pending[:arrived]).current_content()
+    if mode == "everything":
         return full
     torn = bytearray(full[: rng.randint(min(len(full), len(file.durable)), len(full))])
     for start in range(0, len(torn), SECTOR):

@@ -22,11 +22,11 @@ _OVF = """<?xml version="1.0" encoding="UTF-8"?>
   <References><File ovf:href="stream.vmdk" ovf:id="file1"/></References>
 </Envelope>
 """
-_TO = "qemu-img convert -f raw disk.raw -O"
+_CONVERT = "qemu-img convert -f raw disk.raw -O"
 _SECRET = "--object secret,id=key,file=password"
 
 
-class Row(NamedTuple):
+class ImageRecipe(NamedTuple):
     """The shell command `make` writes `file`, and may use the files of earlier rows."""
 
     what: str
@@ -34,64 +34,64 @@ class Row(NamedTuple):
     make: str
 
 
-ROWS = (
-    Row("raw", "disk.raw", ""),
-    Row("raw, without a partition table", "bare.img", "tail -c +513 disk.raw > bare.img"),
-    Row("ISO 9660", "disc.iso", "genisoimage -quiet -o disc.iso vm.ovf"),
-    Row("qcow2", "disk.qcow2", f"{_TO} qcow2 disk.qcow2"),
-    Row("vmdk, sparse", "sparse.vmdk", f"{_TO} vmdk sparse.vmdk"),
-    Row("vmdk, stream-optimised", "stream.vmdk", f"{_TO} vmdk -o subformat=streamOptimized stream.vmdk"),
-    Row("vdi", "disk.vdi", f"{_TO} vdi disk.vdi"),
-    Row("vhd, dynamic", "disk.vhd", f"{_TO} vpc -o force_size=on disk.vhd"),
-    Row("vhd, fixed", "fixed.vhd", f"{_TO} vpc -o subformat=fixed,force_size=on fixed.vhd"),
-    Row("vhdx", "disk.vhdx", f"{_TO} vhdx -o block_size=1M disk.vhdx"),
-    Row("`.qcow2.xz`", "disk.qcow2.xz", "xz -k0 disk.qcow2"),
-    Row("`.img.gz`, with a signature after it", "disk.img.gz", "(gzip -c disk.raw; echo signed) > disk.img.gz"),
-    Row("`.raw.zst`", "disk.raw.zst", "zstd -q disk.raw"),
-    Row(
+RECIPES = (
+    ImageRecipe("raw", "disk.raw", ""),
+    ImageRecipe("raw, without a partition table", "bare.img", "tail -c +513 disk.raw > bare.img"),
+    ImageRecipe("ISO 9660", "disc.iso", "genisoimage -quiet -o disc.iso vm.ovf"),
+    ImageRecipe("qcow2", "disk.qcow2", f"{_CONVERT} qcow2 disk.qcow2"),
+    ImageRecipe("vmdk, sparse", "sparse.vmdk", f"{_CONVERT} vmdk sparse.vmdk"),
+    ImageRecipe("vmdk, stream-optimised", "stream.vmdk", f"{_CONVERT} vmdk -o subformat=streamOptimized stream.vmdk"),
+    ImageRecipe("vdi", "disk.vdi", f"{_CONVERT} vdi disk.vdi"),
+    ImageRecipe("vhd, dynamic", "disk.vhd", f"{_CONVERT} vpc -o force_size=on disk.vhd"),
+    ImageRecipe("vhd, fixed", "fixed.vhd", f"{_CONVERT} vpc -o subformat=fixed,force_size=on fixed.vhd"),
+    ImageRecipe("vhdx", "disk.vhdx", f"{_CONVERT} vhdx -o block_size=1M disk.vhdx"),
+    ImageRecipe("`.qcow2.xz`", "disk.qcow2.xz", "xz -k0 disk.qcow2"),
+    ImageRecipe("`.img.gz`, with a signature after it", "disk.img.gz", "(gzip -c disk.raw; echo signed) > disk.img.gz"),
+    ImageRecipe("`.raw.zst`", "disk.raw.zst", "zstd -q disk.raw"),
+    ImageRecipe(
         "`.raw.bz2`, in several streams",
         "disk.raw.bz2",
         "(head -c 9000 disk.raw | bzip2; tail -c +9001 disk.raw | bzip2) > disk.raw.bz2",
     ),
-    Row("`.vhd.xz`", "fixed.vhd.xz", "xz -k0 fixed.vhd"),
-    Row("`.tar.gz` with a sparse `disk.raw`", "disk.tar.gz", "tar -Sczf disk.tar.gz README disk.raw"),
-    Row("`.zip` with a vhdx and a document", "disk.zip", "zip -q disk.zip README disk.vhdx"),
-    Row("OVA with its OVF and a disc", "vm.ova", "tar -cf vm.ova -H ustar vm.ovf disc.iso stream.vmdk"),
-    Row("OVA with a compressed disk", "gz.ova", "gzip -k stream.vmdk; tar -cf gz.ova vm.ovf stream.vmdk.gz"),
-    Row("OVA with two disks", "two.ova", "tar -cf two.ova vm.ovf stream.vmdk sparse.vmdk"),
-    Row("`.ovf` alone", "vm.ovf", ""),
-    Row("HTML page", "page.qcow2", r"printf '\n<!DOCTYPE html>\n<title>404</title>' > page.qcow2"),
-    Row("HTML page, compressed", "page.qcow2.gz", "gzip -k page.qcow2"),
-    Row("error of an object store", "denied.img", "echo '<?xml version=\"1.0\"?><Error/>' > denied.img"),
-    Row("`SHA256SUMS`", "SHA256SUMS", "sha256sum disk.* > SHA256SUMS"),
-    Row("`.zip` of documents", "papers.zip", "zip -q papers.zip README vm.ovf"),
-    Row("`.zip`, encrypted", "locked.zip", "zip -qP secret locked.zip disk.qcow2"),
-    Row(
+    ImageRecipe("`.vhd.xz`", "fixed.vhd.xz", "xz -k0 fixed.vhd"),
+    ImageRecipe("`.tar.gz` with a sparse `disk.raw`", "disk.tar.gz", "tar -Sczf disk.tar.gz README disk.raw"),
+    ImageRecipe("`.zip` with a vhdx and a document", "disk.zip", "zip -q disk.zip README disk.vhdx"),
+    ImageRecipe("OVA with its OVF and a disc", "vm.ova", "tar -cf vm.ova -H ustar vm.ovf disc.iso stream.vmdk"),
+    ImageRecipe("OVA with a compressed disk", "gz.ova", "gzip -k stream.vmdk; tar -cf gz.ova vm.ovf stream.vmdk.gz"),
+    ImageRecipe("OVA with two disks", "two.ova", "tar -cf two.ova vm.ovf stream.vmdk sparse.vmdk"),
+    ImageRecipe("`.ovf` alone", "vm.ovf", ""),
+    ImageRecipe("HTML page", "page.qcow2", r"printf '\n<!DOCTYPE html>\n<title>404</title>' > page.qcow2"),
+    ImageRecipe("HTML page, compressed", "page.qcow2.gz", "gzip -k page.qcow2"),
+    ImageRecipe("error of an object store", "denied.img", "echo '<?xml version=\"1.0\"?><Error/>' > denied.img"),
+    ImageRecipe("`SHA256SUMS`", "SHA256SUMS", "sha256sum disk.* > SHA256SUMS"),
+    ImageRecipe("`.zip` of documents", "papers.zip", "zip -q papers.zip README vm.ovf"),
+    ImageRecipe("`.zip`, encrypted", "locked.zip", "zip -qP secret locked.zip disk.qcow2"),
+    ImageRecipe(
         "`.tar.gz` of a root file system",
         "rootfs.tar.gz",
         "mkdir root; touch root/{1..300}; tar -czf rootfs.tar.gz disk.qcow2 --sort=name root",
     ),
-    Row(
+    ImageRecipe(
         "LUKS",
         "disk.luks",
         # qemu-img fails if its first benchmark of the key derivation ends within one clock tick.
-        f"for _ in {{1..50}}; do {_TO} luks {_SECRET} -o key-secret=key,iter-time=1 disk.luks "
+        f"for _ in {{1..50}}; do {_CONVERT} luks {_SECRET} -o key-secret=key,iter-time=1 disk.luks "
         "&& made=yes && break; done; test $made",
     ),
-    Row(
+    ImageRecipe(
         "qcow2, encrypted",
         "secret.qcow2",
-        f"{_TO} qcow2 {_SECRET} -o encrypt.format=aes,encrypt.key-secret=key secret.qcow2",
+        f"{_CONVERT} qcow2 {_SECRET} -o encrypt.format=aes,encrypt.key-secret=key secret.qcow2",
     ),
-    Row("qcow2 with a backing file", "child.qcow2", "qemu-img create -f qcow2 -F raw -b disk.raw child.qcow2"),
-    Row("vmdk of a snapshot", "child.vmdk", "qemu-img create -f vmdk -F vmdk -b sparse.vmdk child.vmdk"),
-    Row("vmdk descriptor", "split.vmdk", f"{_TO} vmdk -o subformat=twoGbMaxExtentSparse split.vmdk"),
-    Row("one extent of a split vmdk", "split-s001.vmdk", ""),
-    Row("qed", "disk.qed", f"{_TO} qed disk.qed"),
-    Row("`.xz`, cut short", "cut.xz", "head -c -100 disk.qcow2.xz > cut.xz"),
-    Row("`.zst`, cut short", "cut.zst", "head -c -100 disk.raw.zst > cut.zst"),
-    Row("OVA, cut short", "cut.ova", "head -c -50000 vm.ova > cut.ova"),
-    Row("`.tar` that unpacks to 1 TiB", "bomb.tar", "truncate -s 1T big.raw; tar -Scf bomb.tar big.raw; rm big.raw"),
+    ImageRecipe("qcow2 with a backing file", "child.qcow2", "qemu-img create -f qcow2 -F raw -b disk.raw child.qcow2"),
+    ImageRecipe("vmdk of a snapshot", "child.vmdk", "qemu-img create -f vmdk -F vmdk -b sparse.vmdk child.vmdk"),
+    ImageRecipe("vmdk descriptor", "split.vmdk", f"{_CONVERT} vmdk -o subformat=twoGbMaxExtentSparse split.vmdk"),
+    ImageRecipe("one extent of a split vmdk", "split-s001.vmdk", ""),
+    ImageRecipe("qed", "disk.qed", f"{_CONVERT} qed disk.qed"),
+    ImageRecipe("`.xz`, cut short", "cut.xz", "head -c -100 disk.qcow2.xz > cut.xz"),
+    ImageRecipe("`.zst`, cut short", "cut.zst", "head -c -100 disk.raw.zst > cut.zst"),
+    ImageRecipe("OVA, cut short", "cut.ova", "head -c -50000 vm.ova > cut.ova"),
+    ImageRecipe("`.tar` that unpacks to 1 TiB", "bomb.tar", "truncate -s 1T big.raw; tar -Scf bomb.tar big.raw; rm big.raw"),
 )  # fmt: skip
 
 
@@ -112,4 +112,4 @@ def make_all(directory: Path) -> None:
     (directory / "vm.ovf").write_text(_OVF)
     (directory / "README").write_text("Read me first.\n")
     (directory / "password").write_text(PASSWORD)
-    shell(directory, "\n".join(("umask 022", *(row.make for row in ROWS))))
+    shell(directory, "\n".join(("umask 022", *(row.make for row in RECIPES))))

@@ -7,11 +7,11 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
 @dataclass(frozen=True)
-class Answer:
+class Response:
     """One reply; header names are lower-case."""
 
     status: int
@@ -27,7 +27,7 @@ class Answer:
         return self.json["error"]
 
 
-class Raw:
+class RawConnection:
     """A connection. Every read times out after PATIENCE seconds."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -44,40 +44,40 @@ class Raw:
             lines.append(f"Content-Length: {len(body)}")
         self.send("\r\n".join([*lines, "", ""]).encode() + (body or b""))
 
-    async def ask(self, verb: str, target: str, body: bytes | None = None, *headers: str) -> Answer:
+    async def exchange(self, verb: str, target: str, body: bytes | None = None, *headers: str) -> Response:
         self.request(verb, target, body, *headers)
-        return await self.answer()
+        return await self.read_response()
 
-    async def head(self) -> tuple[int, dict[str, str]]:
+    async def read_head(self) -> tuple[int, dict[str, str]]:
         """Read the status and headers of the next reply."""
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             text = (await self.reader.readuntil(b"\r\n\r\n")).decode()
         first, *lines = text.strip().split("\r\n")
         pairs = (line.split(": ", 1) for line in lines)
         return int(first.split()[1]), {name.lower(): value for name, value in pairs}
 
-    async def chunk(self) -> bytes:
+    async def read_chunk(self) -> bytes:
         """Read the next chunk of a chunked body. Return b"" at the end."""
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             size = int((await self.reader.readline()).strip(), 16)
             data = await self.reader.readexactly(size)
             assert await self.reader.readexactly(2) == b"\r\n"
         return data
 
-    async def answer(self) -> Answer:
-        status, headers = await self.head()
+    async def read_response(self) -> Response:
+        status, headers = await self.read_head()
         if headers.get("transfer-encoding") == "chunked":
             body = b""
-            while part := await self.chunk():
+            while part := await self.read_chunk():
                 body += part
         else:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(TIMEOUT_SECONDS):
                 body = await self.reader.readexactly(int(headers.get("content-length", "0")))
-        return Answer(status, headers, body)
+        return Response(status, headers, body)
 
-    async def closed(self) -> bytes:
+    async def read_until_closed(self) -> bytes:
         """Read until the server closes the connection."""
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             try:
                 return await self.reader.read()
             except ConnectionError:

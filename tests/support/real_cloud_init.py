@@ -15,7 +15,7 @@ PACKAGES = ("cloud-init", "python3-configobj", "python3-json-pointer", "python3-
 """cloud-init's other dependencies are in the development environment."""
 
 # Runs cloud-init's own code to merge the cloud-config and extract scripts, then its schema check.
-_READ = """
+_READ_SCRIPT = """
 import json, pathlib, sys, types
 import yaml
 from cloudinit import handlers, helpers, user_data
@@ -57,7 +57,7 @@ def read(modules: Path, text: str, home: Path) -> dict[str, Any]:
     :raises ValueError: if the schema check rejects the config.
     """
     done = subprocess.run(
-        [sys.executable, "-c", _READ, home],
+        [sys.executable, "-c", _READ_SCRIPT, home],
         input=text.encode(),
         env={"PYTHONPATH": str(modules)},
         capture_output=True,

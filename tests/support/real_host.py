@@ -14,17 +14,17 @@ TIMEOUT_SECONDS = 3600
 class RealHost:
     """Runs scripts/real-host."""
 
-    def __call__(self, *words: str) -> str:
+    def __call__(self, *arguments: str) -> str:
         """Run the script and return its standard output. A failure raises with the output."""
         done = subprocess.run(
-            [ROOT / "scripts" / "real-host", *words],
+            [ROOT / "scripts" / "real-host", *arguments],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             check=False,
             timeout=TIMEOUT_SECONDS,
         )
-        assert done.returncode == 0, f"real-host {' '.join(words)}: {done.stdout}{done.stderr}"
+        assert done.returncode == 0, f"real-host {' '.join(arguments)}: {done.stdout}{done.stderr}"
         return done.stdout
 
     def run(self, command: str) -> str:

@@ -20,41 +20,41 @@ class Viewer:
     ) -> None:
         self._read = read
         self._write = write
-        self._held = b""
+        self._buffer = b""
 
-    async def begin(self) -> tuple[int, int, str]:
+    async def handshake(self) -> tuple[int, int, str]:
         """Perform the handshake. Return the screen's width, height and name."""
-        assert await self._take(12) == VERSION
+        assert await self._read_exactly(12) == VERSION
         await self._write(VERSION)
-        (count,) = await self._take(1)
-        assert 1 in await self._take(count), "security type None is offered"
+        (count,) = await self._read_exactly(1)
+        assert 1 in await self._read_exactly(count), "security type None is offered"
         await self._write(b"\x01")
-        assert await self._take(4) == bytes(4), "SecurityResult"
+        assert await self._read_exactly(4) == bytes(4), "SecurityResult"
         await self._write(b"\x01")  # shared session
-        width, height = struct.unpack(">HH", await self._take(4))
-        await self._take(16)
-        (length,) = struct.unpack(">I", await self._take(4))
-        return width, height, (await self._take(length)).decode()
+        width, height = struct.unpack(">HH", await self._read_exactly(4))
+        await self._read_exactly(16)
+        (length,) = struct.unpack(">I", await self._read_exactly(4))
+        return width, height, (await self._read_exactly(length)).decode()
 
-    async def screen(self) -> int:
+    async def read_screen(self) -> int:
         """Request the entire screen and return the number of pixel bytes received."""
         pixel_format = struct.pack(">BBBBHHHBBBxxx", 32, 24, 0, 1, 255, 255, 255, 16, 8, 0)
         await self._write(b"\0\0\0\0" + pixel_format)
         await self._write(struct.pack(">BxHi", 2, 1, 0))
         await self._write(struct.pack(">BBHHHH", 3, 0, 0, 0, 0xFFFF, 0xFFFF))
-        kind, rectangles = struct.unpack(">BxH", await self._take(4))
+        kind, rectangles = struct.unpack(">BxH", await self._read_exactly(4))
         assert kind == 0, "FramebufferUpdate"
         pixels = 0
         for _ in range(rectangles):
-            _, _, width, height, encoding = struct.unpack(">HHHHi", await self._take(12))
+            _, _, width, height, encoding = struct.unpack(">HHHHi", await self._read_exactly(12))
             assert encoding == 0, "raw"
-            pixels += len(await self._take(4 * width * height))
+            pixels += len(await self._read_exactly(4 * width * height))
         return pixels
 
-    async def _take(self, count: int) -> bytes:
-        while len(self._held) < count:
+    async def _read_exactly(self, count: int) -> bytes:
+        while len(self._buffer) < count:
             data = await self._read()
-            assert data, f"the display hung up after {self._held!r}"
-            self._held += data
-        taken, self._held = self._held[:count], self._held[count:]
+            assert data, f"the display hung up after {self._buffer!r}"
+            self._buffer += data
+        taken, self._buffer = self._buffer[:count], self._buffer[count:]
         return taken

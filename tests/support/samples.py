@@ -22,17 +22,17 @@ def sample(cls: type[V], seed: int = 1) -> V:
     """Return a `cls` with no empty field. Different seeds give different values."""
     hints = _hints(cls)
     return cls(
-        **{name: _of(hint, name, seed + at) for at, (name, hint) in enumerate(hints.items())}
+        **{name: _sample_value(hint, name, seed + at) for at, (name, hint) in enumerate(hints.items())}
     )
 
 
-def _of(hint: Any, name: str, seed: int) -> Any:
+def _sample_value(hint: Any, name: str, seed: int) -> Any:
     if isinstance(hint, types.UnionType):
         absent = (types.NoneType, UnsetType)
         (hint,) = (arm for arm in hint.__args__ if arm not in absent)
     origin = typing.get_origin(hint)
     if origin is tuple:
-        return tuple(_of(hint.__args__[0], name, seed + at) for at in range(2))
+        return tuple(_sample_value(hint.__args__[0], name, seed + at) for at in range(2))
     if origin is dict:
         return {f"key-{seed}": f'ü "quoted" \n {seed}', "": "empty key"}
     if issubclass(hint, Value):

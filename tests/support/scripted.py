@@ -65,12 +65,12 @@ class ScriptedDispatcher:
     def unix_principal(self, uid: int | None) -> Principal:
         return Principal(kind="unix", name=str(uid), role=Role.ADMIN)
 
-    def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
+    def authenticate(self, bearer: str, *, rate_limited: bool = True) -> Principal:
         if bearer != TOKEN:
             raise BlixardError(Code.UNAUTHENTICATED, "unknown token")
         return Principal(kind="token", name="tester", role=Role.OPERATOR)
 
-    def certified(self, certificate: bytes, *, counted: bool = True) -> Principal:
+    def authenticate_certificate(self, certificate: bytes, *, rate_limited: bool = True) -> Principal:
         raise BlixardError(Code.UNAUTHENTICATED, "unknown certificate")
 
     def readiness(self) -> str:

@@ -28,28 +28,28 @@ class Behaviour:
 
 
 class _Handle(paramiko.SFTPHandle):
-    def __init__(self, how: Behaviour, released: threading.Event) -> None:
+    def __init__(self, behaviour: Behaviour, released: threading.Event) -> None:
         super().__init__()
-        self._how = how
+        self._behaviour = behaviour
         self._released = released
 
     def read(self, offset: int, length: int) -> bytes | int:
-        if self._how.stall_at is not None and offset >= self._how.stall_at:
+        if self._behaviour.stall_at is not None and offset >= self._behaviour.stall_at:
             self._released.wait()
-        data = self._how.content[offset : offset + min(length, self._how.part)]
+        data = self._behaviour.content[offset : offset + min(length, self._behaviour.part)]
         return data or paramiko.SFTP_EOF
 
     def stat(self) -> paramiko.SFTPAttributes:
-        return _attributes(self._how)
+        return _attributes(self._behaviour)
 
     def close(self) -> None:
         """Do nothing, because no real file is open."""
 
 
-def _attributes(how: Behaviour) -> paramiko.SFTPAttributes:
+def _attributes(behaviour: Behaviour) -> paramiko.SFTPAttributes:
     attributes = paramiko.SFTPAttributes()
-    attributes.st_mode = how.mode
-    attributes.st_size = len(how.content) if how.size == -1 else how.size
+    attributes.st_mode = behaviour.mode
+    attributes.st_size = len(behaviour.content) if behaviour.size == -1 else behaviour.size
     return attributes
 
 
@@ -63,19 +63,19 @@ class SftpServer:
 
 
 @contextmanager
-def sftp_server(how: Behaviour, home: Path) -> Iterator[SftpServer]:
+def sftp_server(behaviour: Behaviour, home: Path) -> Iterator[SftpServer]:
     """Run a server that accepts any public key. `home` is the path of its private host key."""
     key = paramiko.Ed25519Key.from_private_key_file(str(home))
     released = threading.Event()
 
     class Files(paramiko.SFTPServerInterface):
         def stat(self, path: str) -> paramiko.SFTPAttributes:
-            return _attributes(how)
+            return _attributes(behaviour)
 
         def open(self, path: str, flags: int, attr: object) -> _Handle:
-            return _Handle(how, released)
+            return _Handle(behaviour, released)
 
-    class Anybody(paramiko.ServerInterface):
+    class AcceptAll(paramiko.ServerInterface):
         def check_auth_publickey(self, username: str, key: object) -> int:
             return paramiko.AUTH_SUCCESSFUL
 
@@ -98,7 +98,7 @@ def sftp_server(how: Behaviour, home: Path) -> Iterator[SftpServer]:
             transports.append(transport)
             transport.add_server_key(key)
             transport.set_subsystem_handler("sftp", paramiko.SFTPServer, Files)
-            transport.start_server(event=threading.Event(), server=Anybody())
+            transport.start_server(event=threading.Event(), server=AcceptAll())
 
     thread = threading.Thread(target=accept)
     thread.start()

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.sshd import Sshd, program, sshd
+from tests.support.sshd import Sshd, find_sshd, sshd
 
 
 @dataclass
-class Home:
+class SshHome:
     """A substitute for ~/.ssh. `write` replaces the configuration of the host ``node1``."""
 
     path: Path
@@ -20,7 +20,7 @@ class Home:
 
     def write(self, *lines: str, port: int | None = None, known: str | None = None) -> None:
         listed = self.path / "known_hosts"
-        listed.write_text(self.server.known(port) if known is None else known)
+        listed.write_text(self.server.known_hosts_line(port) if known is None else known)
         config = (
             *lines,
             "Host node1",
@@ -38,7 +38,7 @@ class Home:
 @pytest.fixture(scope="session")
 def start_sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Sshd]]:
     """A function that returns a server with the given options, started once per option set."""
-    if program() is None:
+    if find_sshd() is None:
         pytest.skip("needs sshd")
     running = {}
 
@@ -59,10 +59,10 @@ def home(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     request: pytest.FixtureRequest,
-) -> Home:
+) -> SshHome:
     """An SSH configuration used by every program that finds ssh through PATH."""
     options = getattr(request, "param", ())
-    place = Home(tmp_path / "ssh", start_sshd(*options))
+    place = SshHome(tmp_path / "ssh", start_sshd(*options))
     place.path.mkdir()
     place.write()
     wrapper = place.path / "bin" / "ssh"

@@ -22,12 +22,12 @@ class Sshd:
     host_key: str
     key_file: Path
 
-    def known(self, port: int | None = None, host: str = "127.0.0.1") -> str:
+    def known_hosts_line(self, port: int | None = None, host: str = "127.0.0.1") -> str:
         """Return the server's known_hosts line, optionally for another port or host."""
         return f"[{host}]:{port or self.port} {self.host_key}\n"
 
 
-def program() -> str | None:
+def find_sshd() -> str | None:
     """Return the path of sshd, or None."""
     return shutil.which("sshd", path="/usr/sbin:/usr/bin")
 
@@ -65,7 +65,7 @@ def sshd(home: Path, *options: str, key_kind: str = "ed25519") -> Iterator[Sshd]
     config.write_text("\n".join(lines) + "\n")
     Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
     server = subprocess.Popen(
-        [str(program()), "-D", "-e", "-f", str(config)], stderr=subprocess.PIPE
+        [str(find_sshd()), "-D", "-e", "-f", str(config)], stderr=subprocess.PIPE
     )
     assert server.stderr is not None
     while b"Server listening" not in (line := server.stderr.readline()):
@@ -83,21 +83,21 @@ def sshd(home: Path, *options: str, key_kind: str = "ed25519") -> Iterator[Sshd]
 class Proxy:
     """A proxy's state. `cuts` has, per connection, the bytes from the server after which it ends.
 
-    `handed` counts the bytes forwarded from the server, per connection.
+    `bytes_forwarded` counts the bytes forwarded from the server, per connection.
     """
 
     port: int
     cuts: list[int]
     connections: int = 0
-    handed: list[int] = field(default_factory=list)
-    begun: asyncio.Event = field(default_factory=asyncio.Event)
-    ended: asyncio.Event = field(default_factory=asyncio.Event)
-    _cut: asyncio.Event = field(default_factory=asyncio.Event)
+    bytes_forwarded: list[int] = field(default_factory=list)
+    started: asyncio.Event = field(default_factory=asyncio.Event)
+    finished: asyncio.Event = field(default_factory=asyncio.Event)
+    _disconnect: asyncio.Event = field(default_factory=asyncio.Event)
 
     def cut(self) -> None:
         """Close all current connections."""
-        self._cut.set()
-        self._cut = asyncio.Event()
+        self._disconnect.set()
+        self._disconnect = asyncio.Event()
 
 
 @asynccontextmanager
@@ -109,18 +109,18 @@ async def proxy(to_port: int, *cuts: int) -> AsyncIterator[Proxy]:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             cut = state.cuts[state.connections] if state.connections < len(state.cuts) else None
             state.connections += 1
-            state.handed.append(0)
+            state.bytes_forwarded.append(0)
             server_reader, back = await asyncio.open_connection("127.0.0.1", to_port)
             outward = group.create_task(_pump(reader, back))
-            inward = group.create_task(_pump(server_reader, writer, state.handed, cut))
-            order = group.create_task(state._cut.wait())
-            state.begun.set()
+            inward = group.create_task(_pump(server_reader, writer, state.bytes_forwarded, cut))
+            order = group.create_task(state._disconnect.wait())
+            state.started.set()
             await asyncio.wait({outward, inward, order}, return_when=asyncio.FIRST_COMPLETED)
             order.cancel()
             for end in (writer, back):
                 end.close()
             await asyncio.wait({outward, inward})
-            state.ended.set()
+            state.finished.set()
 
         server = await asyncio.start_server(serve, "127.0.0.1", 0)
         state.port = server.sockets[0].getsockname()[1]
@@ -133,17 +133,17 @@ async def proxy(to_port: int, *cuts: int) -> AsyncIterator[Proxy]:
 async def _pump(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
-    handed: list[int] | None = None,
-    left: int | None = None,
+    bytes_forwarded: list[int] | None = None,
+    remaining: int | None = None,
 ) -> None:
-    """Forward bytes until one end closes or `left` bytes have been sent."""
-    own = len(handed or ()) - 1
+    """Forward bytes until one end closes or `remaining` bytes have been sent."""
+    own = len(bytes_forwarded or ()) - 1
     try:
-        while left != 0 and (data := await reader.read(min(left or 65536, 65536))):
+        while remaining != 0 and (data := await reader.read(min(remaining or 65536, 65536))):
             writer.write(data)
             await writer.drain()
-            left = None if left is None else left - len(data)
-            if handed is not None:
-                handed[own] += len(data)
+            remaining = None if remaining is None else remaining - len(data)
+            if bytes_forwarded is not None:
+                bytes_forwarded[own] += len(data)
     except ConnectionError:
         return

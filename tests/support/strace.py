@@ -35,7 +35,7 @@ def require_strace(scratch: Path) -> str:
 
 
 @contextmanager
-def attached(strace: str, pid: int, output: Path) -> Iterator[None]:
+def trace_process(strace: str, pid: int, output: Path) -> Iterator[None]:
     """Trace a process and its threads to a file.
 
     On leaving the block, wait for the process to exit.

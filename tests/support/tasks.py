@@ -9,6 +9,6 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
-def begin(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def start_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Run ``work`` concurrently. The test must await the task to see a failure."""
     return asyncio.get_running_loop().create_task(work)

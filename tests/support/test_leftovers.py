@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.daemon import SCRATCH_PREFIX, scratch_directory
-from tests.support.leftovers import remove_domain, remove_leftovers, virsh
+from tests.support.leftovers import remove_domain, remove_stale_domains, virsh
 
 DOMAIN = """\
 <domain type="qemu"><name>{name}</name><memory unit="MiB">16</memory>
@@ -44,7 +44,7 @@ def test_only_domains_of_directories_that_nobody_holds_go(directories: list[Path
                 file.write(DOMAIN.format(name=name, disk=directory / "vms" / "disk.qcow2"))
                 file.flush()
                 assert "defined" in virsh("define", file.name)
-        remove_leftovers()
+        remove_stale_domains()
         left = virsh("list", "--all", "--name").split()
         assert [name in left for name in names] == [True, False, False, True]
     finally:

@@ -19,7 +19,7 @@ from tests.support.models import (
     Read,
     Refusal,
     Register,
-    Seen,
+    VmView,
     Swap,
     Update,
     VmGroup,
@@ -58,13 +58,13 @@ GOOD: list[tuple[Model, list[Operation]]] = [
         [
             op(1, 2, Create("a", "x")),
             op(3, 4, Update("a", "y")),
-            op(5, 6, Get("a"), Seen("a", "y", 2)),
+            op(5, 6, Get("a"), VmView("a", "y", 2)),
             op(7, 8, Delete("a")),
             op(9, 10, Create("a", "z"), Refusal.EXISTS),
-            op(11, 12, ListAll(), frozenset({Seen("a", deleting=True)})),
+            op(11, 12, ListAll(), frozenset({VmView("a", deleting=True)})),
             op(13, 14, ListAll(), frozenset()),
             op(15, 16, Create("a", "z")),
-            op(17, 18, Get("a"), Seen("a", "z")),
+            op(17, 18, Get("a"), VmView("a", "z")),
         ],
     ),
     (VmGroup(), [lost(1, Create("a", "x")), op(2, 3, Get("a"), Refusal.NOT_FOUND)]),
@@ -95,7 +95,7 @@ BAD: list[tuple[Model, list[Operation]]] = [
     (VmGroup(), [op(1, 2, Create("a", "x")), op(3, 4, Get("a"), Refusal.NOT_FOUND)]),
     (
         VmGroup(),
-        [op(1, 2, Create("a", "x")), op(3, 4, Delete("a")), op(5, 6, Get("a"), Seen("a", "x"))],
+        [op(1, 2, Create("a", "x")), op(3, 4, Delete("a")), op(5, 6, Get("a"), VmView("a", "x"))],
     ),
     # A list that is not atomic: it has an old version of one VM and a newer version of another.
     (
@@ -105,7 +105,7 @@ BAD: list[tuple[Model, list[Operation]]] = [
             op(3, 4, Create("b", "x")),
             op(5, 6, Update("a", "y")),
             op(7, 8, Update("b", "y")),
-            op(5, 9, ListAll(), frozenset({Seen("a", "x"), Seen("b", "y", 2)})),
+            op(5, 9, ListAll(), frozenset({VmView("a", "x"), VmView("b", "y", 2)})),
         ],
     ),
 ]

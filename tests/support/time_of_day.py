@@ -20,20 +20,20 @@ time.time_ns, datetime.datetime = _time_ns, _Datetime
 """
 
 
-class ClockOfTheDay:
+class WallClock:
     """A wall clock offset, in seconds ahead of the real time.
 
     Pass `prelude` to `DaemonProcess` to make the daemon use this clock. ``time.time`` is not
     patched, because grpc compares it with the system clock. TLS also uses the system clock.
     """
 
-    def __init__(self, file: Path, ahead: int = 0) -> None:
+    def __init__(self, file: Path, offset_seconds: int = 0) -> None:
         self._file = file
         self.prelude = _PRELUDE.format(file=str(file))
-        self.set(ahead)
+        self.set(offset_seconds)
 
-    def set(self, ahead: int) -> None:
+    def set(self, offset_seconds: int) -> None:
         """Set the offset in seconds."""
         new = self._file.with_suffix(".new")
-        new.write_text(str(ahead))
+        new.write_text(str(offset_seconds))
         new.replace(self._file)  # atomic, because the daemon may read it at any time

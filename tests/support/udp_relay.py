@@ -13,7 +13,7 @@ from blixard.transport.quic.engine.udp import Address, UdpSocket
 
 
 @dataclass(frozen=True, kw_only=True)
-class Path:
+class LinkConditions:
     """The faults applied to datagrams, in both directions.
 
     :param delay_seconds: the one-way delay.
@@ -21,7 +21,7 @@ class Path:
     :param reordered: the fraction that is delayed by another `delay_seconds`.
     :param bytes_per_second: the bandwidth shared by all clients; 0 means no limit.
     :param queue_bytes: the queue size under a bandwidth limit. Excess datagrams are dropped.
-    :param longest: longer datagrams are dropped.
+    :param max_datagram_bytes: longer datagrams are dropped.
     """
 
     delay_seconds: float = 0.0
@@ -29,7 +29,7 @@ class Path:
     reordered: float = 0.0
     bytes_per_second: float = 0.0
     queue_bytes: int = 256 * 1024
-    longest: int = 65535
+    max_datagram_bytes: int = 65535
 
 
 class UdpRelay:
@@ -42,19 +42,19 @@ class UdpRelay:
     def __init__(
         self,
         to: int | Address,
-        path: Path | None = None,
+        path: LinkConditions | None = None,
         *,
         seed: int = 1,
         at: Address = ("127.0.0.1", 0),
     ) -> None:
-        self._to = ("127.0.0.1", to) if isinstance(to, int) else to
-        self._at = at
-        self.path = path or Path()
+        self._target = ("127.0.0.1", to) if isinstance(to, int) else to
+        self._bind_address = at
+        self.path = path or LinkConditions()
         self._random = random.Random(seed)
         self._loop = asyncio.get_running_loop()
         self._clients: dict[Address, UdpSocket] = {}
         self._free_at = {True: 0.0, False: 0.0}
-        self.silent = False
+        self.drop_all = False
         self.passed = 0
         self._front: UdpSocket
 
@@ -67,7 +67,7 @@ class UdpRelay:
 
     def open(self) -> None:
         """Listen."""
-        self._front = UdpSocket(_bound(self._at), received=self._forth, settled=_nothing)
+        self._front = UdpSocket(_bind(self._bind_address), on_datagrams=self._from_client, on_burst_end=_no_op)
         self.port: int = self._front.address[1]
 
     def close(self) -> None:
@@ -82,52 +82,52 @@ class UdpRelay:
             behind.close()
         self._clients.clear()
 
-    def _forth(self, burst: Sequence[bytes], client: Address) -> None:
+    def _from_client(self, burst: Sequence[bytes], client: Address) -> None:
         behind = self._clients.get(client)
         if behind is None:
             behind = self._clients[client] = UdpSocket(
-                _bound(("127.0.0.1", 0)),
-                received=lambda back, _: self._pass(back, self._front, client, True),
-                settled=_nothing,
+                _bind(("127.0.0.1", 0)),
+                on_datagrams=lambda back, _: self._forward(back, self._front, client, True),
+                on_burst_end=_no_op,
             )
-        self._pass(burst, behind, self._to, False)
+        self._forward(burst, behind, self._target, False)
 
-    def _pass(self, burst: Sequence[bytes], by: UdpSocket, to: Address, back: bool) -> None:
-        if self.silent:
+    def _forward(self, burst: Sequence[bytes], sender: UdpSocket, to: Address, is_reply: bool) -> None:
+        if self.drop_all:
             return
         path, now = self.path, self._loop.time()
         kept, late = [], []
         for datagram in burst:
-            if len(datagram) > path.longest:
+            if len(datagram) > path.max_datagram_bytes:
                 continue
             if path.loss and self._random.random() < path.loss:
                 continue
             if path.bytes_per_second:
-                free_at = max(self._free_at[back], now)
+                free_at = max(self._free_at[is_reply], now)
                 if (free_at - now) * path.bytes_per_second > path.queue_bytes:
                     continue
-                self._free_at[back] = free_at + len(datagram) / path.bytes_per_second
+                self._free_at[is_reply] = free_at + len(datagram) / path.bytes_per_second
             chosen = late if path.reordered and self._random.random() < path.reordered else kept
             chosen.append((datagram, to))
         self.passed += len(kept) + len(late)
-        wait = path.delay_seconds + max(0.0, self._free_at[back] - now)
+        wait = path.delay_seconds + max(0.0, self._free_at[is_reply] - now)
         for some, seconds in ((kept, wait), (late, wait + path.delay_seconds)):
             if some and seconds:
-                self._loop.call_later(seconds, _send, by, some)
+                self._loop.call_later(seconds, _send, sender, some)
             elif some:
-                by.send(some)
+                sender.send(some)
 
 
-def _send(by: UdpSocket, datagrams: list[tuple[bytes, Address]]) -> None:
-    if not by.closed:
-        by.send(datagrams)
+def _send(sender: UdpSocket, datagrams: list[tuple[bytes, Address]]) -> None:
+    if not sender.closed:
+        sender.send(datagrams)
 
 
-def _nothing() -> None:
+def _no_op() -> None:
     pass
 
 
-def _bound(at: Address) -> socket.socket:
+def _bind(at: Address) -> socket.socket:
     bound = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     bound.bind(at)
     return bound

@@ -28,7 +28,7 @@ def as_user(uid: int, gid: int) -> Iterator[None]:
 
 
 @contextmanager
-def short_folder() -> Iterator[Path]:
+def short_directory() -> Iterator[Path]:
     """Yield a directory short enough for socket paths. pytest's tmp_path is too long."""
     path = Path(tempfile.mkdtemp(prefix="blx-"))
     try:

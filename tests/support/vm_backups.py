@@ -18,28 +18,28 @@ from blixard.model.governing import BackupAmounts
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.create import take_backup
-from tests.support.node import OUTER, InProcessNode
+from tests.support.node import CALL_KEYWORDS, InProcessNode
 
 BLOCK = 64 << 10
 KNOWN_ID = "20270131-020000-5f3a9c01"
 
 
-def noise(seed: object, length: int = BLOCK) -> bytes:
+def seeded_bytes(seed: object, length: int = BLOCK) -> bytes:
     """Return incompressible bytes that are deterministic for a seed."""
     return random.Random(str(seed)).randbytes(length)
 
 
-async def refusal(call: Awaitable[object]) -> BlixardError:
+async def expect_error(call: Awaitable[object]) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
         await call
     return caught.value
 
 
-def store_of(node: InProcessNode) -> Path:
+def store_path(node: InProcessNode) -> Path:
     return Path(node.settings.backup.stores["nas"])
 
 
-def files_of(store: Path, kind: str) -> list[Path]:
+def store_files(store: Path, kind: str) -> list[Path]:
     return sorted(path for path in (store / kind).rglob("*") if path.is_file())
 
 
@@ -57,11 +57,11 @@ def disks(node: InProcessNode, name: str = "web1") -> list[object]:
         disk(node, name),
         *(volume(node, attached.volume) for attached in node.vm(name).spec.disks),
     ]
-    return [(data.size_bytes, data.blocks()) for data in map(content.Content, paths)]
+    return [(data.size_bytes, data.blocks()) for data in map(content.DiskContent, paths)]
 
 
-def _outer(fields: dict[str, Any]) -> dict[str, Any]:
-    return {key: fields.pop(key) for key in OUTER if key in fields}
+def _pop_call_keywords(fields: dict[str, Any]) -> dict[str, Any]:
+    return {key: fields.pop(key) for key in CALL_KEYWORDS if key in fields}
 
 
 async def init(node: InProcessNode) -> None:
@@ -73,31 +73,31 @@ async def limit_backups(node: InProcessNode, tenant: str = "default", **limits: 
     await node.call("QuotaService/SetTenantQuota", request)
 
 
-async def with_known_backup(node: InProcessNode, name: str) -> None:
+async def create_known_backup(node: InProcessNode, name: str) -> None:
     """Initialize the store and back up a VM with the ID KNOWN_ID."""
     await init(node)
     await take_backup(
-        node.pipeline.core.backup_ports, node.vm(name).uuid, store="", backup_id=KNOWN_ID
+        node.pipeline.node_ctx.backup_ports, node.vm(name).uuid, store="", backup_id=KNOWN_ID
     )
 
 
 async def back_up(node: InProcessNode, name: str = "web1", **fields: Any) -> VmBackup:
-    outer = _outer(fields)
+    outer = _pop_call_keywords(fields)
     items = node.stream("VmService/BackupVm", r.BackupVmRequest(name=name, **fields), **outer)
     backup: VmBackup = [item async for item in items][-1].backup
     return backup
 
 
-async def listed(node: InProcessNode, name: str = "", **fields: Any) -> r.ListVmBackupsReply:
-    outer = _outer(fields)
+async def list_backups(node: InProcessNode, name: str = "", **fields: Any) -> r.ListVmBackupsReply:
+    outer = _pop_call_keywords(fields)
     request = r.ListVmBackupsRequest(name=name, **fields)
     reply: r.ListVmBackupsReply = await node.call("VmService/ListVmBackups", request, **outer)
     return reply
 
 
-async def verdicts(node: InProcessNode, name: str = "", **fields: Any) -> dict[str, str]:
+async def verify_backups(node: InProcessNode, name: str = "", **fields: Any) -> dict[str, str]:
     """Verify backups and return the problem of each, by ID."""
-    outer = _outer(fields)
+    outer = _pop_call_keywords(fields)
     request = r.VerifyVmBackupsRequest(name=name, **fields)
     items = node.stream("VmService/VerifyVmBackups", request, **outer)
     return {item.backup.id: item.problem async for item in items if item.backup}
@@ -111,7 +111,7 @@ async def delete(node: InProcessNode, *backups: VmBackup, **outer: Any) -> r.Del
 
 async def restore(node: InProcessNode, name: str = "web1", **fields: Any) -> r.RestoreVmProgress:
     """Restore a VM, wait until it is defined, and return the last progress item."""
-    outer = _outer(fields)
+    outer = _pop_call_keywords(fields)
     request = r.RestoreVmRequest(name=name, **fields)
     items = node.stream("VmService/RestoreVm", request, **outer)
     last: r.RestoreVmProgress = [item async for item in items][-1]

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True)
-class Asked:
+class Request:
     """A request's target and headers. Header names are lowercase.
 
     `arrived` waits until the client has received the given number of bytes of the file.
@@ -27,12 +27,12 @@ class Asked:
         return int(text.removeprefix("bytes=").removesuffix("-"))
 
 
-Answer = Callable[[Asked, asyncio.StreamWriter], Awaitable[None]]
+Responder = Callable[[Request, asyncio.StreamWriter], Awaitable[None]]
 
 
 @dataclass
 class WebServer:
-    """A running server. `answers` are used in order, and the last answer repeats.
+    """A running server. `responders` are used in order, and the last answer repeats.
 
     If the client reports to `progress`, an answer can wait until data has arrived. That matters
     because bytes in flight are lost when a connection breaks.
@@ -41,20 +41,20 @@ class WebServer:
     host: str
     port: int
     scheme: str
-    answers: list[Answer]
-    asked: list[Asked] = field(default_factory=list)
+    responders: list[Responder]
+    requests: list[Request] = field(default_factory=list)
 
-    _done: int = 0
-    _news: asyncio.Event = field(default_factory=asyncio.Event)
+    _bytes_received: int = 0
+    _progress_changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     def progress(self, done: int, total: int | None) -> None:
-        self._done = done
-        self._news.set()
+        self._bytes_received = done
+        self._progress_changed.set()
 
     async def arrived(self, count: int) -> None:
-        while self._done < count:
-            self._news.clear()
-            await self._news.wait()
+        while self._bytes_received < count:
+            self._progress_changed.clear()
+            await self._progress_changed.wait()
 
     def url(self, path: str = "/disk.raw", host: str = "") -> str:
         return f"{self.scheme}://{host or self.host}:{self.port}{path}"
@@ -62,11 +62,11 @@ class WebServer:
 
 @asynccontextmanager
 async def web_server(
-    *answers: Answer, host: str = "127.0.0.1", port: int = 0, tls: ssl.SSLContext | None = None
+    *responders: Responder, host: str = "127.0.0.1", port: int = 0, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[WebServer]:
     """Serve until the block ends, then close all connections."""
     handlers: set[asyncio.Task[None]] = set()
-    served = WebServer(host, 0, "http" if tls is None else "https", list(answers))
+    served = WebServer(host, 0, "http" if tls is None else "https", list(responders))
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
@@ -77,9 +77,9 @@ async def web_server(
             pairs = (line.partition(": ") for line in lines[1:] if line)
             headers = {name.lower(): text for name, _, text in pairs}
             served.progress(0, None)
-            asked = Asked(lines[0].split(" ")[1], headers, served.arrived)
-            served.asked.append(asked)
-            answer = served.answers[0] if len(served.answers) == 1 else served.answers.pop(0)
+            asked = Request(lines[0].split(" ")[1], headers, served.arrived)
+            served.requests.append(asked)
+            answer = served.responders[0] if len(served.responders) == 1 else served.responders.pop(0)
             await answer(asked, writer)
             await writer.drain()
         except (ConnectionError, asyncio.IncompleteReadError):
@@ -102,22 +102,22 @@ def head(status: str, *headers: str) -> bytes:
     return "\r\n".join((f"HTTP/1.1 {status}", *headers, "", "")).encode()
 
 
-def replies(raw: bytes) -> Answer:
+def raw_response(raw: bytes) -> Responder:
     """Return an answer that sends `raw` and closes the connection."""
 
-    async def answer(asked: Asked, writer: asyncio.StreamWriter) -> None:
+    async def respond(asked: Request, writer: asyncio.StreamWriter) -> None:
         writer.write(raw)
 
-    return answer
+    return respond
 
 
-def file(content: bytes, *headers: str, upto: int | None = None) -> Answer:
+def file(content: bytes, *headers: str, upto: int | None = None) -> Responder:
     """Return an answer that serves a file with range support, cut off at ``upto`` if given.
 
     A range is served only if If-Range is absent or matches the ETag in `headers`.
     """
 
-    async def answer(asked: Asked, writer: asyncio.StreamWriter) -> None:
+    async def respond(asked: Request, writer: asyncio.StreamWriter) -> None:
         offset = asked.offset
         condition = asked.headers.get("if-range")
         if condition is not None and f"ETag: {condition}" not in headers:
@@ -130,8 +130,8 @@ def file(content: bytes, *headers: str, upto: int | None = None) -> Answer:
             await writer.drain()
             await asked.arrived(upto)
 
-    return answer
+    return respond
 
 
-def redirect(location: str, status: str = "302 Found") -> Answer:
-    return replies(head(status, f"Location: {location}", "Content-Length: 0"))
+def redirect(location: str, status: str = "302 Found") -> Responder:
+    return raw_response(head(status, f"Location: {location}", "Content-Length: 0"))

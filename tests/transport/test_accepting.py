@@ -16,7 +16,7 @@ from blixard.transport import accepting
 from blixard.transport.accepting import Acceptor
 from blixard.transport.listening import tcp_listener
 from tests.support.certificates import certificates
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 CLIENTS = 50
 
@@ -81,7 +81,7 @@ async def handshakes_by_turn(seconds_a_turn: float) -> Counter[int]:
 async def test_handshakes_that_come_together_leave_others_their_turns(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(accepting, "_SECONDS_EACH", 60.0)  # however busy this machine is
+    monkeypatch.setattr(accepting, "_SECONDS_PER_HANDSHAKE", 60.0)  # however busy this machine is
     begun = await handshakes_by_turn(0)
     assert max(begun.values()) <= 2, begun
 
@@ -95,7 +95,7 @@ async def test_who_says_nothing_is_dropped_and_others_come_in() -> None:
     pems = certificates()
     async with listening(pems.server_context(), 0.3) as port:
         silent, writer = await asyncio.open_connection("127.0.0.1", port)
-        waiting = begin(silent.read())
+        waiting = start_task(silent.read())
         reader, other = await asyncio.open_connection("127.0.0.1", port, ssl=pems.client_context())
         assert await reader.read() == b"hello"
         async with asyncio.timeout(60):
@@ -107,7 +107,7 @@ async def test_who_says_nothing_is_dropped_and_others_come_in() -> None:
 async def test_the_oldest_has_to_go_where_too_many_say_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(accepting, "ARRIVING_MAX", 2)
+    monkeypatch.setattr(accepting, "PENDING_MAX", 2)
     async with listening(certificates().server_context()) as port:
         opened = [await asyncio.open_connection("127.0.0.1", port) for _ in range(3)]
         async with asyncio.timeout(60):

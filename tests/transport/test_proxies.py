@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from blixard.transport.proxies import Proxies
+from blixard.transport.proxies import TrustedProxies
 
-PROXIES = Proxies(["10.0.0.0/24", "fd00::5"])
+PROXIES = TrustedProxies(["10.0.0.0/24", "fd00::5"])
 
 
 @pytest.mark.parametrize(
@@ -25,4 +25,4 @@ PROXIES = Proxies(["10.0.0.0/24", "fd00::5"])
     ],
 )
 def test_the_nearest_that_is_no_proxy(peer: str, headers: list[str], caller: str) -> None:
-    assert PROXIES.caller(peer, headers) == caller
+    assert PROXIES.caller_address(peer, headers) == caller

@@ -20,16 +20,16 @@ from blixard.transport.grpc import GrpcClient, GrpcServer
 from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
 from blixard.transport.limits import Limits
-from blixard.transport.pulse import nothing_new
-from tests.support.raw_http import Raw
+from blixard.transport.pulse import keepalive_item
+from tests.support.raw_http import RawConnection
 from tests.support.samples import sample
 from tests.support.scripted import ScriptedDispatcher
-from tests.support.unix import short_folder
+from tests.support.unix import short_directory
 
 CONSOLE = BY_KEY["VmService/ReadVmConsole"]
 SHARE = BY_KEY["VmImageService/ShareVmImage"]
-HASTY = Limits(head_seconds=0.0, quiet_seconds=0.01)
-HEAD_ALONE = Limits(head_seconds=0.0, quiet_seconds=3600.0)
+HASTY = Limits(header_delay_seconds=0.0, stream_keepalive_seconds=0.01)
+HEAD_ALONE = Limits(header_delay_seconds=0.0, stream_keepalive_seconds=3600.0)
 
 
 class Script(ScriptedDispatcher):
@@ -40,8 +40,8 @@ class Script(ScriptedDispatcher):
         self.next: asyncio.Queue[Value | BlixardError] = asyncio.Queue()
 
     async def stream(self, call: Call) -> AsyncIterator[Value]:
-        assert call.accepted is not None
-        call.accepted()
+        assert call.on_accepted is not None
+        call.on_accepted()
         while isinstance(item := await self.next.get(), Value):
             yield item
         raise item
@@ -49,7 +49,7 @@ class Script(ScriptedDispatcher):
 
 @pytest.fixture
 def path() -> Iterator[Path]:
-    with short_folder() as folder:
+    with short_directory() as folder:
         yield folder / "s"
 
 
@@ -57,13 +57,13 @@ async def test_headers_leave_before_the_first_line(path: Path) -> None:
     script = Script()
     server = HttpServer(script, limits=HEAD_ALONE)
     await server.listen_unix(path)
-    raw = Raw(*await asyncio.open_unix_connection(path))
+    raw = RawConnection(*await asyncio.open_unix_connection(path))
     raw.request("POST", f"/v1/{CONSOLE.key}", b"{}")
-    status, headers = await raw.head()
+    status, headers = await raw.read_head()
     assert (status, headers["x-accel-buffering"]) == (200, "no")
     script.next.put_nowait(BlixardError(Code.CONFLICT, "late"))
-    assert json.loads(await raw.chunk())["error"]["message"] == "late"
-    assert await raw.chunk() == b""
+    assert json.loads(await raw.read_chunk())["error"]["message"] == "late"
+    assert await raw.read_chunk() == b""
     raw.close()
     await server.close(0)
 
@@ -73,8 +73,8 @@ async def test_what_is_refused_at_once_keeps_its_status(path: Path) -> None:
     script.next.put_nowait(BlixardError(Code.NOT_FOUND, "no such VM"))
     server = HttpServer(script)
     await server.listen_unix(path)
-    raw = Raw(*await asyncio.open_unix_connection(path))
-    assert (await raw.ask("POST", f"/v1/{CONSOLE.key}", b"{}")).status == 404
+    raw = RawConnection(*await asyncio.open_unix_connection(path))
+    assert (await raw.exchange("POST", f"/v1/{CONSOLE.key}", b"{}")).status == 404
     raw.close()
     await server.close(0)
 
@@ -113,8 +113,8 @@ async def test_progress_is_said_again_until_there_is_more(path: Path, serving, c
 def test_no_byte_no_record_and_no_warning_is_said_twice() -> None:
     for method in (one for one in METHODS if one.kind is not Kind.UNARY):
         last = sample(method.reply)
-        again = nothing_new(method, last)
+        again = keepalive_item(method, last)
         for name in method.reply.__struct_fields__:
             if isinstance(getattr(last, name), bytes) or name in {"event", "warnings", "zeros"}:
                 assert not getattr(again, name, None), (method.key, name)
-    assert nothing_new(CONSOLE, r.ConsoleChunk(moved_to="n2")) == r.ConsoleChunk()
+    assert keepalive_item(CONSOLE, r.ConsoleChunk(moved_to="n2")) == r.ConsoleChunk()

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import socket
 
-from blixard.transport.silence import SILENCE_SECONDS, watched_socket
+from blixard.transport.silence import TIMEOUT_SECONDS, keepalive_socket
 
 
 def test_a_vanished_host_ends_its_connections() -> None:
     (info, *_) = socket.getaddrinfo("127.0.0.1", 0, type=socket.SOCK_STREAM)
-    with watched_socket(info) as sock:
+    with keepalive_socket(info) as sock:
         assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
         unanswered = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
         idle = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
         probes = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT)
         between = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL)
-    assert unanswered == SILENCE_SECONDS * 1000
-    assert idle + probes * between == SILENCE_SECONDS
+    assert unanswered == TIMEOUT_SECONDS * 1000
+    assert idle + probes * between == TIMEOUT_SECONDS

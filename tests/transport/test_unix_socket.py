@@ -24,7 +24,7 @@ from blixard.transport.http.server import HttpServer
 from blixard.transport.unix_socket import PublishedSocket
 from blixard.transport.unreachable import Unreachable
 from tests.support.scripted import ScriptedDispatcher
-from tests.support.unix import NOBODY, as_user, short_folder
+from tests.support.unix import NOBODY, as_user, short_directory
 
 LIST = method("VmService", "ListVms")
 GROUP = grp.getgrgid(NOBODY).gr_name
@@ -38,7 +38,7 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user"
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with short_folder() as path:
+    with short_directory() as path:
         yield path
 
 

@@ -19,7 +19,7 @@ import msgspec
 
 from blixard.backups.store_io.protocol import Connect
 from blixard.backups.store_io.server import serve
-from blixard.dataplane.sidecar.messages import Idle, encode, hear
+from blixard.dataplane.sidecar.messages import Idle, encode, receive_message
 
 IDLE_SECONDS = 30.0
 
@@ -40,7 +40,7 @@ def main() -> None:
                 with suppress(ConnectionError):
                     control.send(encode(Idle()))
             continue
-        message, connections = hear(control, decode)
+        message, connections = receive_message(control, decode)
         if message is None:
             os._exit(0)  # without waiting for threads that a hung mount has blocked
         for fd in connections:

@@ -1,7 +1,7 @@
 """Paths and open files of a store, as the daemon uses them. Every operation blocks.
 
 The operations wait on a socket and never on the store's mount. They raise the OSError that the
-system call raised in the IO process, or `Disconnected` if that process has ended.
+system call raised in the IO process, or `DisconnectedError` if that process has ended.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import NamedTuple
 
-from blixard.backups.packs import Damaged
+from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_io import protocol
 from blixard.backups.store_io.protocol import Operation, Reply, Request
 
@@ -77,7 +77,7 @@ class StorePath:
         """The containing directory."""
         return StorePath(self.location.parent, self.connection)
 
-    def names(self) -> list[str]:
+    def list_names(self) -> list[str]:
         """List a directory. A missing directory is empty, as copy tools may skip empty ones."""
         try:
             return [os.fsdecode(name) for name in self._call(Operation.LIST).names]
@@ -109,7 +109,7 @@ class StorePath:
         """Open a regular file for reading. :raises Damaged: if it is something else."""
         numbers = self._call(Operation.OPEN).numbers
         if not numbers:
-            raise Damaged("is not a regular file")
+            raise CorruptDataError("is not a regular file")
         return StoreFile(self, *numbers)
 
     def read(self, limit: int) -> bytes:

@@ -9,9 +9,9 @@ import msgspec
 
 from blixard.backups.store_io.protocol import Connect
 from blixard.dataplane.sidecar import process
-from blixard.dataplane.sidecar.keeper import Keeper
+from blixard.dataplane.sidecar.keeper import Supervisor
 from blixard.dataplane.sidecar.messages import Idle
-from blixard.dataplane.sidecar.process import Kind, Sidecar
+from blixard.dataplane.sidecar.process import SidecarKind, Sidecar
 from blixard.model.errors import BlixardError, Code
 
 
@@ -22,32 +22,32 @@ class IoProcess:
     """
 
     def __init__(self, store: str, on_failure: Callable[[BaseException], None]) -> None:
-        self._kind: Kind[Idle] = Kind(
+        self._kind: SidecarKind[Idle] = SidecarKind(
             "blixard.backups.store_io",
             f"the IO process of backup store {store}",
             msgspec.msgpack.Decoder(Idle),
             may_hang=True,
         )
         # The process sends nothing but Idle, and the connections notice its end.
-        self._keeper = Keeper(
+        self._supervisor = Supervisor(
             self._kind,
             self._start,
-            heard=lambda sidecar, message: None,
-            died=lambda sidecar: None,
+            on_message=lambda sidecar, message: None,
+            on_exit=lambda sidecar: None,
             on_failure=on_failure,
         )
 
     async def attach(self, connection: socket.socket) -> None:
         """Pass a socket to the process, which then serves it. :raises BlixardError:"""
-        sidecar = await self._keeper.needed()
+        sidecar = await self._supervisor.ensure_running()
         try:
-            await sidecar.say(Connect(), [connection])
+            await sidecar.send(Connect(), [connection])
         except ConnectionError as error:
-            raise self._keeper.gone() from error
+            raise self._supervisor.exited_error() from error
 
     async def close(self) -> None:
         """Stop the process. A process that is stuck in the kernel is left behind."""
-        await self._keeper.close()
+        await self._supervisor.close()
 
     async def _start(self) -> Sidecar[Idle]:
         try:

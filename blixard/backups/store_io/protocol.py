@@ -63,7 +63,7 @@ class Reply(msgspec.Struct, frozen=True, array_like=True):
     errno: int = 0
 
 
-class Disconnected(OSError):
+class DisconnectedError(OSError):
     """The process at the other end of the connection has closed it, or has ended."""
 
 
@@ -77,7 +77,7 @@ def send(
         for part in payload:
             connection.sendall(part)
     except OSError as error:
-        raise Disconnected from error
+        raise DisconnectedError from error
 
 
 def receive(connection: socket.socket, kind: type[T]) -> tuple[T, int]:
@@ -94,8 +94,8 @@ def receive_bytes(connection: socket.socket, count: int) -> bytes:
         try:
             more = connection.recv(count - len(data), socket.MSG_WAITALL)
         except OSError as error:
-            raise Disconnected from error
+            raise DisconnectedError from error
         if not more:
-            raise Disconnected
+            raise DisconnectedError
         data += more
     return data

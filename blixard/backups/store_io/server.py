@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from blixard.backups.store_io import protocol
-from blixard.backups.store_io.protocol import Disconnected, Operation, Reply, Request
+from blixard.backups.store_io.protocol import DisconnectedError, Operation, Reply, Request
 from blixard.fileio.sync import sync_directory
 
 _WRITE_BYTES = 1 << 20
@@ -21,13 +21,13 @@ _WRITE_BYTES = 1 << 20
 def serve(connection: socket.socket) -> None:
     """Answer requests until the daemon closes the connection; then close its open files."""
     open_files: set[int] = set()
-    with connection, suppress(Disconnected):
+    with connection, suppress(DisconnectedError):
         while True:
             request, payload_bytes = protocol.receive(connection, Request)
-            payload = _payload(connection, payload_bytes)
+            payload = _receive_payload(connection, payload_bytes)
             try:
-                reply, data = _carry_out(request, payload, open_files)
-            except Disconnected:
+                reply, data = _execute(request, payload, open_files)
+            except DisconnectedError:
                 raise
             except OSError as error:
                 reply, data = Reply(errno=error.errno or errno.EIO), []
@@ -39,12 +39,12 @@ def serve(connection: socket.socket) -> None:
             os.close(fd)
 
 
-def _payload(connection: socket.socket, length: int) -> Iterator[bytes]:
+def _receive_payload(connection: socket.socket, length: int) -> Iterator[bytes]:
     for offset in range(0, length, _WRITE_BYTES):
         yield protocol.receive_bytes(connection, min(_WRITE_BYTES, length - offset))
 
 
-def _carry_out(
+def _execute(
     request: Request, payload: Iterator[bytes], open_files: set[int]
 ) -> tuple[Reply, list[bytes]]:
     path = Path(os.fsdecode(request.path))
@@ -60,13 +60,13 @@ def _carry_out(
         case Operation.CREATE:
             _create(path, payload)
         case Operation.LIST | Operation.LSTAT | Operation.SIZES | Operation.FREE_BYTES:
-            return _examine(request, path), []
+            return _execute_query(request, path), []
         case _:
-            _change(request, path)
+            _execute_change(request, path)
     return Reply(), []
 
 
-def _examine(request: Request, path: Path) -> Reply:
+def _execute_query(request: Request, path: Path) -> Reply:
     match request.operation:
         case Operation.LIST:
             return Reply(names=[os.fsencode(entry.name) for entry in path.iterdir()])
@@ -80,7 +80,7 @@ def _examine(request: Request, path: Path) -> Reply:
             return Reply([space.f_bavail * space.f_frsize] if space.f_blocks else [])
 
 
-def _change(request: Request, path: Path) -> None:
+def _execute_change(request: Request, path: Path) -> None:
     match request.operation:
         case Operation.TOUCH:
             path.touch(mode=0o600)

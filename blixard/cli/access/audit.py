@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from blixard.cli.base.failures import Failed
+from blixard.cli.base.failures import CommandError
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.base.values import seconds
-from blixard.cli.views.records import moment
+from blixard.cli.views.records import format_time
 from blixard.model.errors import BlixardError, Code
 
 if TYPE_CHECKING:
     from blixard.model.audit import AuditChain, AuditEvent
 
-FIELDS_SHOWN = 120
+FIELDS_WIDTH = 120
 
 
 @command(
@@ -83,7 +83,7 @@ async def list_(
     names = [f"{event.chain}/{event.sequence}" for event in events]
     session.show_list(events, names, lambda: event_table(events))
     if unread := [event.resource.removeprefix("node/") for event in events if not event.chain]:
-        session.note(
+        session.print_note(
             f"no response from {', '.join(unread)}: calls that were denied there are not listed"
         )
 
@@ -126,18 +126,18 @@ async def verify(
     session.show_list(chains, [chain.name for chain in chains], lambda: chain_table(chains))
     if broken := [f"{chain.name}: {chain.problem}" for chain in chains if chain.problem]:
         error = BlixardError(Code.FAILED_PRECONDITION, f"the audit log is broken: {broken[0]}")
-        raise Failed(error, "save a copy of the audit log files before you do anything else")
+        raise CommandError(error, "save a copy of the audit log files before you do anything else")
 
 
 def _verify_files(directory: Path, archives: list[Path]) -> tuple[AuditChain, ...]:
     from blixard.security.audit import files  # noqa: PLC0415 - only this command reads files
-    from blixard.security.audit.trail import NAMES  # noqa: PLC0415
+    from blixard.security.audit.trail import CHAIN_NAMES  # noqa: PLC0415
 
     for path in (directory, *archives):
         if not path.is_dir():
             raise BlixardError(Code.NOT_FOUND, f"{path} is not a directory")
     try:
-        return tuple(files.verify(directory, name, archives) for name in NAMES)
+        return tuple(files.verify(directory, name, archives) for name in CHAIN_NAMES)
     except OSError as error:
         raise BlixardError(Code.FAILED_PRECONDITION, f"{directory}: {error}") from error
 
@@ -149,12 +149,12 @@ def event_table(events: list[AuditEvent]) -> str:
         headers,
         (
             (
-                moment(event.at_ms),
+                format_time(event.at_ms),
                 f"{event.principal} from {event.address}" if event.address else event.principal,
                 event.caller,
                 event.method,
                 event.resource,
-                _short(",".join(event.fields)),
+                _shorten(",".join(event.fields)),
                 event.code if event.count == 1 else f"{event.code} ({event.count} times)",
             )
             for event in events
@@ -162,10 +162,10 @@ def event_table(events: list[AuditEvent]) -> str:
     )
 
 
-def _short(text: str) -> str:
+def _shorten(text: str) -> str:
     """Shorten text, such as a policy, to one line. ``-o json`` shows the full text."""
     text = " ".join(text.split())
-    return text if len(text) <= FIELDS_SHOWN else f"{text[: FIELDS_SHOWN - 3]}..."
+    return text if len(text) <= FIELDS_WIDTH else f"{text[: FIELDS_WIDTH - 3]}..."
 
 
 def chain_table(chains: tuple[AuditChain, ...]) -> str:

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from blixard.cli.access.token import Delegated, warn_of_no_end
+from blixard.cli.access.token import Delegated, warn_if_no_expiry
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
@@ -51,7 +51,7 @@ async def create(
     Examples:
         blixard cert create ci.pem --name ci --role operator --ttl 30d
     """
-    warn_of_no_end(session, ttl)
+    warn_if_no_expiry(session, ttl)
     try:
         target = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except OSError as error:
@@ -65,6 +65,6 @@ async def create(
             file.unlink()
             raise
         opened.write(made)
-    session.result(
+    session.show_result(
         {"name": name, "file": str(file)}, f"the certificate of {name} is saved to {file}"
     )

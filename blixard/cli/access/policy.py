@@ -31,7 +31,7 @@ async def list_(session: Session) -> None:
     """
     policies = await session.client.policies()
     names = [policy.name for policy in policies]
-    session.show_list(policies, names, lambda: "\n".join(map(_shown, policies)))
+    session.show_list(policies, names, lambda: "\n".join(map(_format_policy, policies)))
 
 
 @command("policy set")
@@ -45,10 +45,10 @@ async def set_(session: Session, name: Name, file: File) -> None:
         blixard policy set night night.cedar
     """
     reply = await session.client.set_policy(name, file)
-    session.result(reply, f"policy {name} is {'set' if reply.changed else 'unchanged'}")
+    session.show_result(reply, f"policy {name} is {'set' if reply.changed else 'unchanged'}")
 
 
-@command("policy delete", asks="Delete policy {name}")
+@command("policy delete", prompt="Delete policy {name}")
 async def delete(session: Session, name: Name) -> None:
     """Delete a custom policy.
 
@@ -58,7 +58,7 @@ async def delete(session: Session, name: Name) -> None:
         blixard policy delete night --yes
     """
     await session.client.delete_policy(name)
-    session.result({"name": name}, f"policy {name} is deleted")
+    session.show_result({"name": name}, f"policy {name} is deleted")
 
 
 @command("policy check")
@@ -69,9 +69,9 @@ async def check(session: Session, file: File) -> None:
         blixard policy check night.cedar
     """
     count = await session.client.check_policy(file)
-    session.result({"policies": count}, f"valid: {count} {'policy' if count == 1 else 'policies'}")
+    session.show_result({"policies": count}, f"valid: {count} {'policy' if count == 1 else 'policies'}")
 
 
-def _shown(policy: Policy) -> str:
+def _format_policy(policy: Policy) -> str:
     origin = "built in" if policy.built_in else "custom"
     return f"// {policy.name}: {origin}\n{policy.text.rstrip()}\n"

@@ -70,7 +70,7 @@ async def set_(
         replace(quota.limits, **changes),
         backup_limits=replace(quota.backup_limits, **backup_changes) if backup_changes else None,
     )
-    session.result(reply, f"the quota of {tenant} is {'set' if reply.changed else 'unchanged'}")
+    session.show_result(reply, f"the quota of {tenant} is {'set' if reply.changed else 'unchanged'}")
 
 
 @command("quota get")
@@ -106,26 +106,26 @@ async def remove(session: Session, tenant: Tenant) -> None:
         blixard quota remove acme
     """
     await session.client.remove_quota(tenant)
-    session.result({"tenant": tenant}, f"the quota of {tenant} is removed")
+    session.show_result({"tenant": tenant}, f"the quota of {tenant} is removed")
 
 
 def _table(quotas: Sequence[TenantQuota]) -> str:
     headers = ["TENANT", "VMS", "VCPUS", "MEMORY", "DISK", "IMAGES"]
-    rows = [[quota.tenant, *_row(quota.used, quota.limits)] for quota in quotas]
+    rows = [[quota.tenant, *_usage_cells(quota.used, quota.limits)] for quota in quotas]
     if any(quota.backup_limits != BackupAmounts() for quota in quotas):
         headers += ["BACKUPS", "BACKUP SIZE"]
         for row, quota in zip(rows, quotas, strict=True):
-            row.extend(_row(quota.backup_used, quota.backup_limits))
+            row.extend(_usage_cells(quota.backup_used, quota.backup_limits))
     return table(headers, rows)
 
 
-def _row(used: Amounts | BackupAmounts | None, limits: Amounts | BackupAmounts) -> Iterable[str]:
+def _usage_cells(used: Amounts | BackupAmounts | None, limits: Amounts | BackupAmounts) -> Iterable[str]:
     for name in limits.__struct_fields__:
-        shown = _size if name.endswith("_mib") else str
+        shown = _format_size if name.endswith("_mib") else str
         have, most = "" if used is None else shown(getattr(used, name)), getattr(limits, name)
         yield f"{have or '?'} of {shown(most)}" if most else have
 
 
-def _size(mib: int) -> str:
+def _format_size(mib: int) -> str:
     """Format a size exactly, unless the rounded form is shorter."""
     return min(format_mib(mib), format_bytes(mib << 20), key=len)

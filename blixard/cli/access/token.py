@@ -11,12 +11,12 @@ import typer
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
-from blixard.cli.views.records import moment, token_state, token_table
+from blixard.cli.views.records import format_time, token_state, token_table
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 
 _ID = re.compile(r"[0-9a-f]{12}")
-_USE = """\
+_USAGE_NOTE = """\
 note: this token is shown once; it grants the role {role}{until}. To use it from another machine:
   export BLIXARD_ENDPOINT=https://{host}:8001
   export BLIXARD_TOKEN=TOKEN
@@ -63,14 +63,14 @@ async def create(
         blixard token create --name ci --role operator --ttl 30d
         blixard token create --name acme-ci --role operator --tenant acme
     """
-    warn_of_no_end(session, ttl)
+    warn_if_no_expiry(session, ttl)
     text = await session.client.create_token(
         name, role, ttl_seconds=ttl or 0, tenants=tenant or (), delegated=delegated
     )
     session.show({"name": name, "role": role.value, "token": text}, lambda: f"{text}\n")
     host = session.client.addresses[0].host or "NODE"
-    until = f" until {moment(_now_ms() + ttl * 1000)}" if ttl else ""
-    session.note(_USE.format(role=role.value, host=host, until=until))
+    until = f" until {format_time(_now_ms() + ttl * 1000)}" if ttl else ""
+    session.print_note(_USAGE_NOTE.format(role=role.value, host=host, until=until))
 
 
 @command("token list", watchable=True)
@@ -93,7 +93,7 @@ async def list_(
     session.show_list(tokens, [token.id for token in tokens], lambda: token_table(tokens, now_ms))
 
 
-@command("token revoke", asks="Revoke token {which}")
+@command("token revoke", prompt="Revoke token {which}")
 async def revoke(
     session: Session,
     which: Annotated[
@@ -107,30 +107,30 @@ async def revoke(
     Examples:
         blixard token revoke ci --yes
     """
-    revoked = await session.client.revoke_token(await _id(session, which))
-    session.result(revoked, f"{revoked.id} ({revoked.name}) is revoked")
+    revoked = await session.client.revoke_token(await _resolve_id(session, which))
+    session.show_result(revoked, f"{revoked.id} ({revoked.name}) is revoked")
 
 
-def warn_of_no_end(session: Session, ttl: int | None) -> None:
+def warn_if_no_expiry(session: Session, ttl: int | None) -> None:
     """Warn that ``--ttl 0`` means no expiry, not immediate expiry."""
     if ttl == 0:
-        session.note(
+        session.print_note(
             "blixard: warning: --ttl 0 is the same as no --ttl: the credential stays valid "
             "until it is revoked"
         )
 
 
-async def _id(session: Session, which: str) -> str:
+async def _resolve_id(session: Session, id_or_name: str) -> str:
     """Return a token's ID, given the ID itself or the name of an active token.
 
     :raises BlixardError: NOT_FOUND.
     """
-    if _ID.fullmatch(which):
-        return which
+    if _ID.fullmatch(id_or_name):
+        return id_or_name
     for known in await session.client.tokens():
-        if known.name == which and token_state(known, _now_ms()) == "active":
+        if known.name == id_or_name and token_state(known, _now_ms()) == "active":
             return known.id
-    raise BlixardError(Code.NOT_FOUND, f"there is no active token named {which}", field="name")
+    raise BlixardError(Code.NOT_FOUND, f"there is no active token named {id_or_name}", field="name")
 
 
 def _now_ms() -> int:

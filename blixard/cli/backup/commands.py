@@ -8,20 +8,20 @@ from typing import Annotated, Any
 
 import typer
 
-from blixard.cli.backup.options import AnyName, Name, Node, Store
+from blixard.cli.backup.options import OptionalName, Name, Node, Store
 from blixard.cli.backup.stores import freed_line
 from blixard.cli.base.completion import vm_names
-from blixard.cli.base.failures import Failed
+from blixard.cli.base.failures import CommandError
 from blixard.cli.base.hints import hint_for
-from blixard.cli.base.options import OfTenant, command
-from blixard.cli.base.parallel import raise_for
+from blixard.cli.base.options import TenantFilter, command
+from blixard.cli.base.parallel import raise_if_any_failed
 from blixard.cli.base.precheck import missing_names
-from blixard.cli.base.progress import transferring, waiting
+from blixard.cli.base.progress import transfer_bar, spinner
 from blixard.cli.base.session import Session
-from blixard.cli.base.tables import owned
+from blixard.cli.base.tables import tenant_table
 from blixard.cli.base.values import mapping
-from blixard.cli.base.wait import Patience, Wait, settled
-from blixard.cli.views.records import moment, vm_details, vm_line
+from blixard.cli.base.wait import Timeout, Wait, wait_for_vm
+from blixard.cli.views.records import format_time, vm_details, vm_line
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.sizes import format_bytes
 from blixard.model.vm import Power, Vm, WaitCondition
@@ -76,24 +76,24 @@ async def create(
     for name in chosen:
         session.vm = name
         try:
-            with transferring(name, quiet=session.settings.quiet) as report:
+            with transfer_bar(name, quiet=session.settings.quiet) as report:
                 backup = await session.client.backup_vm(
                     name, store=store, full=full, progress=report
                 )
         except BlixardError as error:
             if len(chosen) == 1 and names:
                 raise
-            failed[name] = Failed(error, await hint_for(session, error))
+            failed[name] = CommandError(error, await hint_for(session, error))
         else:
             taken.append(backup)
-            session.say(_taken(backup))
-    session.result(taken)
-    raise_for(failed, chosen)
+            session.print_status(_format_backup_result(backup))
+    session.show_result(taken)
+    raise_if_any_failed(failed, chosen)
 
 
 @command("vm backup list", watchable=True)
 async def list_(
-    session: Session, name: AnyName = "", store: Store = "", node: Node = "", tenant: OfTenant = ""
+    session: Session, name: OptionalName = "", store: Store = "", node: Node = "", tenant: TenantFilter = ""
 ) -> None:
     """List backups, oldest first.
 
@@ -102,7 +102,7 @@ async def list_(
     """
     found = await session.client.vm_backups(name, store=store, node=node, tenant=tenant)
     cluster_id, vms = "", list[Vm]()
-    if found and session.plain and not session.settings.quiet:
+    if found and session.is_text_output and not session.settings.quiet:
         with suppress(BlixardError):  # the VM may be gone, and a policy may deny either call
             cluster_id = (await session.client.status()).cluster_id
             vms += [await session.client.vm(name)] if name else await session.client.list_vms()
@@ -114,7 +114,7 @@ async def list_(
 @command("vm backup verify")
 async def verify(
     session: Session,
-    name: AnyName = "",
+    name: OptionalName = "",
     backups: Annotated[
         list[str] | None,
         typer.Argument(metavar="[ID]...", help="IDs of the backups. Default: all backups."),
@@ -131,15 +131,15 @@ async def verify(
     """
     verdicts = []
     items = session.client.verify_vm_backups(name, backups or (), store=store, node=node)
-    with transferring("verifying", quiet=session.settings.quiet) as report:
+    with transfer_bar("verifying", quiet=session.settings.quiet) as report:
         async with aclosing(items):
             async for item in items:
                 report(item.done_bytes, 0)
                 if item.backup is not None:
                     verdicts.append((item.backup, item.problem))
     if not verdicts:
-        session.say("there are no backups")
-    session.result(
+        session.print_status("there are no backups")
+    session.show_result(
         [{"backup": backup, "problem": problem} for backup, problem in verdicts],
         *(
             f"backup {backup.id} of {backup.name} is intact"
@@ -151,12 +151,12 @@ async def verify(
         f"{backup.id} of {backup.name}: {problem}" for backup, problem in verdicts if problem
     ]:
         error = BlixardError(Code.FAILED_PRECONDITION, f"damaged backups: {'; '.join(damaged)}")
-        raise Failed(
+        raise CommandError(
             error, "take a new backup: it rewrites the damaged chunks that the VM still has"
         )
 
 
-@command("vm backup delete", asks="Permanently delete backup {backups} of {name}")
+@command("vm backup delete", prompt="Permanently delete backup {backups} of {name}")
 async def delete(
     session: Session,
     name: Name,
@@ -179,9 +179,9 @@ async def delete(
         return [backup.id for backup in found]
 
     _reject_missing(name, await missing_names(backups, known_ids))
-    with waiting("freeing space", quiet=session.settings.quiet):
+    with spinner("freeing space", quiet=session.settings.quiet):
         reply = await session.client.delete_vm_backups(backups, name=name, store=store, node=node)
-    session.result(
+    session.show_result(
         reply, *(f"backup {backup_id} is deleted" for backup_id in reply.deleted), freed_line(reply)
     )
     _reject_missing(name, [backup_id for backup_id in backups if backup_id not in reply.deleted])
@@ -190,7 +190,7 @@ async def delete(
 def _reject_missing(name: str, missing: list[str]) -> None:
     if missing:
         error = BlixardError(Code.NOT_FOUND, f"there is no backup {', '.join(missing)} of {name}")
-        raise Failed(error, f"blixard vm backup list {name}")
+        raise CommandError(error, f"blixard vm backup list {name}")
 
 
 _NOT_IN_REQUEST = {"network", "label", "drop_label", "no_labels", "start", "wait", "patience"}
@@ -207,15 +207,15 @@ async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
         arguments["label"], arguments["drop_label"], no_labels=arguments["no_labels"]
     )
     options |= {"networks": arguments["network"] or (), "dry_run": True}
-    _, arguments["backup"] = await _restored(session, **options)
+    _, arguments["backup"] = await _restore_vm(session, **options)
 
 
 @command(
     "vm backup restore",
-    asks="Permanently replace the disks of VM {new_name} with backup {backup} of {name}",
-    asks_with="replace",
+    prompt="Permanently replace the disks of VM {new_name} with backup {backup} of {name}",
+    prompt_if="replace",
     validate=lambda given: mapping(given["label"], "--label"),
-    resolves=_resolve_backup,
+    resolve_arguments=_resolve_backup,
     option_groups={
         "Target options": "--name --keep-identity --node --tenant --start",
         "Replacement options": "--replace --host-is-off --from --yes",
@@ -310,7 +310,7 @@ async def restore(
     ] = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Restore a VM from a backup.
 
@@ -322,7 +322,7 @@ async def restore(
         blixard vm backup restore web1 --name web1-yesterday
         blixard vm backup restore web1 20270131-020000-5f3a9c01 --replace --start
     """
-    vm, used = await _restored(
+    vm, used = await _restore_vm(
         session,
         name,
         backup=backup,
@@ -343,11 +343,11 @@ async def restore(
     session.vm = vm.spec.name
     if dry_run:
         heading = f"{session.vm} would be restored from backup {used}"
-        session.show(vm, lambda: f"{heading}:\n{vm_details(vm, made=False)}")
+        session.show(vm, lambda: f"{heading}:\n{vm_details(vm, exists=False)}")
         return
     goal = WaitCondition.RUNNING if start else WaitCondition.DEFINED
-    vm = await settled(session, vm, goal, wait, patience)
-    session.result(vm, f"{session.vm} is restored from backup {used}", vm_line(vm))
+    vm = await wait_for_vm(session, vm, goal, wait, patience)
+    session.show_result(vm, f"{session.vm} is restored from backup {used}", vm_line(vm))
 
 
 def _label_options(
@@ -357,17 +357,17 @@ def _label_options(
     return {"new_labels": mapping(label, "--label"), "drop_labels": dropped}
 
 
-async def _restored(session: Session, name: str, **options: Any) -> tuple[Vm, str]:
+async def _restore_vm(session: Session, name: str, **options: Any) -> tuple[Vm, str]:
     """Call RestoreVm, and return the VM and the ID of the backup that was used."""
     used: list[str] = []
     try:
-        with transferring(name, quiet=session.settings.quiet) as report:
+        with transfer_bar(name, quiet=session.settings.quiet) as report:
             vm = await session.client.restore_vm(
                 name, progress=report, on_backup=used.append, **options
             )
     except BlixardError as error:
         if hint := _restore_hint(error, options["new_name"] or name):
-            raise Failed(error, hint) from error
+            raise CommandError(error, hint) from error
         raise
     return vm, used[-1]
 
@@ -405,7 +405,7 @@ async def restore_disk(
     Examples:
         blixard vm backup restore-disk web1 --disk data --to rescue
     """
-    with transferring(name, quiet=session.settings.quiet) as report:
+    with transfer_bar(name, quiet=session.settings.quiet) as report:
         last = await session.client.restore_vm_disk(
             name,
             volume,
@@ -419,7 +419,7 @@ async def restore_disk(
         )
     assert last.volume is not None
     source = f"volume {disk}" if disk else "the root disk"
-    session.result(
+    session.show_result(
         last.volume,
         f"volume {volume} {'would be' if dry_run else 'is'} restored on {last.volume.node} from "
         f"{source} in backup {last.backup}",
@@ -442,7 +442,7 @@ def _restore_hint(error: BlixardError, name: str) -> str:
     return ""
 
 
-def _taken(backup: VmBackup) -> str:
+def _format_backup_result(backup: VmBackup) -> str:
     read = f"{format_bytes(backup.read_bytes)} {'of changes ' if backup.incremental else ''}read"
     written = f"{format_bytes(backup.written_bytes)} written"
     return f"backup {backup.id} of {backup.name} is in store {backup.store}: {read}, {written}"
@@ -458,7 +458,7 @@ def _table(backups: Sequence[VmBackup], vms: Sequence[Vm], cluster_id: str) -> s
         (
             backup.id,
             backup.name,
-            moment(backup.created_at_ms),
+            format_time(backup.created_at_ms),
             format_bytes(backup.size_bytes),
             format_bytes(backup.written_bytes),
             "yes" if backup.quiesced else "no",
@@ -471,4 +471,4 @@ def _table(backups: Sequence[VmBackup], vms: Sequence[Vm], cluster_id: str) -> s
     ]
     headers = ("ID", "VM", "TAKEN", "DISKS", "WRITTEN", "QUIESCED", "SCHEDULE", "DAMAGE")
     origin = (*["UUID"] * reused, *["CLUSTER"] * shared)
-    return owned((*headers, *origin), rows, (backup.tenant for backup in backups))
+    return tenant_table((*headers, *origin), rows, (backup.tenant for backup in backups))

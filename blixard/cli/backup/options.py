@@ -24,7 +24,7 @@ Node = Annotated[
         help="Node that accesses the store. Default: the VM's node, or else the connected node.",
     ),
 ]
-AskedNode = Annotated[
+StoreNode = Annotated[
     str,
     typer.Option(
         "--node", metavar="NODE", help="Node that accesses the store. Default: the connected node."
@@ -36,7 +36,7 @@ Name = Annotated[
         metavar="NAME", help="Name of the VM. It may have been deleted.", autocompletion=vm_names
     ),
 ]
-AnyName = Annotated[
+OptionalName = Annotated[
     str,
     typer.Argument(
         metavar="[NAME]", help="Name of a VM. Default: all VMs.", autocompletion=vm_names

@@ -11,7 +11,7 @@ from msgspec.structs import asdict
 
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
-from blixard.cli.base.tables import owned, pairs, table
+from blixard.cli.base.tables import tenant_table, pairs, table
 from blixard.cli.base.values import mapping, seconds
 from blixard.cli.views import records as views
 from blixard.model.requests import RetainedBackup
@@ -21,7 +21,7 @@ from blixard.model.sizes import format_bytes
 Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the schedule.")]
 
 
-def _count(help_text: str) -> Any:
+def _count_option(help_text: str) -> Any:
     return typer.Option(min=0, metavar="N", help=help_text)
 
 
@@ -75,10 +75,10 @@ async def set_(
             help="Time zone, such as Europe/Berlin. Default for a new schedule: UTC.",
         ),
     ] = None,
-    keep_last: Annotated[int | None, _count("Keep the newest N backups of each VM.")] = None,
-    keep_daily: Annotated[int | None, _count("Keep one backup per day for N days.")] = None,
-    keep_weekly: Annotated[int | None, _count("Keep one backup per week for N weeks.")] = None,
-    keep_monthly: Annotated[int | None, _count("Keep one backup per month for N months.")] = None,
+    keep_last: Annotated[int | None, _count_option("Keep the newest N backups of each VM.")] = None,
+    keep_daily: Annotated[int | None, _count_option("Keep one backup per day for N days.")] = None,
+    keep_weekly: Annotated[int | None, _count_option("Keep one backup per week for N weeks.")] = None,
+    keep_monthly: Annotated[int | None, _count_option("Keep one backup per month for N months.")] = None,
     paused: Annotated[
         bool | None, typer.Option("--pause/--resume", help="Pause or resume the schedule.")
     ] = None,
@@ -129,7 +129,7 @@ async def set_(
     )
     done = ("would be set" if dry_run else "is set") if reply.changed else "is unchanged"
     shown = "" if reply.schedule is None else _details(reply.schedule)
-    session.result(reply, f"schedule {name} {done}", *shown.splitlines())
+    session.show_result(reply, f"schedule {name} {done}", *shown.splitlines())
 
 
 @command("vm backup schedule list", watchable=True)
@@ -159,7 +159,7 @@ async def show(session: Session, name: Name) -> None:
     session.show(schedule, lambda: f"{_details(schedule)}\n{_vm_table(schedule.vms)}")
 
 
-@command("vm backup schedule delete", asks="Delete schedule {name}")
+@command("vm backup schedule delete", prompt="Delete schedule {name}")
 async def delete(session: Session, name: Name) -> None:
     """Delete a schedule, keeping its backups.
 
@@ -167,7 +167,7 @@ async def delete(session: Session, name: Name) -> None:
         blixard vm backup schedule delete nightly --yes
     """
     await session.client.delete_backup_schedule(name)
-    session.result({"name": name}, f"schedule {name} is deleted; its backups are kept")
+    session.show_result({"name": name}, f"schedule {name} is deleted; its backups are kept")
 
 
 @command("vm backup schedule prune")
@@ -196,23 +196,23 @@ async def prune(
     gone = sum(not retained.kept_by for retained in reply.backups)
     freed = f"removed, {format_bytes(reply.freed_bytes)} freed"
     summary = f"{gone} of {len(reply.backups)} backups {'would be removed' if dry_run else freed}"
-    session.result(reply, *_pruned(reply.backups).splitlines(), summary)
+    session.show_result(reply, *_prune_table(reply.backups).splitlines(), summary)
 
 
 def _table(schedules: Sequence[BackupSchedule]) -> str:
     rows = (
         (
             schedule.spec.name,
-            _which(schedule.spec),
+            _format_selection(schedule.spec),
             schedule.spec.store,
-            _when(schedule.spec),
-            views.moment(schedule.next_at_ms) or "paused",
-            _standing(schedule.vms),
+            _format_timing(schedule.spec),
+            views.format_time(schedule.next_at_ms) or "paused",
+            _summarize_states(schedule.vms),
         )
         for schedule in schedules
     )
     headers = ("NAME", "VMS", "STORE", "WHEN", "NEXT", "STATE")
-    return owned(headers, rows, (schedule.tenant for schedule in schedules))
+    return tenant_table(headers, rows, (schedule.tenant for schedule in schedules))
 
 
 def _details(schedule: BackupSchedule) -> str:
@@ -220,12 +220,12 @@ def _details(schedule: BackupSchedule) -> str:
     keeps = ", ".join(f"{rule} {count}" for rule, count in asdict(spec.keep).items() if count)
     return pairs(
         (
-            ("VMs", f"{_which(spec)} ({_standing(schedule.vms)})"),
+            ("VMs", f"{_format_selection(spec)} ({_summarize_states(schedule.vms)})"),
             ("tenant", schedule.tenant),
             ("store", spec.store),
-            ("when", _when(spec)),
+            ("when", _format_timing(spec)),
             ("keeps", keeps or "all"),
-            ("next", views.moment(schedule.next_at_ms) or "paused"),
+            ("next", views.format_time(schedule.next_at_ms) or "paused"),
             ("set by", schedule.author),
         )
     )
@@ -238,7 +238,7 @@ def _vm_table(vms: Iterable[ScheduledVm]) -> str:
             vm.node,
             vm.state.value + (", overdue" if vm.overdue else ""),
             vm.backup,
-            views.moment(vm.retry_at_ms or vm.due_at_ms),
+            views.format_time(vm.retry_at_ms or vm.due_at_ms),
             vm.message,
         )
         for vm in vms
@@ -246,12 +246,12 @@ def _vm_table(vms: Iterable[ScheduledVm]) -> str:
     return table(("VM", "NODE", "STATE", "LAST BACKUP", "DUE", "MESSAGE"), rows)
 
 
-def _pruned(backups: Iterable[RetainedBackup]) -> str:
+def _prune_table(backups: Iterable[RetainedBackup]) -> str:
     rows = (
         (
             retained.backup.name,
             retained.backup.id,
-            views.moment(retained.backup.created_at_ms),
+            views.format_time(retained.backup.created_at_ms),
             f"stays: {', '.join(retained.kept_by)}" if retained.kept_by else "goes",
         )
         for retained in backups
@@ -259,11 +259,11 @@ def _pruned(backups: Iterable[RetainedBackup]) -> str:
     return table(("VM", "BACKUP", "TAKEN", "RETENTION"), rows)
 
 
-def _which(spec: BackupScheduleSpec) -> str:
-    return ", ".join(spec.vms) or views.mapping(spec.labels) or "all"
+def _format_selection(spec: BackupScheduleSpec) -> str:
+    return ", ".join(spec.vms) or views.format_mapping(spec.labels) or "all"
 
 
-def _when(spec: BackupScheduleSpec) -> str:
+def _format_timing(spec: BackupScheduleSpec) -> str:
     if spec.at:
         return f"{','.join(spec.weekdays) or 'daily'} {','.join(spec.at)} {spec.time_zone}"
     units = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
@@ -271,7 +271,7 @@ def _when(spec: BackupScheduleSpec) -> str:
     return f"every {spec.every_seconds // length}{unit}"
 
 
-def _standing(vms: Sequence[ScheduledVm]) -> str:
+def _summarize_states(vms: Sequence[ScheduledVm]) -> str:
     counts = Counter(vm.state.value for vm in vms)
     counts["overdue"] = sum(vm.overdue for vm in vms)
     return ", ".join(f"{count} {state}" for state, count in counts.items() if count) or "no VMs"

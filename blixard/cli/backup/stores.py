@@ -6,12 +6,12 @@ from typing import Annotated
 
 import typer
 
-from blixard.cli.backup.options import AskedNode, Store
+from blixard.cli.backup.options import StoreNode, Store
 from blixard.cli.base.options import command
-from blixard.cli.base.progress import waiting
+from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
-from blixard.cli.views.records import moment
+from blixard.cli.views.records import format_time
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_bytes
@@ -19,7 +19,7 @@ from blixard.model.vm_backup import VmBackupStore
 
 
 @command("vm backup prune")
-async def prune(session: Session, store: Store = "", node: AskedNode = "") -> None:
+async def prune(session: Session, store: Store = "", node: StoreNode = "") -> None:
     """Free the space in a store that no backup uses.
 
     Failed backups can leave such data behind. No backup is deleted. To apply a schedule's
@@ -28,13 +28,13 @@ async def prune(session: Session, store: Store = "", node: AskedNode = "") -> No
     Examples:
         blixard vm backup prune --store nas
     """
-    with waiting("freeing space", quiet=session.settings.quiet):
+    with spinner("freeing space", quiet=session.settings.quiet):
         reply = await session.client.delete_vm_backups(store=store, node=node)
-    session.result(reply, freed_line(reply))
+    session.show_result(reply, freed_line(reply))
 
 
 @command("vm backup stores", watchable=True)
-async def stores(session: Session, node: AskedNode = "") -> None:
+async def stores(session: Session, node: StoreNode = "") -> None:
     """List a node's backup stores and their state.
 
     Examples:
@@ -47,7 +47,7 @@ async def stores(session: Session, node: AskedNode = "") -> None:
             store.path,
             store.id,
             store.id and format_bytes(store.free_bytes),
-            moment(store.scrubbed_at_ms) if store.scrubbed_at_ms else "",
+            format_time(store.scrubbed_at_ms) if store.scrubbed_at_ms else "",
             _store_state(store),
         )
         for store in found
@@ -66,7 +66,7 @@ async def init(
             help="Name in the setting backup.stores. Optional if there is only one.",
         ),
     ] = "",
-    node: AskedNode = "",
+    node: StoreNode = "",
 ) -> None:
     """Initialize a directory as a backup store.
 
@@ -82,7 +82,7 @@ async def init(
             made.problem if made else "the directory is not a backup store",
         )
     done = "is initialized as a backup store" if reply.changed else "is already a backup store"
-    session.result(
+    session.show_result(
         reply, f"{made.name} ({made.path}) {done}, with {format_bytes(made.free_bytes)} free"
     )
 

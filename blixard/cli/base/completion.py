@@ -18,7 +18,7 @@ from blixard.model.errors import BlixardError
 if TYPE_CHECKING:
     from blixard.client.aio import AsyncClient
 
-ANSWER_SECONDS = 2.0
+TIMEOUT_SECONDS = 2.0
 
 
 def vm_names(ctx: typer.Context, incomplete: str) -> list[str]:
@@ -82,25 +82,25 @@ def _suggest(
     names: Callable[[AsyncClient], Awaitable[list[str]]],
 ) -> list[str]:
     try:
-        found = asyncio.run(_ask(where(ctx, os.environ), names))
+        found = asyncio.run(_fetch_names(client_arguments(ctx, os.environ), names))
     except (BlixardError, TimeoutError):
         return []
     return sorted(name for name in found if name.startswith(incomplete))
 
 
-def where(ctx: typer.Context, environment: Mapping[str, str]) -> dict[str, str]:
+def client_arguments(ctx: typer.Context, environment: Mapping[str, str]) -> dict[str, str]:
     """Return the client's arguments from the command line, falling back to `environment`."""
     from blixard.client.address import DEFAULT_ENDPOINT, ENVIRONMENT  # noqa: PLC0415 - slow
 
-    def said(name: str) -> str:
+    def option_value(name: str) -> str:
         given = ctx.params.get(name) or ctx.find_root().params.get(name)
         return str(given or environment.get(ENVIRONMENT[name], ""))
 
-    found = {name: said(name) for name in ENVIRONMENT}
+    found = {name: option_value(name) for name in ENVIRONMENT}
     return found | {"endpoint": found["endpoint"] or DEFAULT_ENDPOINT}
 
 
-async def _ask(
+async def _fetch_names(
     arguments: dict[str, str], names: Callable[[AsyncClient], Awaitable[list[str]]]
 ) -> list[str]:
     from blixard.client.aio import AsyncClient  # noqa: PLC0415 - slow
@@ -112,12 +112,12 @@ async def _ask(
         token=arguments["token"],
         ca_file=arguments["ca_file"],
         cert_file=arguments["cert_file"],
-        timeout=ANSWER_SECONDS,
+        timeout=TIMEOUT_SECONDS,
         retry=RetryPolicy(attempts=1),
         members=False,
     )
     try:
-        async with asyncio.timeout(ANSWER_SECONDS):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             return await names(client)
     finally:
         await client.close()

@@ -6,7 +6,7 @@ import sys
 
 import typer
 
-from blixard.cli.base.failures import USAGE, Failed
+from blixard.cli.base.failures import USAGE, CommandError
 from blixard.model.errors import BlixardError, Code
 
 
@@ -23,7 +23,7 @@ def confirm(question: str, *, yes: bool) -> None:
         return
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         error = BlixardError(Code.INVALID_ARGUMENT, f"{question}? Cannot ask without a terminal")
-        raise Failed(error, "add --yes to confirm", USAGE)
+        raise CommandError(error, "add --yes to confirm", USAGE)
     sys.stderr.write(f"{question}? [y/N] ")
     sys.stderr.flush()
     if sys.stdin.readline().strip().lower() not in {"y", "yes"}:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TextIO
 
 
-def be_lenient() -> None:
+def tolerate_encoding_errors() -> None:
     """Make the standard streams tolerate encoding errors.
 
     Output that the terminal cannot show is escaped, and undecodable input does not abort a prompt.
@@ -30,7 +30,7 @@ def is_unicode(stream: TextIO) -> bool:
     return codecs.lookup(stream.encoding or "utf-8").name == "utf-8"
 
 
-def not_text(error: BaseException | None) -> str:
+def decoding_error_message(error: BaseException | None) -> str:
     """Return a message if undecodable bytes in an argument or variable caused `error`, else ''."""
     while error is not None and not isinstance(error, UnicodeEncodeError):
         error = error.__cause__

@@ -14,15 +14,15 @@ DENIED = 4
 INTERRUPTED = 130  # 128 + SIGINT
 BROKEN_PIPE = 141  # 128 + SIGPIPE
 
-_EXITS = {
+_EXIT_CODES = {
     Code.UNAVAILABLE: UNREACHABLE,
     Code.PERMISSION_DENIED: DENIED,
     Code.UNAUTHENTICATED: DENIED,
 }
-_SETTINGS = {"endpoint", "token", "ca_file", "caller", "cert_file"}
+_SETTING_FIELDS = {"endpoint", "token", "ca_file", "caller", "cert_file"}
 
 
-class Failed(Exception):
+class CommandError(Exception):
     """An operational error that ends the command, with a hint that may be empty.
 
     `code` is the exit code. It is derived from the error unless the command overrides it.
@@ -34,10 +34,10 @@ class Failed(Exception):
         self.code = exit_code(error) if code is None else code
 
 
-class SomeFailed(Exception):
+class MultiTargetError(Exception):
     """The failures, keyed by name, of a command with several targets. The others succeeded."""
 
-    def __init__(self, failures: Mapping[str, Failed]) -> None:
+    def __init__(self, failures: Mapping[str, CommandError]) -> None:
         super().__init__(", ".join(failures))
         self.code = max(failed.code for failed in failures.values())
         self._failures = failures
@@ -53,7 +53,7 @@ class SomeFailed(Exception):
         ]
 
 
-class OutputLost(Exception):
+class OutputError(Exception):
     """Standard output could not be written, because the pipe is closed or the disk is full."""
 
     def __init__(self, error: OSError) -> None:
@@ -63,6 +63,6 @@ class OutputLost(Exception):
 
 def exit_code(error: BlixardError) -> int:
     """Return the exit code for an operational error."""
-    if error.code is Code.INVALID_ARGUMENT and error.field in _SETTINGS:
+    if error.code is Code.INVALID_ARGUMENT and error.field in _SETTING_FIELDS:
         return USAGE
-    return _EXITS.get(error.code, FAILED)
+    return _EXIT_CODES.get(error.code, FAILED)

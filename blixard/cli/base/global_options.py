@@ -9,7 +9,7 @@ import typer
 import blixard
 from blixard.cli.base.settings import Output, Settings
 
-WHERE_HELP = (
+ENDPOINT_HELP = (
     "Address of the daemon: unix:///PATH, https://HOST:PORT, grpc://HOST:PORT, grpc+unix:///PATH, "
     "quic://HOST:PORT, ssh://USER@HOST, dns:NAME or mdns:. Several addresses, separated by commas, "
     "are tried in order. Default: unix:///run/blixard/api.sock."
@@ -23,8 +23,8 @@ OUTPUT_HELP = "Output format. Default: table."
 QUIET_HELP = "Print no status messages, and only names in lists."
 
 
-def _show_version(asked: bool) -> None:
-    if asked:
+def _show_version(requested: bool) -> None:
+    if requested:
         typer.echo(f"blixard {blixard.__version__}")
         raise typer.Exit
 
@@ -33,7 +33,7 @@ def root(
     ctx: typer.Context,
     endpoint: Annotated[
         str | None,
-        typer.Option(envvar="BLIXARD_ENDPOINT", show_envvar=True, metavar="URL", help=WHERE_HELP),
+        typer.Option(envvar="BLIXARD_ENDPOINT", show_envvar=True, metavar="URL", help=ENDPOINT_HELP),
     ] = None,
     token: Annotated[
         str | None,

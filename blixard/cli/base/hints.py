@@ -39,7 +39,7 @@ async def hint_for(session: Session, error: BlixardError) -> str:
     if error.code is Code.ALREADY_EXISTS and error.field == "path":
         return "--force replaces the file"
     if error.code is Code.ALREADY_EXISTS and session.vm and last in _OF_THE_VM:
-        return f"blixard vm show {session.new or session.vm}"
+        return f"blixard vm show {session.new_name or session.vm}"
     if error.code is Code.FAILED_PRECONDITION and error.field == "force" and session.vm:
         return f"blixard vm stop {session.vm}, or add --force"
     if error.field == "graphics" and session.vm:

@@ -18,16 +18,16 @@ def run(work: Coroutine[Any, Any, None]) -> None:
 
     :raises KeyboardInterrupt: after Ctrl-C. A second Ctrl-C does not wait for the cleanup.
     """
-    asyncio.run(_interruptible(work) if _may_interrupt() else work)
+    asyncio.run(_run_interruptible(work) if _can_handle_sigint() else work)
 
 
-def _may_interrupt() -> bool:
+def _can_handle_sigint() -> bool:
     """Return whether to handle SIGINT: background jobs ignore it, and threads get no signals."""
     ours = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     return ours and threading.current_thread() is threading.main_thread()
 
 
-async def _interruptible(work: Coroutine[Any, Any, None]) -> None:
+async def _run_interruptible(work: Coroutine[Any, Any, None]) -> None:
     loop, task, interrupted = asyncio.get_running_loop(), asyncio.current_task(), False
     assert task is not None
 

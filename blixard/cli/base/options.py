@@ -16,7 +16,7 @@ from blixard.cli.base import pairs, watch
 from blixard.cli.base.confirm import confirm
 from blixard.cli.base.global_options import OUTPUT_HELP, QUIET_HELP
 from blixard.cli.base.help import HelpCommand, OptionGroups, summary
-from blixard.cli.base.runner import perform
+from blixard.cli.base.runner import run_command
 from blixard.cli.base.session import Session
 from blixard.cli.base.settings import Output, Settings
 
@@ -29,7 +29,7 @@ Tenant = Annotated[
         help="Owning tenant. Default: your token's tenant, or 'default'.",
     ),
 ]
-OfTenant = Annotated[str, typer.Option("--tenant", metavar="TENANT", help="Filter by tenant.")]
+TenantFilter = Annotated[str, typer.Option("--tenant", metavar="TENANT", help="Filter by tenant.")]
 
 
 class _Definition(NamedTuple):
@@ -50,10 +50,10 @@ _definitions: dict[str, _Definition] = {}
 def command(
     path: str,
     *,
-    asks: str = "",
-    asks_with: str = "",
+    prompt: str = "",
+    prompt_if: str = "",
     validate: Callable[[Mapping[str, Any]], object] | None = None,
-    resolves: Callable[[Session, dict[str, Any]], Awaitable[None]] | None = None,
+    resolve_arguments: Callable[[Session, dict[str, Any]], Awaitable[None]] | None = None,
     watchable: bool = False,
     option_groups: OptionGroups | None = None,
 ) -> Callable[
@@ -63,11 +63,11 @@ def command(
     """Return a decorator that registers a coroutine as a command. Its first parameter is a Session.
 
     :param path: the command's words, such as ``vm list``. `blixard.cli.tree` must list it too.
-    :param asks: a confirmation question, with the command's arguments in braces. The command then
+    :param prompt: a confirmation question, with the command's arguments in braces. The command then
         accepts --yes. A dry run skips the question.
-    :param asks_with: if given, the question is asked only when this flag is set.
+    :param prompt_if: if given, the question is asked only when this flag is set.
     :param validate: checks the arguments before the question.
-    :param resolves: fills in the arguments that only the cluster knows, before the question.
+    :param resolve_arguments: fills in the arguments that only the cluster knows, before the question.
     :param watchable: whether the command accepts --watch. The command must only read.
     :param option_groups: the headings under which the help lists the command's options.
     """
@@ -76,7 +76,7 @@ def command(
         body: Callable[Concatenate[Session, P], Awaitable[None]],
     ) -> Callable[Concatenate[Session, P], Awaitable[None]]:
         _definitions[path] = _Definition(
-            body, asks, asks_with, validate, resolves, watchable, option_groups or {}
+            body, prompt, prompt_if, validate, resolve_arguments, watchable, option_groups or {}
         )
         return body
 
@@ -89,7 +89,7 @@ def build_command(path: str) -> HelpCommand:
 
     def run(ctx: typer.Context, **given: Any) -> None:
         shared = {field.name: given.pop(field.name) for field in fields(Settings)}
-        _run(definition, Settings(**shared).over(ctx.find_root().obj), given)
+        _run(definition, Settings(**shared).with_defaults(ctx.find_root().obj), given)
 
     run.__signature__ = _signature(definition)  # type: ignore[attr-defined]
     run.__annotations__ = {}  # typer would prefer them to the signature
@@ -105,7 +105,7 @@ def build_command(path: str) -> HelpCommand:
 
 
 def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) -> None:
-    arguments, body = pairs.with_labels(given), definition.body
+    arguments, body = pairs.merge_labels(given), definition.body
     if definition.validate is not None:
         definition.validate(arguments)
     if definition.watchable and (interval := watch.take_interval(arguments)):
@@ -114,19 +114,19 @@ def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) 
         yes = arguments.pop("yes") or given.get("dry_run")
         yes = yes or not given.get(definition.asks_with, True)
         if definition.resolves is not None and not yes:
-            perform(settings, definition.resolves, {"arguments": arguments})
-        confirm(_question(definition.asks, arguments), yes=bool(yes))
+            run_command(settings, definition.resolves, {"arguments": arguments})
+        confirm(_format_prompt(definition.asks, arguments), yes=bool(yes))
     for warning in () if settings.quiet else pairs.warnings(given):
         sys.stderr.write(f"blixard: warning: {warning}\n")
-    perform(settings, body, arguments)
+    run_command(settings, body, arguments)
 
 
-def _question(asks: str, given: Mapping[str, Any]) -> str:
+def _format_prompt(prompt: str, arguments: Mapping[str, Any]) -> str:
     texts = {
         name: ", ".join(value) if isinstance(value, list) else value
-        for name, value in given.items()
+        for name, value in arguments.items()
     }
-    return asks.format_map(texts)
+    return prompt.format_map(texts)
 
 
 def _signature(definition: _Definition) -> inspect.Signature:
@@ -136,28 +136,28 @@ def _signature(definition: _Definition) -> inspect.Signature:
     if pairs.LABEL in signature.parameters:
         at = list(signature.parameters).index(pairs.LABEL)
         own.insert(at, own[at - 1].replace(name=pairs.LABELS, annotation=pairs.Labels))
-    extra = [*([_YES] if definition.asks else []), *(_WATCH if definition.watchable else ())]
+    extra = [*([_YES_OPTION] if definition.asks else []), *(_WATCH if definition.watchable else ())]
     context = inspect.Parameter("ctx", _POSITIONAL, annotation=typer.Context)
-    return signature.replace(parameters=[context, *own, *extra, *_SHARED], return_annotation=None)
+    return signature.replace(parameters=[context, *own, *extra, *_SHARED_OPTIONS], return_annotation=None)
 
 
-def _shared(name: str, annotation: object, default: object) -> inspect.Parameter:
+def _shared_option(name: str, annotation: object, default: object) -> inspect.Parameter:
     return inspect.Parameter(name, _KEYWORD, annotation=annotation, default=default)
 
 
 _POSITIONAL = inspect.Parameter.POSITIONAL_OR_KEYWORD
 _KEYWORD = inspect.Parameter.KEYWORD_ONLY
-_TEXT = str | None
-_YES = _shared(
+_OPTIONAL_TEXT = str | None
+_YES_OPTION = _shared_option(
     "yes", Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")], False
 )
-_WATCH = (_shared("watch", watch.WatchFlag, False), _shared("interval", watch.Interval, None))
-_SHARED = (
-    _shared("endpoint", Annotated[_TEXT, typer.Option(hidden=True)], None),
-    _shared("token", Annotated[_TEXT, typer.Option(hidden=True)], None),
-    _shared("ca_file", Annotated[_TEXT, typer.Option(hidden=True)], None),
-    _shared(
+_WATCH = (_shared_option("watch", watch.WatchFlag, False), _shared_option("interval", watch.Interval, None))
+_SHARED_OPTIONS = (
+    _shared_option("endpoint", Annotated[_OPTIONAL_TEXT, typer.Option(hidden=True)], None),
+    _shared_option("token", Annotated[_OPTIONAL_TEXT, typer.Option(hidden=True)], None),
+    _shared_option("ca_file", Annotated[_OPTIONAL_TEXT, typer.Option(hidden=True)], None),
+    _shared_option(
         "output", Annotated[Output | None, typer.Option("--output", "-o", help=OUTPUT_HELP)], None
     ),
-    _shared("quiet", Annotated[bool, typer.Option("--quiet", "-q", help=QUIET_HELP)], False),
+    _shared_option("quiet", Annotated[bool, typer.Option("--quiet", "-q", help=QUIET_HELP)], False),
 )

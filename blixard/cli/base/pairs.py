@@ -24,27 +24,27 @@ Labels = Annotated[
     ),
 ]
 
-_OPTIONS = {
+_HINT_BY_OPTION = {
     LABEL: "use --labels for several pairs",
     "node_label": "repeat --node-label for several pairs",
     "metadata": "repeat --metadata for several pairs",
 }
-_SEVERAL = re.compile(r"[^=]+=[^,=]*(,\s*[\w./-]+\s*=[^,=]*)+")
+_MULTIPLE_PAIRS = re.compile(r"[^=]+=[^,=]*(,\s*[\w./-]+\s*=[^,=]*)+")
 
 
-def warnings(given: Mapping[str, Any]) -> Iterator[str]:
+def warnings(arguments: Mapping[str, Any]) -> Iterator[str]:
     """Yield a warning for each KEY=VALUE argument that looks like several pairs."""
-    for name, advice in _OPTIONS.items():
-        for item in given.get(name) or ():
-            if _SEVERAL.fullmatch(item):
+    for name, advice in _HINT_BY_OPTION.items():
+        for item in arguments.get(name) or ():
+            if _MULTIPLE_PAIRS.fullmatch(item):
                 key, _, value = item.partition("=")
                 flag = f"--{name.replace('_', '-')}"
                 yield f"{flag}: {key!r} has the single value {value!r}; {advice}"
 
 
-def with_labels(given: Mapping[str, Any]) -> dict[str, Any]:
+def merge_labels(arguments: Mapping[str, Any]) -> dict[str, Any]:
     """Return a command's arguments, with the pairs of --labels merged into --label."""
-    rest = dict(given)
+    rest = dict(arguments)
     if LABEL not in rest:
         return rest
     for text in rest.pop(LABELS) or ():

@@ -6,42 +6,42 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from typing import TypeVar
 
-from blixard.cli.base.failures import Failed, SomeFailed
+from blixard.cli.base.failures import CommandError, MultiTargetError
 from blixard.cli.base.hints import hint_for
 from blixard.cli.base.session import Session
 from blixard.model.errors import BlixardError
 
 T = TypeVar("T")
 
-AT_ONCE = 16
+MAX_CONCURRENCY = 16
 
 
-async def side_by_side(
-    under_way: MutableMapping[str, Session], act: Callable[[str], Awaitable[T]]
-) -> tuple[dict[str, T], dict[str, Failed]]:
-    """Run `act` for each name, and return the results and the failures, keyed by name.
+async def run_concurrently(
+    pending: MutableMapping[str, Session], action: Callable[[str], Awaitable[T]]
+) -> tuple[dict[str, T], dict[str, CommandError]]:
+    """Run `action` for each name, and return the results and the failures, keyed by name.
 
-    :param under_way: maps each name to its session. Finished names are removed from it.
+    :param pending: maps each name to its session. Finished names are removed from it.
     """
-    slots = asyncio.Semaphore(AT_ONCE)
+    slots = asyncio.Semaphore(MAX_CONCURRENCY)
     done: dict[str, T] = {}
-    failed: dict[str, Failed] = {}
+    failed: dict[str, CommandError] = {}
 
-    async def end(name: str, about: Session) -> None:
+    async def run_target(name: str, target_session: Session) -> None:
         async with slots:
             try:
-                done[name] = await act(name)
+                done[name] = await action(name)
             except BlixardError as error:
-                failed[name] = Failed(error, await hint_for(about, error))
+                failed[name] = CommandError(error, await hint_for(target_session, error))
             finally:
-                del under_way[name]
+                del pending[name]
 
-    names = tuple(under_way)
-    await asyncio.gather(*(end(*item) for item in tuple(under_way.items())))
+    names = tuple(pending)
+    await asyncio.gather(*(run_target(*item) for item in tuple(pending.items())))
     return {name: done[name] for name in names if name in done}, failed
 
 
-def raise_for(failed: Mapping[str, Failed], names: list[str]) -> None:
-    """Raise SomeFailed, in the order of `names`, if any target has failed."""
+def raise_if_any_failed(failed: Mapping[str, CommandError], names: list[str]) -> None:
+    """Raise MultiTargetError, in the order of `names`, if any target has failed."""
     if failed:
-        raise SomeFailed({name: failed[name] for name in names if name in failed})
+        raise MultiTargetError({name: failed[name] for name in names if name in failed})

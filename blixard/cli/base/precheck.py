@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 
-from blixard.cli.base.failures import Failed
-from blixard.cli.base.parallel import side_by_side
+from blixard.cli.base.failures import CommandError
+from blixard.cli.base.parallel import run_concurrently
 from blixard.cli.base.session import Session
 from blixard.model.errors import BlixardError, Code
 
 
 async def lookup_failures(
     sessions: dict[str, Session], look_up: Callable[[str], Awaitable[object]]
-) -> dict[str, Failed]:
+) -> dict[str, CommandError]:
     """Look up each name in `sessions`, and return the failures, keyed by name.
 
     A single name is not looked up, because the command's own call checks it.
@@ -29,7 +29,7 @@ async def lookup_failures(
 
     if len(sessions) < 2:
         return {}
-    return (await side_by_side(dict(sessions), check))[1]
+    return (await run_concurrently(dict(sessions), check))[1]
 
 
 async def missing_names(

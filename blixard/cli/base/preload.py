@@ -6,7 +6,7 @@ import importlib
 import os
 import sys
 
-_FILE = "SSL_CERT_FILE"
+_CERT_FILE_VARIABLE = "SSL_CERT_FILE"
 
 
 def aiohttp() -> None:
@@ -18,12 +18,12 @@ def aiohttp() -> None:
     """
     if "aiohttp" in sys.modules:
         return
-    before = os.environ.get(_FILE)
-    os.environ[_FILE] = os.devnull
+    before = os.environ.get(_CERT_FILE_VARIABLE)
+    os.environ[_CERT_FILE_VARIABLE] = os.devnull
     try:
         importlib.import_module("aiohttp")
     finally:
         if before is None:
-            del os.environ[_FILE]
+            del os.environ[_CERT_FILE_VARIABLE]
         else:
-            os.environ[_FILE] = before
+            os.environ[_CERT_FILE_VARIABLE] = before

@@ -12,30 +12,30 @@ from blixard.cli.base.encodings import is_unicode
 from blixard.model.errors import BlixardError
 from blixard.model.sizes import format_bytes
 
-PATIENCE_SECONDS = 2.0
+SPINNER_DELAY_SECONDS = 2.0
 
-Report = Callable[[int, int], None]
+ProgressCallback = Callable[[int, int], None]
 """Called with the bytes done and the total bytes."""
-StepReport = Callable[[str, int, int], None]
+StepProgressCallback = Callable[[str, int, int], None]
 """Called with the current step (or ''), the bytes done and the total bytes."""
-Draw = Callable[[Callable[[], str]], None]
+DrawCallback = Callable[[Callable[[], str]], None]
 """Called with a function that returns the text to display."""
 BAR_WIDTH = 24
 
 
 @contextmanager
-def waiting(
-    text: str, *, quiet: bool, ask: Callable[[], Awaitable[str]] | None = None
+def spinner(
+    text: str, *, quiet: bool, get_status: Callable[[], Awaitable[str]] | None = None
 ) -> Iterator[None]:
     """Show a spinner next to `text` if the block runs for longer than two seconds.
 
-    :param ask: polled for a description of what is being waited for, or ''.
+    :param get_status: polled for a description of what is being waited for, or ''.
     """
     if quiet or not sys.stderr.isatty():
         yield
         return
-    spinner = _Spinner(text, ask)
-    timer = asyncio.get_running_loop().call_later(PATIENCE_SECONDS, spinner.start)
+    spinner = _Spinner(text, get_status)
+    timer = asyncio.get_running_loop().call_later(SPINNER_DELAY_SECONDS, spinner.start)
     try:
         yield
     finally:
@@ -44,10 +44,10 @@ def waiting(
 
 
 class _Spinner:
-    def __init__(self, text: str, ask: Callable[[], Awaitable[str]] | None) -> None:
+    def __init__(self, text: str, get_status: Callable[[], Awaitable[str]] | None) -> None:
         self._text = text
-        self._ask = ask
-        self._telling: asyncio.Task[None] | None = None
+        self._get_status = get_status
+        self._poll_task: asyncio.Task[None] | None = None
         self._stop: Callable[[], None] | None = None
 
     def start(self) -> None:
@@ -58,34 +58,34 @@ class _Spinner:
         status = Console(stderr=True).status(escape(self._text), spinner=shape)
         status.start()
         self._stop = status.stop
-        if self._ask is not None:
-            polling = self._tell(self._ask, lambda text: status.update(escape(text)))
-            self._telling = spawn(polling, name="progress", on_failure=lambda _: None)
+        if self._get_status is not None:
+            polling = self._poll_status(self._get_status, lambda text: status.update(escape(text)))
+            self._poll_task = spawn(polling, name="progress", on_failure=lambda _: None)
 
-    async def _tell(self, ask: Callable[[], Awaitable[str]], update: Callable[[str], None]) -> None:
+    async def _poll_status(self, get_status: Callable[[], Awaitable[str]], update: Callable[[str], None]) -> None:
         while True:
             with suppress(BlixardError):  # the waiting command reports errors
-                status = await ask()
+                status = await get_status()
                 update(f"{self._text}: {status}" if status else self._text)
-            await asyncio.sleep(PATIENCE_SECONDS)
+            await asyncio.sleep(SPINNER_DELAY_SECONDS)
 
     def stop(self) -> None:
-        if self._telling is not None:
-            self._telling.cancel()
+        if self._poll_task is not None:
+            self._poll_task.cancel()
         if self._stop is not None:
             self._stop()
 
 
 @contextmanager
-def transferring(text: str, *, quiet: bool) -> Iterator[Report]:
+def transfer_bar(text: str, *, quiet: bool) -> Iterator[ProgressCallback]:
     """Show a progress bar with bytes, rate and time left. Yield the function that updates it."""
-    with stepping(text, quiet=quiet) as report:
+    with step_bar(text, quiet=quiet) as report:
         yield lambda done, total: report("", done, total)
 
 
 @contextmanager
-def stepping(text: str, *, quiet: bool) -> Iterator[StepReport]:
-    """Like `transferring`, for work in several steps. The bar restarts with each step."""
+def step_bar(text: str, *, quiet: bool) -> Iterator[StepProgressCallback]:
+    """Like `transfer_bar`, for work in several steps. The bar restarts with each step."""
     if quiet or not sys.stderr.isatty():
         yield lambda _step, _done, _total: None
         return
@@ -120,7 +120,7 @@ def stepping(text: str, *, quiet: bool) -> Iterator[StepReport]:
 
 
 @contextmanager
-def drawing(*, quiet: bool) -> Iterator[Draw]:
+def live_display(*, quiet: bool) -> Iterator[DrawCallback]:
     """Show changing text on standard error, if it is a terminal, and erase it at the end."""
     if quiet or not sys.stderr.isatty():
         yield lambda _: None
@@ -133,7 +133,7 @@ def drawing(*, quiet: bool) -> Iterator[Draw]:
         yield lambda text: live.update(Text(text()), refresh=True)
 
 
-def bar_of(percent: int) -> str:
+def format_bar(percent: int) -> str:
     """Return a progress bar for a percentage."""
     filled = BAR_WIDTH * percent // 100
     return "█" * filled + "░" * (BAR_WIDTH - filled)

@@ -22,14 +22,14 @@ class Session:
     """The context of a running command.
 
     `vm`, `image` and `member` are the names that the command acts on, which hints use after an
-    error. `new` is a VM's new name. `failure_code` overrides the exit code for all operational
+    error. `new_name` is a VM's new name. `failure_code` overrides the exit code for all operational
     errors, for commands in which the usual codes have another meaning.
     """
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.vm = ""
-        self.new = ""
+        self.new_name = ""
         self.image = ""
         self.member = ""
         self.failure_code: int | None = None
@@ -42,46 +42,46 @@ class Session:
         return open_client(
             self.settings,
             attempts=3,  # interactive: wait half a second at most
-            on_warning=lambda text: self.note(f"blixard: warning: {text}"),
+            on_warning=lambda text: self.print_note(f"blixard: warning: {text}"),
         )
 
     @property
-    def plain(self) -> bool:
+    def is_text_output(self) -> bool:
         """Whether results are printed as text instead of JSON or YAML."""
         return self.settings.output in {None, Output.TABLE}
 
-    def say(self, line: str) -> None:
+    def print_status(self, line: str) -> None:
         """Print a status line, unless --quiet is given or the output is JSON or YAML."""
-        if self.plain and not self.settings.quiet:
+        if self.is_text_output and not self.settings.quiet:
             sys.stdout.write(f"{line}\n")
 
-    def note(self, line: str) -> None:
+    def print_note(self, line: str) -> None:
         """Print a line to standard error, unless --quiet is given."""
         if not self.settings.quiet:
             sys.stderr.write(f"{line}\n")
 
     def show(self, value: object, text: Callable[[], str]) -> None:
         """Print `value` as JSON or YAML, or print the result of `text`."""
-        sys.stdout.write(text() if self.plain else dump(value, self.settings.output))
+        sys.stdout.write(text() if self.is_text_output else dump(value, self.settings.output))
 
     def show_list(
         self, values: Sequence[object], names: Sequence[str], text: Callable[[], str]
     ) -> None:
         """Print a list of results. With --quiet, print only their names."""
-        if self.plain and self.settings.quiet:
+        if self.is_text_output and self.settings.quiet:
             sys.stdout.write("".join(f"{name}\n" for name in names))
         else:
             self.show(list(values), text)
 
-    def result(self, value: object, *lines: str) -> None:
+    def show_result(self, value: object, *lines: str) -> None:
         """Print the result of a change: `value` as JSON or YAML, or the status `lines`."""
-        if self.plain:
+        if self.is_text_output:
             for line in lines:
-                self.say(line)
+                self.print_status(line)
         else:
             sys.stdout.write(dump(value, self.settings.output))
 
-    def about(self, vm: str) -> Session:
+    def for_vm(self, vm: str) -> Session:
         """Return a session for one of several VMs, which shares this session's client."""
         session = Session(self.settings)
         session.client = self.client

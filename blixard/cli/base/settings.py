@@ -24,12 +24,12 @@ class Settings:
     output: Output | None = None
     quiet: bool = False
 
-    def over(self, general: Settings) -> Settings:
-        """Return these settings, with unset values taken from `general`."""
+    def with_defaults(self, defaults: Settings) -> Settings:
+        """Return these settings, with unset values taken from `defaults`."""
         return Settings(
-            endpoint=self.endpoint if self.endpoint is not None else general.endpoint,
-            token=self.token if self.token is not None else general.token,
-            ca_file=self.ca_file if self.ca_file is not None else general.ca_file,
-            output=self.output if self.output is not None else general.output,
-            quiet=self.quiet or general.quiet,
+            endpoint=self.endpoint if self.endpoint is not None else defaults.endpoint,
+            token=self.token if self.token is not None else defaults.token,
+            ca_file=self.ca_file if self.ca_file is not None else defaults.ca_file,
+            output=self.output if self.output is not None else defaults.output,
+            quiet=self.quiet or defaults.quiet,
         )

@@ -9,20 +9,20 @@ import sys
 from typing import TextIO
 
 
-async def write(data: bytes, to: TextIO | None = None) -> None:
-    """Write all of `data` to the stream `to`, by default standard output.
+async def write(data: bytes, stream: TextIO | None = None) -> None:
+    """Write all of `data` to the stream `stream`, by default standard output.
 
     :raises OSError: if the write fails.
     """
-    fd = (to or sys.stdout).fileno()
+    fd = (stream or sys.stdout).fileno()
     rest = memoryview(data)
     while rest:
-        await _writable(fd)
+        await _wait_writable(fd)
         # A writable pipe guarantees space for only PIPE_BUF bytes, so a larger write could block.
         rest = rest[os.write(fd, rest[: select.PIPE_BUF]) :]
 
 
-async def _writable(fd: int) -> None:
+async def _wait_writable(fd: int) -> None:
     loop = asyncio.get_running_loop()
     ready = asyncio.Event()
     try:

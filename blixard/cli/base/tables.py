@@ -9,12 +9,12 @@ from blixard.model.tenant import DEFAULT
 
 def table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Format rows under their headers. Each column is as wide as its longest cell."""
-    lines = [tuple(headers), *(tuple(one_line(cell) for cell in row) for row in rows)]
+    lines = [tuple(headers), *(tuple(sanitize_cell(cell) for cell in row) for row in rows)]
     widths = [max(len(cell) for cell in column) for column in zip(*lines, strict=True)]
-    return "".join(f" {_padded(line, widths)}\n" for line in lines)
+    return "".join(f" {_pad_row(line, widths)}\n" for line in lines)
 
 
-def owned(headers: Sequence[str], rows: Iterable[Sequence[str]], tenants: Iterable[str]) -> str:
+def tenant_table(headers: Sequence[str], rows: Iterable[Sequence[str]], tenants: Iterable[str]) -> str:
     """Format a table, with a TENANT column if any row belongs to a non-default tenant."""
     owners = tuple(tenants)
     if not set(owners) - {"", DEFAULT}:
@@ -24,16 +24,16 @@ def owned(headers: Sequence[str], rows: Iterable[Sequence[str]], tenants: Iterab
 
 def pairs(rows: Iterable[tuple[str, str]]) -> str:
     """Format one name and value per line, omitting empty values."""
-    kept = [(name, one_line(value)) for name, value in rows if value]
+    kept = [(name, sanitize_cell(value)) for name, value in rows if value]
     width = max((len(name) for name, _ in kept), default=0)
     return "".join(f" {name.ljust(width)}  {value}\n" for name, value in kept)
 
 
-def one_line(cell: str) -> str:
+def sanitize_cell(cell: str) -> str:
     """Replace a cell's unprintable characters with ``?``. An empty cell becomes ``-``."""
     text = "".join(char if char.isprintable() else "?" for char in cell)
     return text or "-"
 
 
-def _padded(line: Sequence[str], widths: Sequence[int]) -> str:
+def _pad_row(line: Sequence[str], widths: Sequence[int]) -> str:
     return "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()

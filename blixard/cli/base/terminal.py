@@ -13,16 +13,16 @@ from contextlib import contextmanager
 
 ESCAPE = b"\x1d"  # Ctrl-], as in telnet, virsh and machinectl
 _READ_BYTES = 4096
-_ENDINGS = (signal.SIGTERM, signal.SIGHUP)
+_TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 
-def interactive() -> bool:
+def is_interactive() -> bool:
     """Return whether both standard input and standard output are terminals."""
     return sys.stdin.isatty() and sys.stdout.isatty()
 
 
 @contextmanager
-def raw(fd: int) -> Iterator[None]:
+def raw_mode(fd: int) -> Iterator[None]:
     """Put the terminal in raw mode, so that keys pass through unchanged and raise no signals."""
     before = termios.tcgetattr(fd)
     try:
@@ -34,31 +34,31 @@ def raw(fd: int) -> Iterator[None]:
 
 
 @contextmanager
-def ended_by_signal() -> Iterator[list[int]]:
+def cancel_on_signal() -> Iterator[list[int]]:
     """Cancel the current task on SIGTERM or SIGHUP, so that it can clean up.
 
     The yielded list receives the signal's number.
     """
     loop, task, got = asyncio.get_running_loop(), asyncio.current_task(), list[int]()
 
-    def end(number: int) -> None:
+    def on_signal(number: int) -> None:
         got.append(number)
         if task is not None:
             task.cancel()
 
-    for number in _ENDINGS:
-        loop.add_signal_handler(number, end, number)
+    for number in _TERMINATION_SIGNALS:
+        loop.add_signal_handler(number, on_signal, number)
     try:
         yield got
     finally:
-        for number in _ENDINGS:
+        for number in _TERMINATION_SIGNALS:
             loop.remove_signal_handler(number)
 
 
-async def keys(fd: int, left: asyncio.Event) -> AsyncGenerator[bytes, None]:
-    """Yield typed input as it arrives. Set `left` on Ctrl-] or when the terminal closes."""
+async def read_keys(fd: int, detached: asyncio.Event) -> AsyncGenerator[bytes, None]:
+    """Yield typed input as it arrives. Set `detached` on Ctrl-] or when the terminal closes."""
     while True:
-        await _readable(fd)
+        await _wait_readable(fd)
         try:
             data = os.read(fd, _READ_BYTES)
         except OSError:  # EIO: the terminal was hung up
@@ -67,11 +67,11 @@ async def keys(fd: int, left: asyncio.Event) -> AsyncGenerator[bytes, None]:
         if before:
             yield before
         if escaped or not data:
-            left.set()
+            detached.set()
             return
 
 
-async def _readable(fd: int) -> None:
+async def _wait_readable(fd: int) -> None:
     loop = asyncio.get_running_loop()
     ready = asyncio.Event()
     loop.add_reader(fd, ready.set)

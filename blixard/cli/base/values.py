@@ -23,23 +23,23 @@ T = TypeVar("T")
 MEMBER_PORT = 7002
 """The default port of cluster.bind_address, at which members reach each other."""
 
-_read: WeakSet[TextIO] = WeakSet()
+_consumed_streams: WeakSet[TextIO] = WeakSet()
 """Contains standard input once an option has read it. A second reader would get no data."""
 
 
 def size_mib(text: str) -> int:
     """Parse a size option into MiB."""
-    return _refusing(parse_mib, text)
+    return _parse_option(parse_mib, text)
 
 
 def mib_per_second(text: str) -> int:
     """Parse a rate option into MiB per second."""
-    return _refusing(spelling.rate, text)
+    return _parse_option(spelling.rate, text)
 
 
 def seconds(text: str) -> int:
     """Parse a duration option into seconds."""
-    return _refusing(parse_seconds, text)
+    return _parse_option(parse_seconds, text)
 
 
 def text_file(path: str) -> str:
@@ -52,19 +52,19 @@ def text_file(path: str) -> str:
     """
     name = "standard input" if path == "-" else path
     try:
-        return _standard_input() if path == "-" else read_text(Path(path))
+        return _read_stdin() if path == "-" else read_text(Path(path))
     except OSError as error:
         raise typer.BadParameter(f"{name}: {error.strerror}") from error
     except (NotText, TooLarge) as error:
         raise typer.BadParameter(f"{name}: {error}") from error
 
 
-def _standard_input() -> str:
-    if sys.stdin in _read:
+def _read_stdin() -> str:
+    if sys.stdin in _consumed_streams:
         raise typer.BadParameter(
             "another option has already read standard input; give a file name instead"
         )
-    _read.add(sys.stdin)
+    _consumed_streams.add(sys.stdin)
     return read_stream(sys.stdin.buffer)
 
 
@@ -81,14 +81,14 @@ def mapping(items: Sequence[str] | None, option: str) -> dict[str, str]:
     return found
 
 
-def host_and_port(place: str) -> str:
+def host_and_port(address: str) -> str:
     """Normalize HOST:PORT, with an IPv6 address in brackets. Reject ambiguous input."""
-    return _refusing(spelling.bracketed, place)
+    return _parse_option(spelling.bracketed, address)
 
 
-def with_port(place: str, known: str) -> str:
+def with_port(address: str, known: str) -> str:
     """Return the address with a port. The port defaults to that of the `known` address."""
-    host = host_and_port(place)
+    host = host_and_port(address)
     if host.endswith("]") or ":" not in host:
         return f"{host}:{known.rpartition(':')[2] or MEMBER_PORT}"
     return host
@@ -96,10 +96,10 @@ def with_port(place: str, known: str) -> str:
 
 def disks(items: Sequence[str] | None) -> tuple[DiskSpec, ...]:
     """Parse repeated NAME[,size=SIZE][,read-only] options."""
-    return tuple(map(_disk, items or ()))
+    return tuple(map(_parse_disk, items or ()))
 
 
-def _disk(item: str) -> DiskSpec:
+def _parse_disk(item: str) -> DiskSpec:
     name, *rest = (word.strip() for word in item.split(","))
     size, read_only = 0, False
     for word in rest:
@@ -115,7 +115,7 @@ def _disk(item: str) -> DiskSpec:
     return DiskSpec(volume=name, size_mib=size, read_only=read_only)
 
 
-def image_parts(reference: str) -> tuple[str, str]:
+def split_image_reference(reference: str) -> tuple[str, str]:
     """Split NAME:VERSION. The version is required."""
     name, _, version = reference.partition(":")
     if not version:
@@ -126,7 +126,7 @@ def image_parts(reference: str) -> tuple[str, str]:
     return name, version
 
 
-def _refusing(parse: Callable[[str], T], text: str) -> T:
+def _parse_option(parse: Callable[[str], T], text: str) -> T:
     try:
         return parse(text)
     except BlixardError as error:

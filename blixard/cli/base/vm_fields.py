@@ -17,7 +17,7 @@ from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 from blixard.model.vm_fields import BY_NAME, Change, FieldType
 
 _EXAMPLE_MIB = {"memory_mib": "--memory 2GiB", "disk_mib": "--disk 20GiB"}
-_WHEN = {Change.REBOOT: "Changes take effect at the next start."}
+_CHANGE_NOTES = {Change.REBOOT: "Changes take effect at the next start."}
 
 _FLAGS = {
     "autostart_order": "--autostart-order",
@@ -55,15 +55,15 @@ def field_help(name: str) -> str:
         size = field.unit == "MiB" and isinstance(field.default, int)
         shown = format_mib(int(field.default or 0)) if size else field.default
         parts.append(f"Default for a new VM: {shown}.")
-    if field.change in _WHEN:
-        when = _WHEN[field.change]
+    if field.change in _CHANGE_NOTES:
+        when = _CHANGE_NOTES[field.change]
         parts.append(f"Other {when[0].lower()}{when[1:]}" if field.redefines else when)
     if name in _EXAMPLE_MIB:
         parts.append(f"Example: {_EXAMPLE_MIB[name]}.")
     return _FIELD_NAME.sub(lambda match: _FLAGS[match[0]], " ".join(parts))
 
 
-def _size(name: str) -> Any:
+def _size_option(name: str) -> Any:
     return typer.Option(parser=size_mib, metavar="SIZE", help=field_help(name))
 
 
@@ -77,8 +77,8 @@ ImageName = Annotated[
     ),
 ]
 Vcpus = Annotated[int | None, typer.Option("--vcpus", metavar="N", help=field_help("vcpus"))]
-Memory = Annotated[int | None, _size("memory_mib")]
-Disk = Annotated[int | None, _size("disk_mib")]
+Memory = Annotated[int | None, _size_option("memory_mib")]
+Disk = Annotated[int | None, _size_option("disk_mib")]
 Description = Annotated[
     str | None, typer.Option("--description", metavar="TEXT", help=field_help("description"))
 ]
@@ -124,7 +124,7 @@ Cdrom = Annotated[
 BootFirmware = Annotated[
     Firmware | None, typer.Option("--firmware", help=field_help("firmware"), show_default=False)
 ]
-Screen = Annotated[
+GraphicsOption = Annotated[
     Graphics | None, typer.Option("--graphics", help=field_help("graphics"), show_default=False)
 ]
 MaxVcpus = Annotated[
@@ -136,7 +136,7 @@ MaxMemory = Annotated[
         "--max-memory", parser=size_mib, metavar="SIZE", help=field_help("max_memory_mib")
     ),
 ]
-Starts = Annotated[
+AutostartOption = Annotated[
     Autostart | None, typer.Option("--autostart", help=field_help("autostart"), show_default=False)
 ]
 StartOrder = Annotated[
@@ -203,11 +203,11 @@ def placement(
     prefer_together: list[str] | None,
     node_label: list[str] | None,
     *,
-    had: PlacementSpec | None = None,
+    current: PlacementSpec | None = None,
 ) -> PlacementSpec | None:
     """Return the placement constraints from the options, or None if no option is given.
 
-    Constraints that are not given are taken from `had`.
+    Constraints that are not given are taken from `current`.
     """
     given: dict[str, Any] = {
         "apart": apart,
@@ -218,10 +218,10 @@ def placement(
     changes: dict[str, Any] = {name: tuple(groups) for name, groups in given.items() if groups}
     if node_label:
         changes["node_labels"] = mapping(node_label, "--node-label")
-    return replace(had or PlacementSpec(), **changes) if changes else None
+    return replace(current or PlacementSpec(), **changes) if changes else None
 
 
-def given_spec(**given: Any) -> tuple[VmSpec, tuple[str, ...]]:
+def spec_from_options(**given: Any) -> tuple[VmSpec, tuple[str, ...]]:
     """Return a spec of the fields that are not None, and their names except ``name``.
 
     :raises BlixardError: INVALID_ARGUMENT for the first invalid field.

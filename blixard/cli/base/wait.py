@@ -7,13 +7,13 @@ from typing import Annotated
 
 import typer
 
-from blixard.cli.base.progress import waiting
+from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
 from blixard.model.vm import Vm, WaitCondition
 
 Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the change is complete.")]
-Patience = Annotated[
+Timeout = Annotated[
     int | None,
     typer.Option(
         "--timeout",
@@ -23,28 +23,28 @@ Patience = Annotated[
     ),
 ]
 
-_PATIENCE_SECONDS = 300
+_DEFAULT_TIMEOUT_SECONDS = 300
 
 
-def limit(patience: int | None) -> int:
+def effective_timeout(timeout: int | None) -> int:
     """Return the timeout in seconds, applying the default."""
-    return _PATIENCE_SECONDS if patience is None else patience
+    return _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout
 
 
-def telling(session: Session, text: str, name: str) -> AbstractContextManager[None]:
+def vm_spinner(session: Session, text: str, name: str) -> AbstractContextManager[None]:
     """Return a spinner that shows what a VM is waiting for, such as its image."""
 
-    async def ask() -> str:
+    async def get_status() -> str:
         return (await session.client.vm(name)).status.message
 
-    return waiting(text, quiet=session.settings.quiet, ask=ask)
+    return spinner(text, quiet=session.settings.quiet, get_status=get_status)
 
 
-async def settled(
-    session: Session, vm: Vm, goal: WaitCondition, wait: bool, patience: int | None
+async def wait_for_vm(
+    session: Session, vm: Vm, condition: WaitCondition, wait: bool, timeout: int | None
 ) -> Vm:
-    """Wait until `goal` is reached, and return the VM. Without `wait`, return it immediately."""
+    """Wait until `condition` is reached, and return the VM. Without `wait`, return it immediately."""
     if not wait:
         return vm
-    reply = await session.client.wait_vm(vm.spec.name, [goal], timeout_seconds=limit(patience))
+    reply = await session.client.wait_vm(vm.spec.name, [condition], timeout_seconds=effective_timeout(timeout))
     return reply.vm or vm

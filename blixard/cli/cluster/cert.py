@@ -12,12 +12,12 @@ from blixard.cli.base.failures import FAILED
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
-from blixard.cli.views.records import moment
+from blixard.cli.views.records import format_time
 from blixard.model.errors import BlixardError
 from blixard.model.requests import MemberCertificateReply
 
-AT_ONCE = 16
-ANSWER_SECONDS = 10.0
+MAX_CONCURRENCY = 16
+TIMEOUT_SECONDS = 10.0
 
 Name = Annotated[
     str, typer.Argument(metavar="NAME", help="Name of the node. Default: the connected node.")
@@ -65,57 +65,57 @@ async def renew(session: Session, name: Name = "") -> None:
     """
     session.member = name
     made = await session.client.renew_certificate(name)
-    until = moment(made.certificate.not_after_ms)
-    session.result(made, f"{made.name} has a new certificate, valid until {until}")
+    until = format_time(made.certificate.not_after_ms)
+    session.show_result(made, f"{made.name} has a new certificate, valid until {until}")
 
 
 async def _show_all(session: Session) -> None:
     names = [member.name for member in (await session.client.members()).members]
-    slots = asyncio.Semaphore(AT_ONCE)
+    slots = asyncio.Semaphore(MAX_CONCURRENCY)
 
-    async def ask(name: str) -> MemberCertificateReply | BlixardError:
+    async def fetch_certificate(name: str) -> MemberCertificateReply | BlixardError:
         async with slots:
             try:
-                return await session.client.member_certificate(name, timeout_seconds=ANSWER_SECONDS)
+                return await session.client.member_certificate(name, timeout_seconds=TIMEOUT_SECONDS)
             except BlixardError as error:
                 return error
 
-    answers = await asyncio.gather(*map(ask, names))
+    answers = await asyncio.gather(*map(fetch_certificate, names))
     found = [reply for reply in answers if isinstance(reply, MemberCertificateReply)]
     session.show_list(found, [reply.name for reply in found], lambda: _table(found))
     for name, answer in zip(names, answers, strict=True):
         if isinstance(answer, BlixardError):
-            session.note(f"{name} did not respond: {answer.message}")
+            session.print_note(f"{name} did not respond: {answer.message}")
     if len(found) < len(names):
         raise typer.Exit(FAILED)
 
 
-def _details(found: MemberCertificateReply) -> str:
-    own, ca = found.certificate, found.ca
+def _details(reply: MemberCertificateReply) -> str:
+    own, ca = reply.certificate, reply.ca
     member = pairs(
         (
-            ("member", found.name),
-            ("number", str(found.id)),
-            ("peer id", found.peer_id or "none yet"),
+            ("member", reply.name),
+            ("number", str(reply.id)),
+            ("peer id", reply.peer_id or "none yet"),
             ("names", ", ".join(own.names)),
             ("serial", own.serial),
             ("sha256", own.sha256),
-            ("valid from", moment(own.not_before_ms)),
-            ("valid until", moment(own.not_after_ms)),
-            ("renewed from", _renewed(found)),
+            ("valid from", format_time(own.not_before_ms)),
+            ("valid until", format_time(own.not_after_ms)),
+            ("renewed from", _format_renewal_time(reply)),
         )
     )
     authority = pairs(
         (
             ("ca sha256", ca.sha256),
-            ("valid until", moment(ca.not_after_ms)),
-            ("ca key", "on this node" if found.has_ca_key else "on the voters"),
+            ("valid until", format_time(ca.not_after_ms)),
+            ("ca key", "on this node" if reply.has_ca_key else "on the voters"),
         )
     )
     return f"{member}\n{authority}"
 
 
-def _table(found: Iterable[MemberCertificateReply]) -> str:
+def _table(replies: Iterable[MemberCertificateReply]) -> str:
     headers: Sequence[str] = (
         "NAME",
         "VALID UNTIL",
@@ -127,16 +127,16 @@ def _table(found: Iterable[MemberCertificateReply]) -> str:
     rows = (
         (
             reply.name,
-            moment(reply.certificate.not_after_ms),
-            _renewed(reply),
+            format_time(reply.certificate.not_after_ms),
+            _format_renewal_time(reply),
             "yes" if reply.has_ca_key else "no",
             reply.certificate.sha256[:16],
             reply.ca.sha256[:16],
         )
-        for reply in found
+        for reply in replies
     )
     return table(headers, rows)
 
 
-def _renewed(found: MemberCertificateReply) -> str:
-    return moment(found.renews_at_ms) or "never: the CA expires at the same time"
+def _format_renewal_time(reply: MemberCertificateReply) -> str:
+    return format_time(reply.renews_at_ms) or "never: the CA expires at the same time"

@@ -13,7 +13,7 @@ from blixard.cli.base.values import host_and_port, seconds, text_file
 from blixard.cli.views.members import members_details
 from blixard.model.errors import BlixardError, Code
 
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 WAIT_SECONDS = 300
 
 
@@ -59,13 +59,13 @@ async def join(
     made = await session.client.enter_cluster(
         list(map(host_and_port, addresses)), enrolment.strip()
     )
-    session.note(f"{made.name} is joining cluster {made.cluster_id}; its daemon is restarting")
+    session.print_note(f"{made.name} is joining cluster {made.cluster_id}; its daemon is restarting")
     try:
         async with asyncio.timeout(timeout or WAIT_SECONDS):
             while True:
-                if await _serves_in(session, made.cluster_id):
+                if await _is_healthy_member(session, made.cluster_id):
                     break
-                await asyncio.sleep(LOOK_SECONDS)  # poll, because the daemon is restarting
+                await asyncio.sleep(POLL_SECONDS)  # poll, because the daemon is restarting
     except TimeoutError as error:
         raise BlixardError(
             Code.DEADLINE_EXCEEDED,
@@ -76,7 +76,7 @@ async def join(
     session.show(seen, lambda: "" if session.settings.quiet else members_details(seen))
 
 
-@command("cluster leave", asks="Make this host a new single-node cluster")
+@command("cluster leave", prompt="Make this host a new single-node cluster")
 async def leave(
     session: Session,
     removed: Annotated[
@@ -104,10 +104,10 @@ async def leave(
         sudo blixard cluster leave
     """
     await session.client.leave_cluster(removed=removed, data_lost=data_lost)
-    session.say("this host is leaving its cluster; its daemon is restarting")
+    session.print_status("this host is leaving its cluster; its daemon is restarting")
 
 
-async def _serves_in(session: Session, cluster_id: str) -> bool:
+async def _is_healthy_member(session: Session, cluster_id: str) -> bool:
     """Return whether the daemon is healthy again, as a member of the given cluster.
 
     :raises BlixardError: if the daemon came back in its old cluster.

@@ -13,7 +13,7 @@ from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping, seconds, with_port
 from blixard.cli.views.members import enrolment_state, enrolment_table, members_details
-from blixard.cli.views.records import moment
+from blixard.cli.views.records import format_time
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
@@ -23,10 +23,10 @@ Name = Annotated[
     str, typer.Argument(metavar="NAME", help="Name of the node, from 'blixard cluster status'.")
 ]
 
-_JOIN = """\
+_JOIN_NOTE = """\
 note: this token is shown once; it admits {makes} until {until}. On the new host, run:
   sudo blixard cluster join {host}:8001 --token-file FILE"""
-_REMOVED = "{name} is removed. To let it join again, run: blixard cluster token create"
+_REMOVED_MESSAGE = "{name} is removed. To let it join again, run: blixard cluster token create"
 
 
 @command("cluster status", watchable=True)
@@ -54,7 +54,7 @@ async def promote(session: Session, name: Name) -> None:
         blixard cluster promote node4
     """
     session.member = name
-    _said(session, await session.client.set_member_role(name, MemberRole.VOTER))
+    _show_role_change(session, await session.client.set_member_role(name, MemberRole.VOTER))
 
 
 @command("cluster demote")
@@ -78,7 +78,7 @@ async def demote(
     """
     session.member = name
     role = MemberRole.AGENT if agent else MemberRole.LEARNER
-    _said(session, await session.client.set_member_role(name, role))
+    _show_role_change(session, await session.client.set_member_role(name, role))
 
 
 @command("cluster transfer")
@@ -92,7 +92,7 @@ async def transfer(session: Session, name: Name) -> None:
     """
     session.member = name
     member = await session.client.transfer_leadership(name)
-    session.result(member, f"{member.name} is the leader")
+    session.show_result(member, f"{member.name} is the leader")
 
 
 @command("cluster locate")
@@ -129,12 +129,12 @@ async def locate(
         session.member = name
         reply = await session.client.locate_member(name, address)
         results.append({"name": name, "address": address, "error": reply.error})
-    session.show(results, lambda: "".join(map(_located, results)))
+    session.show(results, lambda: "".join(map(_format_locate_result, results)))
     if any(result["error"] for result in results):
         raise typer.Exit(FAILED)
 
 
-@command("cluster remove", asks="Permanently remove {name} from the cluster")
+@command("cluster remove", prompt="Permanently remove {name} from the cluster")
 async def remove(
     session: Session,
     name: Name,
@@ -162,9 +162,9 @@ async def remove(
     await session.client.remove_member(name, data_lost=data_lost)
     uuids = {vm.uuid for vm in had}
     kept = [vm for vm in await session.client.list_vms() if vm.uuid in uuids] if had else []
-    session.result(
+    session.show_result(
         {"name": name, "removed": True} | ({"kept": [vm.spec.name for vm in kept]} if kept else {}),
-        _REMOVED.format(name=name),
+        _REMOVED_MESSAGE.format(name=name),
         *(
             (
                 f"{vm.spec.name} is kept on {vm.node}, from its replica, and is stopped: start "
@@ -194,7 +194,7 @@ async def backup(
         blixard cluster backup state.backup
     """
     size = await session.client.backup_state(file, overwrite=force)
-    session.result(
+    session.show_result(
         {"file": str(file), "size_bytes": size},
         f"the cluster state is saved to {file} ({format_bytes(size)})",
     )
@@ -237,10 +237,10 @@ async def create(
     shown = {"id": record.id, "role": record.role.value, "uses": uses, "token": text}
     session.show(shown, lambda: f"{text}\n")
     made = (
-        f"one host as {_a(record.role)}" if uses == 1 else f"{uses} hosts as {record.role.value}s"
+        f"one host as {_role_with_article(record.role)}" if uses == 1 else f"{uses} hosts as {record.role.value}s"
     )
     host = session.client.addresses[0].host or "NODE"
-    session.note(_JOIN.format(makes=made, until=moment(record.expires_at_ms), host=host))
+    session.print_note(_JOIN_NOTE.format(makes=made, until=format_time(record.expires_at_ms), host=host))
 
 
 @command("cluster token list", watchable=True)
@@ -266,7 +266,7 @@ async def list_(
     )
 
 
-@command("cluster token revoke", asks="Revoke enrolment token {token_id}")
+@command("cluster token revoke", prompt="Revoke enrolment token {token_id}")
 async def revoke(
     session: Session,
     token_id: Annotated[
@@ -281,20 +281,20 @@ async def revoke(
         blixard cluster token revoke 5f3a9c01d2e4
     """
     record = await session.client.revoke_enrolment(token_id)
-    session.result(record, f"{record.id} is revoked")
+    session.show_result(record, f"{record.id} is revoked")
 
 
-def _located(told: dict[str, str]) -> str:
-    if told["error"]:
-        return f"{told['name']} does not respond yet: {told['error']}\n"
-    return f"{told['name']} responds at {told['address']}\n"
+def _format_locate_result(result: dict[str, str]) -> str:
+    if result["error"]:
+        return f"{result['name']} does not respond yet: {result['error']}\n"
+    return f"{result['name']} responds at {result['address']}\n"
 
 
-def _said(session: Session, member: Member) -> None:
+def _show_role_change(session: Session, member: Member) -> None:
     later = member.votes is not (member.role is MemberRole.VOTER)
     soon = "; blixard cluster status shows when it is done" if later else ""
-    session.result(member, f"{member.name} will be {_a(member.role)}{soon}")
+    session.show_result(member, f"{member.name} will be {_role_with_article(member.role)}{soon}")
 
 
-def _a(role: MemberRole) -> str:
+def _role_with_article(role: MemberRole) -> str:
     return f"an {role.value}" if role is MemberRole.AGENT else f"a {role.value}"

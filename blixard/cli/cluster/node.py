@@ -64,7 +64,7 @@ async def cordon(session: Session, names: Names, reason: Reason = "") -> None:
         session.member = name
         reply = await session.client.cordon_node(name, reason=reason)
         if reply.node is not None:
-            session.result(reply.node, state_line(reply.node))
+            session.show_result(reply.node, state_line(reply.node))
 
 
 @command("node uncordon")
@@ -82,7 +82,7 @@ async def uncordon(session: Session, names: Names) -> None:
         session.member = name
         reply = await session.client.uncordon_node(name)
         if reply.node is not None:
-            session.result(reply.node, state_line(reply.node))
+            session.show_result(reply.node, state_line(reply.node))
 
 
 async def _require_nodes(session: Session, names: list[str]) -> None:

@@ -88,7 +88,7 @@ async def placement(
         wanted = msgspec.structs.replace(PlacementRules(), **changes)
         reply = await client.set_placement_rules(wanted, list(changes))
         if not reply.changed:
-            session.note("the placement rules are unchanged")
+            session.print_note("the placement rules are unchanged")
     else:
         reply = await client.placement_rules()
     nodes = (await client.nodes()).nodes

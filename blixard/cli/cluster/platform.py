@@ -44,7 +44,7 @@ async def platform(
     client = session.client
     reply = await (client.raise_platform(dry_run=dry_run) if higher else client.platform())
     if higher and not reply.changed:
-        session.note("the platform is unchanged: the nodes have no newer baseline in common")
+        session.print_note("the platform is unchanged: the nodes have no newer baseline in common")
     session.show(reply, lambda: "" if session.settings.quiet else _details(reply))
 
 
@@ -53,11 +53,11 @@ def _details(reply: PlatformReply) -> str:
     lines = [
         (
             "new VMs",
-            _platform(current) if current else "not set yet: the first VM sets the platform",
+            _format_platform(current) if current else "not set yet: the first VM sets the platform",
         )
     ]
     if newest is not None:
-        lines.append(("would be" if reply.changed else "possible", _platform(newest)))
+        lines.append(("would be" if reply.changed else "possible", _format_platform(newest)))
     lines.append(("cannot raise", reply.why_none))
     members = table(
         ("NODE", "RUNS ON", "CPU", "MACHINE", "LACKS"),
@@ -84,12 +84,12 @@ def _details(reply: PlatformReply) -> str:
     return "\n".join(parts)
 
 
-def _platform(shown: Platform) -> str:
+def _format_platform(shown: Platform) -> str:
     roms = " without boot ROMs" if shown.nic_boot_rom == NO_BOOT_ROM else ""
-    return f"platform {shown.number}: {shown.machine}{roms}, {'; '.join(map(_cpu, shown.cpus))}"
+    return f"platform {shown.number}: {shown.machine}{roms}, {'; '.join(map(_format_cpu, shown.cpus))}"
 
 
-def _cpu(cpu: GuestCpu) -> str:
+def _format_cpu(cpu: GuestCpu) -> str:
     """Format a CPU as its libvirt model, with the numbers of added and missing features."""
     added = f" +{len(cpu.added)}" if cpu.added else ""
     missing = f" -{len(cpu.missing)}" if cpu.missing else ""

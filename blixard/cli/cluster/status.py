@@ -30,7 +30,7 @@ async def status(session: Session) -> None:
     members: tuple[Member, ...] = ()
     try:
         cluster = await session.client.status()
-        members = await _members(session)
+        members = await _list_members(session)
     except BlixardError as error:
         if error.code is not Code.UNAVAILABLE:
             raise
@@ -49,7 +49,7 @@ async def status(session: Session) -> None:
         raise typer.Exit(FAILED)
 
 
-async def _members(session: Session) -> tuple[Member, ...]:
+async def _list_members(session: Session) -> tuple[Member, ...]:
     """Return the members, or an empty tuple if the consensus engine has no membership."""
     try:
         return (await session.client.members()).members

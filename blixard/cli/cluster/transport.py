@@ -30,43 +30,43 @@ async def status(session: Session, name: Name = "") -> None:
     """
     session.member = name
     found = await session.client.transport_status(name)
-    session.show(found, lambda: f"{found.name}\n" if session.settings.quiet else _text(found))
+    session.show(found, lambda: f"{found.name}\n" if session.settings.quiet else _format_status(found))
 
 
-def _text(found: TransportStatusReply) -> str:
-    parts = [_settings(found)]
-    if found.links:
-        parts.append(_links(found.links))
+def _format_status(reply: TransportStatusReply) -> str:
+    parts = [_format_settings(reply)]
+    if reply.links:
+        parts.append(_link_table(reply.links))
     else:
         parts.append("this node has not called another node yet\n")
-    if found.uses:
-        parts.append(_uses(found.uses))
+    if reply.uses:
+        parts.append(_usage_table(reply.uses))
     return "\n".join(parts)
 
 
-def _settings(found: TransportStatusReply) -> str:
+def _format_settings(reply: TransportStatusReply) -> str:
     return pairs(
         (
-            ("member", found.name),
-            ("mode", found.mode.value),
-            ("iroh for", ", ".join(group.value for group in found.prefer_iroh_for)),
-            ("raft", found.raft_transport.value),
-            ("fallback to grpc", "yes" if found.fallback_to_grpc else "no"),
+            ("member", reply.name),
+            ("mode", reply.mode.value),
+            ("iroh for", ", ".join(group.value for group in reply.prefer_iroh_for)),
+            ("raft", reply.raft_transport.value),
+            ("fallback to grpc", "yes" if reply.fallback_to_grpc else "no"),
         )
     )
 
 
-def _links(links: Iterable[TransportLink]) -> str:
+def _link_table(links: Iterable[TransportLink]) -> str:
     return table(
         ("TO", "TRANSPORT", "STATE", "ROUND TRIP", "TROUBLE"),
         (
-            (link.node, link.transport.value, _state(link), _ms(link.round_trip_us), link.error)
+            (link.node, link.transport.value, _format_link_state(link), _format_ms(link.round_trip_us), link.error)
             for link in links
         ),
     )
 
 
-def _uses(uses: Iterable[TransportUse]) -> str:
+def _usage_table(uses: Iterable[TransportUse]) -> str:
     return table(
         ("TRANSPORT", "FOR", "CALLS", "AS FALLBACK", "LOST", "ANSWERED IN"),
         (
@@ -76,14 +76,14 @@ def _uses(uses: Iterable[TransportUse]) -> str:
                 str(use.calls),
                 str(use.fallbacks),
                 str(use.errors),
-                _ms(use.answer_us),
+                _format_ms(use.answer_us),
             )
             for use in uses
         ),
     )
 
 
-def _state(link: TransportLink) -> str:
+def _format_link_state(link: TransportLink) -> str:
     if link.state is CircuitState.CLOSED:
         return "works"
     if link.state is CircuitState.HALF_OPEN:
@@ -93,5 +93,5 @@ def _state(link: TransportLink) -> str:
     )
 
 
-def _ms(microseconds: int) -> str:
+def _format_ms(microseconds: int) -> str:
     return f"{microseconds / 1000:.1f} ms" if microseconds else ""

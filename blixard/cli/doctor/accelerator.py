@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from blixard.cli.doctor.facts import Facts, Finding, Level
 
 
-def accelerator(facts: Facts) -> Iterator[Finding]:
+def check_accelerator(facts: Facts) -> Iterator[Finding]:
     """Warn if the daemon emulates guests although KVM works.
 
     The daemon chooses its accelerator once, at startup, and KVM may have been unavailable then.

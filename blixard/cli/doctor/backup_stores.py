@@ -11,7 +11,7 @@ from blixard.model.vm_backup import VmBackupStore
 LOW_BYTES = 1 << 30
 
 
-def backup_stores(facts: Facts) -> Iterator[Finding]:
+def check_backup_stores(facts: Facts) -> Iterator[Finding]:
     """Yield findings for each store. VMs run without backup stores, so none is a failure."""
     if facts.daemon.stores_problem:
         message = (
@@ -30,10 +30,10 @@ def backup_stores(facts: Facts) -> Iterator[Finding]:
             yield Finding(check="backups", level=Level.WARN, message=usage, remedy=remedy)
         elif not (store.damaged_backups or store.damaged_packs):
             yield Finding(check="backups", level=Level.OK, message=usage)
-        yield from _damage(store)
+        yield from _check_damage(store)
 
 
-def _damage(store: VmBackupStore) -> Iterator[Finding]:
+def _check_damage(store: VmBackupStore) -> Iterator[Finding]:
     if store.damaged_backups:
         message = f"store {store.name} has damaged backups: {store.damaged_backups}"
         remedy = (

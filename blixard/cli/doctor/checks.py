@@ -5,61 +5,61 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
-from blixard.cli.doctor.accelerator import accelerator
-from blixard.cli.doctor.backup_stores import backup_stores
-from blixard.cli.doctor.clocks import clock, clocks
+from blixard.cli.doctor.accelerator import check_accelerator
+from blixard.cli.doctor.backup_stores import check_backup_stores
+from blixard.cli.doctor.clocks import check_time_sync, check_clock_skew
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
-from blixard.cli.doctor.guest_logs import judge as judge_guest_logs
-from blixard.cli.doctor.networks import networks
-from blixard.cli.doctor.scratch_space import scratch_space
-from blixard.cli.doctor.split_brains import split_brains
-from blixard.cli.doctor.vm_damage import vm_damage
+from blixard.cli.doctor.guest_logs import check_settings as judge_guest_logs
+from blixard.cli.doctor.networks import check_networks
+from blixard.cli.doctor.scratch_space import check_scratch_space
+from blixard.cli.doctor.split_brains import check_split_brains
+from blixard.cli.doctor.vm_damage import check_vm_damage
 
 PYTHON_MIN = (3, 11)
 FREE_BYTES_MIN = 1 << 30
 FREE_BYTES_LOW = 10 << 30
-CERTIFICATE_LOW = timedelta(days=30)
-REFLINK = frozenset({"btrfs", "xfs", "bcachefs", "ocfs2"})
+CERTIFICATE_WARNING_PERIOD = timedelta(days=30)
+REFLINK_FILESYSTEMS = frozenset({"btrfs", "xfs", "bcachefs", "ocfs2"})
 NETWORK_FILESYSTEMS = frozenset({"nfs", "nfs4", "cifs", "smb3", "9p", "fuse.sshfs"})
-VOLATILE = frozenset({"tmpfs", "ramfs"})
+VOLATILE_FILESYSTEMS = frozenset({"tmpfs", "ramfs"})
 _GROUP, _OTHERS = 0o060, 0o006
 
 
-def judge(facts: Facts) -> tuple[Finding, ...]:
+def run_checks(facts: Facts) -> tuple[Finding, ...]:
     """Run all checks, with prerequisites before the checks that depend on them."""
     checks = (
-        python,
-        config,
-        qemu,
-        libvirt,
-        uefi,
-        tpm,
-        kvm,
-        kvm_device,
-        accelerator,
-        group,
-        sockets,
-        daemon,
-        ports,
-        storage,
-        direct_io,
-        scratch_space,
-        backup_stores,
-        vm_damage,
-        certificate,
-        clock,
-        clocks,
-        split_brains,
-        hook,
-        autostart,
-        confinement,
-        guest_logs,
-        networks,
+        check_python,
+        check_config,
+        check_qemu,
+        check_libvirt,
+        check_uefi,
+        check_tpm,
+        check_kvm,
+        check_kvm_device,
+        check_accelerator,
+        check_group,
+        check_sockets,
+        check_daemon,
+        check_ports,
+        check_storage,
+        check_direct_io,
+        check_scratch_space,
+        check_backup_stores,
+        check_vm_damage,
+        check_certificate,
+        check_time_sync,
+        check_clock_skew,
+        check_split_brains,
+        check_hook,
+        check_autostart,
+        check_confinement,
+        check_guest_logs,
+        check_networks,
     )
     return tuple(finding for check in checks for finding in check(facts))
 
 
-def failed(findings: tuple[Finding, ...]) -> bool:
+def has_failure(findings: tuple[Finding, ...]) -> bool:
     """Return whether any finding prevents the host from running a node."""
     return any(finding.level is Level.FAIL for finding in findings)
 
@@ -76,7 +76,7 @@ def _fail(check: str, message: str, remedy: str) -> Finding:
     return Finding(check=check, level=Level.FAIL, message=message, remedy=remedy)
 
 
-def python(facts: Facts) -> Iterator[Finding]:
+def check_python(facts: Facts) -> Iterator[Finding]:
     """Check the Python version."""
     version = ".".join(map(str, facts.software.python))
     if facts.software.python[:2] < PYTHON_MIN:
@@ -86,7 +86,7 @@ def python(facts: Facts) -> Iterator[Finding]:
         yield _ok("python", f"Python {version}, blixard {facts.software.blixard}")
 
 
-def config(facts: Facts) -> Iterator[Finding]:
+def check_config(facts: Facts) -> Iterator[Finding]:
     """Check the configuration file."""
     file = facts.config
     if file.unreadable:
@@ -102,7 +102,7 @@ def config(facts: Facts) -> Iterator[Finding]:
         yield _ok("config", file.path if file.present else f"no {file.path}: using the defaults")
 
 
-def qemu(facts: Facts) -> Iterator[Finding]:
+def check_qemu(facts: Facts) -> Iterator[Finding]:
     """Check QEMU's programs. Every backend needs qemu-img."""
     if facts.software.qemu_img:
         yield _ok("qemu-img", facts.software.qemu_img)
@@ -132,7 +132,7 @@ def qemu(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def libvirt(facts: Facts) -> Iterator[Finding]:
+def check_libvirt(facts: Facts) -> Iterator[Finding]:
     """Check libvirt's Python bindings, daemon and hypervisor."""
     if facts.wanted.backend != "libvirt":
         yield _ok("libvirt", f"not needed: vm.backend is {facts.wanted.backend}")
@@ -155,7 +155,7 @@ def libvirt(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def uefi(facts: Facts) -> Iterator[Finding]:
+def check_uefi(facts: Facts) -> Iterator[Finding]:
     """Check for UEFI firmware, which only VMs with firmware=uefi need."""
     if facts.wanted.backend != "libvirt":
         return
@@ -169,7 +169,7 @@ def uefi(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def tpm(facts: Facts) -> Iterator[Finding]:
+def check_tpm(facts: Facts) -> Iterator[Finding]:
     """Check for swtpm, which only VMs with a TPM, such as Windows 11, need."""
     if facts.wanted.backend != "libvirt":
         return
@@ -184,7 +184,7 @@ def tpm(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def kvm(facts: Facts) -> Iterator[Finding]:
+def check_kvm(facts: Facts) -> Iterator[Finding]:
     """Check that guests run on KVM. Without KVM they are emulated, which works but is slow."""
     if facts.wanted.backend != "libvirt" or facts.wanted.accelerator == "tcg":
         yield _ok("kvm", "not required by the configuration")
@@ -222,7 +222,7 @@ def kvm(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def kvm_device(facts: Facts) -> Iterator[Finding]:
+def check_kvm_device(facts: Facts) -> Iterator[Finding]:
     """Check the permissions of /dev/kvm, which QEMU's own user opens through a group."""
     device = facts.kvm.device
     if device.mode is None or facts.wanted.backend != "libvirt":
@@ -240,7 +240,7 @@ def kvm_device(facts: Facts) -> Iterator[Finding]:
         yield _ok("kvm-device", shown)
 
 
-def group(facts: Facts) -> Iterator[Finding]:
+def check_group(facts: Facts) -> Iterator[Finding]:
     """Check that the group that owns the sockets exists, and that the caller is a member."""
     name, user = facts.access.group, facts.access.user
     if not facts.access.group_exists:
@@ -267,15 +267,15 @@ def group(facts: Facts) -> Iterator[Finding]:
         yield _ok("group", f"{user} is in group {name}")
 
 
-def sockets(facts: Facts) -> Iterator[Finding]:
+def check_sockets(facts: Facts) -> Iterator[Finding]:
     """Check the sockets' modes. Any user who can open a socket is an administrator."""
     for socket in facts.access.sockets:
         if socket.mode is None:
             continue  # the daemon check reports a missing socket
-        yield _socket(facts, socket)
+        yield _check_socket(facts, socket)
 
 
-def _socket(facts: Facts, socket: PathFacts) -> Finding:
+def _check_socket(facts: Facts, socket: PathFacts) -> Finding:
     assert socket.mode is not None
     shown = f"{socket.path} is {socket.mode:04o} {socket.owner}:{socket.group}"
     if socket.mode & _OTHERS:
@@ -288,7 +288,7 @@ def _socket(facts: Facts, socket: PathFacts) -> Finding:
     return _ok("socket", shown)
 
 
-def daemon(facts: Facts) -> Iterator[Finding]:
+def check_daemon(facts: Facts) -> Iterator[Finding]:
     """Check that the daemon is running and ready."""
     status = facts.daemon
     if status.healthy:
@@ -309,7 +309,7 @@ def daemon(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def ports(facts: Facts) -> Iterator[Finding]:
+def check_ports(facts: Facts) -> Iterator[Finding]:
     """Check that no other process uses the daemon's ports."""
     for port in facts.ports:
         if not port.listening:
@@ -325,11 +325,11 @@ def ports(facts: Facts) -> Iterator[Finding]:
             )
 
 
-def storage(facts: Facts) -> Iterator[Finding]:
+def check_storage(facts: Facts) -> Iterator[Finding]:
     """Check the type and the free space of the data directory's file system."""
     disk = facts.storage
     shown = f"{disk.path}: {disk.free_bytes / (1 << 30):.1f} GiB free on {disk.filesystem}"
-    if disk.filesystem in VOLATILE:
+    if disk.filesystem in VOLATILE_FILESYSTEMS:
         yield _fail(
             "storage",
             f"{shown}, which is erased at reboot",
@@ -350,11 +350,11 @@ def storage(facts: Facts) -> Iterator[Finding]:
     elif disk.free_bytes < FREE_BYTES_LOW:
         yield _warn("storage", shown, "delete unused images; see blixard image list")
     else:
-        reflink = "with" if disk.filesystem in REFLINK else "without"
+        reflink = "with" if disk.filesystem in REFLINK_FILESYSTEMS else "without"
         yield _ok("storage", f"{shown} ({reflink} reflinks)")
 
 
-def direct_io(facts: Facts) -> Iterator[Finding]:
+def check_direct_io(facts: Facts) -> Iterator[Finding]:
     """Check for O_DIRECT, which is used for guests' disks if it is supported."""
     if facts.storage.direct_io is None:
         yield _warn(
@@ -372,7 +372,7 @@ def direct_io(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def certificate(facts: Facts) -> Iterator[Finding]:
+def check_certificate(facts: Facts) -> Iterator[Finding]:
     """Check the expiry of the node's certificate, which the daemon renews at startup."""
     cert = facts.certificate
     if cert.problem:
@@ -385,7 +385,7 @@ def certificate(facts: Facts) -> Iterator[Finding]:
             f"{cert.path} expired on {cert.not_after:%Y-%m-%d}",
             "systemctl restart blixardd, which renews it",
         )
-    elif cert.not_after - facts.now < CERTIFICATE_LOW:
+    elif cert.not_after - facts.now < CERTIFICATE_WARNING_PERIOD:
         yield _warn(
             "certificate",
             f"{cert.path} expires on {cert.not_after:%Y-%m-%d}",
@@ -395,7 +395,7 @@ def certificate(facts: Facts) -> Iterator[Finding]:
         yield _ok("certificate", f"valid until {cert.not_after:%Y-%m-%d}")
 
 
-def hook(facts: Facts) -> Iterator[Finding]:
+def check_hook(facts: Facts) -> Iterator[Finding]:
     """Check for the libvirt hook that decides which guests may start on this host."""
     if facts.wanted.backend != "libvirt":
         return
@@ -411,7 +411,7 @@ def hook(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def autostart(facts: Facts) -> Iterator[Finding]:
+def check_autostart(facts: Facts) -> Iterator[Finding]:
     """Check that a reboot shuts the guests down cleanly and starts the daemon again."""
     if not facts.system.node_unit:
         yield _warn("autostart", "systemd is not running", "start blixardd at boot by other means")
@@ -434,7 +434,7 @@ def autostart(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def confinement(facts: Facts) -> Iterator[Finding]:
+def check_confinement(facts: Facts) -> Iterator[Finding]:
     """Report the security module that confines guests. Its denials look like missing files."""
     if facts.system.selinux_enforcing:
         yield _ok(
@@ -448,7 +448,7 @@ def confinement(facts: Facts) -> Iterator[Finding]:
         yield _ok("confinement", "no AppArmor or SELinux: only QEMU's user account confines guests")
 
 
-def guest_logs(facts: Facts) -> Iterator[Finding]:
+def check_guest_logs(facts: Facts) -> Iterator[Finding]:
     """Check that the size of guests' serial logs is limited."""
     if facts.wanted.backend == "libvirt":
         yield from judge_guest_logs(facts.guest_logs)

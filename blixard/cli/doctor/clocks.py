@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.cli.doctor.facts import Facts, Finding, Level
-from blixard.cli.views.clocks import clock_troubles, offset
+from blixard.cli.views.clocks import clock_problems, format_skew
 
 
-def clock(facts: Facts) -> Iterator[Finding]:
+def check_time_sync(facts: Facts) -> Iterator[Finding]:
     """Check that the clock is synchronized. Tokens, certificates and request IDs depend on it."""
     if facts.system.clock_synchronized:
         yield Finding(check="clock", level=Level.OK, message="synchronized")
@@ -21,14 +21,14 @@ def clock(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def clocks(facts: Facts) -> Iterator[Finding]:
+def check_clock_skew(facts: Facts) -> Iterator[Finding]:
     """Check the clock skew between members. Yield nothing for a single-node cluster."""
     members = facts.daemon.members
     if len(members) < 2:
         return
-    troubles = list(clock_troubles(members))
+    troubles = list(clock_problems(members))
     for message, remedy in troubles:
         yield Finding(check="clocks", level=Level.WARN, message=message, remedy=remedy)
     if not troubles:
-        seen = (f"{member.name} {offset(member.clock) or 'unknown'}" for member in members)
+        seen = (f"{member.name} {format_skew(member.clock) or 'unknown'}" for member in members)
         yield Finding(check="clocks", level=Level.OK, message=", ".join(seen))

@@ -15,8 +15,8 @@ import typer
 from blixard.cli.base.failures import FAILED
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
-from blixard.cli.doctor.checks import failed, judge
-from blixard.cli.doctor.facts import Daemon, Facts, Finding, Wanted
+from blixard.cli.doctor.checks import has_failure, run_checks
+from blixard.cli.doctor.facts import Daemon, Facts, Finding, Requirements
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from blixard.config.settings import Settings
 
 DEFAULT_CONFIG = "/etc/blixard/blixard.toml"
-ANSWER_SECONDS = 5.0
+TIMEOUT_SECONDS = 5.0
 
 
 @command("doctor")
@@ -47,14 +47,14 @@ async def doctor(
     Examples:
         sudo blixard doctor
     """
-    facts = await gather(session, config, probe=probe)
-    findings = judge(facts)
-    session.show(findings, lambda: text(findings, quiet=session.settings.quiet))
-    if failed(findings):
+    facts = await gather_facts(session, config, probe=probe)
+    findings = run_checks(facts)
+    session.show(findings, lambda: format_findings(findings, quiet=session.settings.quiet))
+    if has_failure(findings):
         raise typer.Exit(FAILED)
 
 
-def text(findings: tuple[Finding, ...], *, quiet: bool = False) -> str:
+def format_findings(findings: tuple[Finding, ...], *, quiet: bool = False) -> str:
     """Format one line per finding. `quiet` omits the findings that are OK."""
     shown = [finding for finding in findings if not quiet or finding.level != "ok"]
     width = max((len(finding.check) for finding in shown), default=0)
@@ -65,14 +65,14 @@ def text(findings: tuple[Finding, ...], *, quiet: bool = False) -> str:
     )
 
 
-async def gather(session: Session, path: Path, *, probe: bool) -> Facts:
+async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
     """Gather all facts for the checks. The daemon does not have to be running."""
     from blixard.cli.doctor import gather as of  # noqa: PLC0415 - slow to import
     from blixard.cli.doctor import guest_logs, listeners, scratch_space  # noqa: PLC0415
     from blixard.cli.doctor.networks import network_facts  # noqa: PLC0415
 
     config, settings = await asyncio.to_thread(of.config, path)
-    wanted = Wanted(
+    wanted = Requirements(
         backend=settings.vm.backend,
         accelerator=settings.vm.accelerator,
         libvirt_uri=settings.vm.libvirt_uri,
@@ -89,9 +89,9 @@ async def gather(session: Session, path: Path, *, probe: bool) -> Facts:
         wanted=wanted,
         config=config,
         software=await asyncio.to_thread(of.software, wanted.libvirt_uri),
-        kvm=await asyncio.to_thread(of.kvm, runs_guest=await _runs_guest(wanted, probe=probe)),
+        kvm=await asyncio.to_thread(of.kvm, runs_guest=await _probe_kvm(wanted, probe=probe)),
         access=await asyncio.to_thread(of.access, settings),
-        daemon=await _daemon(session, settings),
+        daemon=await _query_daemon(session, settings),
         ports=await asyncio.to_thread(listeners.ports, numbers),
         storage=await asyncio.to_thread(of.storage, settings.node.data_dir),
         certificate=await asyncio.to_thread(of.certificate, settings.node.data_dir),
@@ -102,9 +102,9 @@ async def gather(session: Session, path: Path, *, probe: bool) -> Facts:
     )
 
 
-async def _runs_guest(wanted: Wanted, *, probe: bool) -> bool | None:
+async def _probe_kvm(requirements: Requirements, *, probe: bool) -> bool | None:
     """Return whether a test guest runs on KVM, or None if the probe is disabled or impossible."""
-    asked = probe and wanted.backend == "libvirt" and wanted.accelerator != "tcg"
+    asked = probe and requirements.backend == "libvirt" and requirements.accelerator != "tcg"
     if not asked or not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return None
     try:
@@ -116,7 +116,7 @@ async def _runs_guest(wanted: Wanted, *, probe: bool) -> bool | None:
         return None  # other checks report missing software
 
 
-async def _members(client: AsyncClient) -> tuple[Member, ...]:
+async def _list_members(client: AsyncClient) -> tuple[Member, ...]:
     """Return the members of the daemon's cluster, or an empty tuple if the call fails."""
     try:
         return (await client.members()).members
@@ -131,16 +131,16 @@ async def _with_stores(client: AsyncClient, daemon: Daemon) -> Daemon:
         return replace(daemon, stores_problem=error.message)
 
 
-async def _daemon(session: Session, settings: Settings) -> Daemon:
+async def _query_daemon(session: Session, settings: Settings) -> Daemon:
     from blixard.cli.base.connect import open_client  # noqa: PLC0415
 
     endpoint = session.settings.endpoint or f"unix://{settings.transport.http.unix_socket}"
     client = open_client(
-        replace(session.settings, endpoint=endpoint), attempts=1, timeout=ANSWER_SECONDS
+        replace(session.settings, endpoint=endpoint), attempts=1, timeout=TIMEOUT_SECONDS
     )
     try:
         health = await client.health()
-        members = await _members(client)
+        members = await _list_members(client)
         if not health.healthy:
             return Daemon(endpoint=endpoint, version="?", message=health.message, members=members)
         status = await client.status()

@@ -158,7 +158,7 @@ class Config:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Wanted:
+class Requirements:
     """The settings that determine what the host must provide."""
 
     backend: str
@@ -199,7 +199,7 @@ class Facts:
     """All inputs of the checks."""
 
     now: datetime
-    wanted: Wanted
+    wanted: Requirements
     config: Config
     software: Software
     kvm: Kvm

@@ -22,10 +22,10 @@ def has_uefi(directories: Iterable[Path] = DIRECTORIES) -> bool:
     for directory in directories:
         for path in sorted(directory.glob("*.json")):
             found.setdefault(path.name, path)
-    return any(_suits(path) for path in found.values())
+    return any(_is_suitable(path) for path in found.values())
 
 
-def _suits(path: Path) -> bool:
+def _is_suitable(path: Path) -> bool:
     try:
         text = path.read_text()
         descriptor = json.loads(text) if text.strip() else {}

@@ -33,9 +33,9 @@ from blixard.cli.doctor.firmware import has_uefi
 from blixard.config.loader import ConfigError, load
 from blixard.config.settings import Settings
 from blixard.model.errors import BlixardError
-from blixard.security.sandbox import CONFINERS, IMAGE_USER
+from blixard.security.sandbox import SANDBOX_TOOLS, IMAGE_USER
 
-PROGRAM_SECONDS = 10.0
+PROGRAM_TIMEOUT_SECONDS = 10.0
 _TIME_ERROR = 5  # adjtimex(2): the clock is not synchronised
 _TIMEX_BYTES = 512  # struct timex takes 208 on 64-bit Linux
 
@@ -62,13 +62,13 @@ def path_facts(path: str) -> PathFacts:
     return PathFacts(
         path=path,
         mode=stat.S_IMODE(found.st_mode),
-        owner=_name(pwd.getpwuid, found.st_uid),
-        group=_name(grp.getgrgid, found.st_gid),
+        owner=_name_of_id(pwd.getpwuid, found.st_uid),
+        group=_name_of_id(grp.getgrgid, found.st_gid),
         usable=os.access(path, os.R_OK | os.W_OK),
     )
 
 
-def _name(look_up: object, number: int) -> str:
+def _name_of_id(look_up: object, number: int) -> str:
     try:
         return str(look_up(number)[0])  # type: ignore[operator] # pwd and grp entries alike
     except KeyError:
@@ -77,15 +77,15 @@ def _name(look_up: object, number: int) -> str:
 
 def software(libvirt_uri: str) -> Software:
     """Return the versions of a node's dependencies. A failing libvirt call can be slow."""
-    libvirt, hypervisor, problem = _libvirt(libvirt_uri)
+    libvirt, hypervisor, problem = _libvirt_versions(libvirt_uri)
     major, minor, patch = map(int, platform.python_version_tuple())
     return Software(
         python=(major, minor, patch),
         blixard=blixard.__version__,
         qemu=_first_line("qemu-system-x86_64", "--version"),
         qemu_img=_first_line("qemu-img", "--version"),
-        confiners=all(shutil.which(program) for program in CONFINERS),
-        image_user=_is_user(IMAGE_USER),
+        confiners=all(shutil.which(program) for program in SANDBOX_TOOLS),
+        image_user=_user_exists(IMAGE_USER),
         xz=shutil.which("xz") is not None,
         libvirt=libvirt,
         hypervisor=hypervisor,
@@ -95,7 +95,7 @@ def software(libvirt_uri: str) -> Software:
     )
 
 
-def _is_user(name: str) -> bool:
+def _user_exists(name: str) -> bool:
     try:
         pwd.getpwnam(name)
     except KeyError:
@@ -103,14 +103,14 @@ def _is_user(name: str) -> bool:
     return True
 
 
-def _libvirt(uri: str) -> tuple[str, str, str]:
+def _libvirt_versions(uri: str) -> tuple[str, str, str]:
     try:
         # The bindings are a host package, which a client-only installation may lack.
-        from blixard.hypervisor.libvirt.connection.versions import versions  # noqa: PLC0415
+        from blixard.hypervisor.libvirt.connection.versions import query_versions  # noqa: PLC0415
     except ImportError as error:
         return "", "", f"the Python bindings of libvirt are missing ({error})"
     try:
-        return (*versions(uri), "")
+        return (*query_versions(uri), "")
     except BlixardError as error:
         return "", "", error.message
 
@@ -126,7 +126,7 @@ def _run(*command: str) -> str:
         return ""
     try:
         done = subprocess.run(
-            command, capture_output=True, text=True, timeout=PROGRAM_SECONDS, check=False
+            command, capture_output=True, text=True, timeout=PROGRAM_TIMEOUT_SECONDS, check=False
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
@@ -167,7 +167,7 @@ def access(settings: Settings) -> Access:
 def storage(data_dir: str) -> Storage:
     """Return the facts of the file system that holds, or would hold, the data directory."""
     directory = Path(data_dir)
-    while not _seen(directory):
+    while not _is_accessible_directory(directory):
         directory = directory.parent
     found = os.statvfs(directory)
     return Storage(
@@ -176,11 +176,11 @@ def storage(data_dir: str) -> Storage:
         filesystem=filesystem_of(str(directory), Path("/proc/self/mountinfo").read_text()),
         free_bytes=found.f_bavail * found.f_frsize,
         total_bytes=found.f_blocks * found.f_frsize,
-        direct_io=_direct_io(directory),
+        direct_io=_supports_direct_io(directory),
     )
 
 
-def _seen(path: Path) -> bool:
+def _is_accessible_directory(path: Path) -> bool:
     try:
         return path.is_dir()
     except PermissionError:
@@ -202,7 +202,7 @@ def filesystem_of(path: str, mountinfo: str) -> str:
     return kind
 
 
-def _direct_io(directory: Path) -> bool | None:
+def _supports_direct_io(directory: Path) -> bool | None:
     if not os.access(directory, os.W_OK):
         return None
     try:
@@ -230,26 +230,26 @@ def system() -> System:
     """Return the facts of the clock, systemd units and security modules."""
     units = Path("/run/systemd/system").is_dir()
     return System(
-        clock_synchronized=_clock_synchronized(),
-        node_unit=_unit("blixardd") if units else "",
-        guests_unit=_unit("libvirt-guests") if units else "",
+        clock_synchronized=_is_clock_synchronized(),
+        node_unit=_unit_state("blixardd") if units else "",
+        guests_unit=_unit_state("libvirt-guests") if units else "",
         hook=os.access("/etc/libvirt/hooks/qemu.d/blixard", os.X_OK),
-        apparmor=_text("/sys/module/apparmor/parameters/enabled") == "Y",
-        selinux_enforcing=_text("/sys/fs/selinux/enforce") == "1",
+        apparmor=_read_text("/sys/module/apparmor/parameters/enabled") == "Y",
+        selinux_enforcing=_read_text("/sys/fs/selinux/enforce") == "1",
     )
 
 
-def _unit(name: str) -> str:
+def _unit_state(name: str) -> str:
     return _run("systemctl", "is-enabled", f"{name}.service") or "not installed"
 
 
-def _text(path: str) -> str:
+def _read_text(path: str) -> str:
     with suppress(OSError):
         return Path(path).read_text().strip()
     return ""
 
 
-def _clock_synchronized() -> bool:
+def _is_clock_synchronized() -> bool:
     """Return the kernel's clock synchronization status. Reading it needs no privilege."""
     libc = ctypes.CDLL(None, use_errno=True)
     return int(libc.adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))) not in {_TIME_ERROR, -1}

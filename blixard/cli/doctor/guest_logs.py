@@ -23,9 +23,9 @@ def gather(
 ) -> GuestLogs:
     """Read this host's log settings."""
     try:
-        handler = _value(qemu, "stdio_handler") or "logd"
-        size = _value(virtlogd, "max_size")
-        backups = _value(virtlogd, "max_backups")
+        handler = _read_setting(qemu, "stdio_handler") or "logd"
+        size = _read_setting(virtlogd, "max_size")
+        backups = _read_setting(virtlogd, "max_backups")
     except (OSError, UnicodeDecodeError) as error:
         return GuestLogs(problem=str(error))
     return GuestLogs(
@@ -36,7 +36,7 @@ def gather(
     )
 
 
-def judge(logs: GuestLogs) -> Iterator[Finding]:
+def check_settings(logs: GuestLogs) -> Iterator[Finding]:
     """Yield the finding for the log settings."""
     if logs.problem:
         yield _finding(Level.WARN, f"not checked: {logs.problem}", "run blixard doctor as root")
@@ -65,7 +65,7 @@ def _finding(level: Level, message: str, remedy: str = "") -> Finding:
     return Finding(check="guest-logs", level=level, message=message, remedy=remedy)
 
 
-def _value(path: Path, key: str) -> str:
+def _read_setting(path: Path, key: str) -> str:
     """Return the last value of a key in a file, or '' if the key or the file is missing."""
     try:
         text = path.read_text()

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from blixard.cli.doctor.facts import Port
 
 _LISTEN = "0A"
-_OURS = (
+_BLIXARD_PROGRAMS = (
     "blixardd",
     "blixard.daemon",
     "blixard.images.mover",
@@ -25,20 +25,20 @@ class _Process(NamedTuple):
     ours: bool
 
 
-def ports(wanted: Mapping[str, int], *, proc: Path = Path("/proc")) -> tuple[Port, ...]:
-    """Return the state of each port in `wanted` (setting to port). Port 0 (any) is skipped."""
+def ports(configured: Mapping[str, int], *, proc: Path = Path("/proc")) -> tuple[Port, ...]:
+    """Return the state of each port in `configured` (setting to port). Port 0 (any) is skipped."""
     tables = [proc / "net" / name for name in ("tcp", "tcp6")]
-    found = listening([table.read_text() for table in tables if table.exists()])
-    inodes = {number: found.get(number, set()) for number in wanted.values()}
+    found = listening_inodes([table.read_text() for table in tables if table.exists()])
+    inodes = {number: found.get(number, set()) for number in configured.values()}
     owners = _owners(set().union(*inodes.values()), proc) if any(inodes.values()) else {}
     return tuple(
-        _port(setting, number, inodes[number], owners)
-        for setting, number in wanted.items()
+        _port_facts(setting, number, inodes[number], owners)
+        for setting, number in configured.items()
         if number
     )
 
 
-def _port(setting: str, number: int, inodes: set[str], owners: Mapping[str, _Process]) -> Port:
+def _port_facts(setting: str, number: int, inodes: set[str], owners: Mapping[str, _Process]) -> Port:
     found = sorted({owners[inode] for inode in inodes if inode in owners})
     return Port(
         setting=setting,
@@ -49,7 +49,7 @@ def _port(setting: str, number: int, inodes: set[str], owners: Mapping[str, _Pro
     )
 
 
-def listening(tables: Iterable[str]) -> dict[int, set[str]]:
+def listening_inodes(tables: Iterable[str]) -> dict[int, set[str]]:
     """Return the inodes of the listening sockets, keyed by port.
 
     :param tables: the texts of /proc/net/tcp and /proc/net/tcp6.
@@ -68,12 +68,12 @@ def _owners(inodes: set[str], proc: Path) -> dict[str, _Process]:
     """Map socket inodes to processes, for the processes whose descriptors are readable."""
     found: dict[str, _Process] = {}
     for process in (entry for entry in proc.iterdir() if entry.name.isdigit()):
-        if held := inodes & _sockets(process / "fd"):
-            found |= dict.fromkeys(held, _process(process))
+        if held := inodes & _socket_inodes(process / "fd"):
+            found |= dict.fromkeys(held, _describe_process(process))
     return found
 
 
-def _sockets(descriptors: Path) -> set[str]:
+def _socket_inodes(descriptors: Path) -> set[str]:
     found = set()
     with suppress(OSError):  # the process exited, or belongs to another user
         for descriptor in descriptors.iterdir():
@@ -82,11 +82,11 @@ def _sockets(descriptors: Path) -> set[str]:
     return found
 
 
-def _process(directory: Path) -> _Process:
+def _describe_process(directory: Path) -> _Process:
     """Describe a process by its short name only, because its arguments may contain secrets."""
     name, command = "a process that ended", ""
     with suppress(OSError):
         name = (directory / "comm").read_text(errors="replace").strip()
         command = (directory / "cmdline").read_text(errors="replace")
-    ours = any(word in command for word in _OURS)
+    ours = any(word in command for word in _BLIXARD_PROGRAMS)
     return _Process(int(directory.name), name, ours)

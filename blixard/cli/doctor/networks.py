@@ -30,7 +30,7 @@ def network_facts(settings: Settings, interfaces: Path = Path("/sys/class/net"))
     )
 
 
-def networks(facts: Facts) -> Iterator[Finding]:
+def check_networks(facts: Facts) -> Iterator[Finding]:
     """Check the prerequisites of network nat, and the configured bridges."""
     if facts.wanted.backend != "libvirt":
         return

@@ -21,7 +21,7 @@ def free_bytes() -> int | None:
         return None
 
 
-def scratch_space(facts: Facts) -> Iterator[Finding]:
+def check_scratch_space(facts: Facts) -> Iterator[Finding]:
     """Warn if scratch space is low. It is often on a small root file system, not with the disks."""
     free = facts.scratch_free_bytes
     if free is None or facts.wanted.backend != "libvirt":

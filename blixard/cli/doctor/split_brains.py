@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from blixard.cli.doctor.facts import Facts, Finding, Level
 
 
-def split_brains(facts: Facts) -> Iterator[Finding]:
+def check_split_brains(facts: Facts) -> Iterator[Finding]:
     """Warn about split brains. The host works, but an operator has diverged data to review."""
     if count := facts.daemon.split_brains:
         yield Finding(

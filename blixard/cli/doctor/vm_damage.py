@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from blixard.cli.doctor.facts import Facts, Finding, Level
 
 
-def vm_damage(facts: Facts) -> Iterator[Finding]:
+def check_vm_damage(facts: Facts) -> Iterator[Finding]:
     """Warn about each damaged VM and replica. The node works, so the command does not fail."""
     for vm in facts.daemon.vms:
         name, protection = vm.spec.name, vm.status.protection

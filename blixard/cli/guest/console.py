@@ -62,59 +62,59 @@ async def console(
         raise typer.BadParameter(
             "cannot be combined with --log, --follow or --tail", param_hint="--force"
         )
-    if log or follow or tail or not terminal.interactive():
+    if log or follow or tail or not terminal.is_interactive():
         if force:
             raise typer.BadParameter("requires a terminal", param_hint="--force")
         await write_log(session, name, follow=follow, tail=tail)
     else:
-        await _converse(session, name, force)
+        await _attach(session, name, force)
 
 
 async def write_log(session: Session, name: str, *, follow: bool, tail: int | None) -> None:
     """Write a VM's serial log to standard output. With `follow`, keep writing new output."""
     session.vm = name
 
-    def moved(node: str) -> None:
-        session.note(f"[{name} migrated to {node}]")
+    def on_migrated(node: str) -> None:
+        session.print_note(f"[{name} migrated to {node}]")
 
-    chunks = session.client.console(name, follow=follow, tail_bytes=tail or 0, on_move=moved)
+    chunks = session.client.console(name, follow=follow, tail_bytes=tail or 0, on_move=on_migrated)
     async with aclosing(chunks):
         async for data in chunks:
             await stdout.write(data)
 
 
-async def _converse(session: Session, name: str, force: bool) -> None:
+async def _attach(session: Session, name: str, force: bool) -> None:
     session.vm = name
-    session.note(
+    session.print_note(
         f"Connected to the console of {name}. Press Ctrl-] to detach, or Enter for a prompt."
     )
     fd, left = sys.stdin.fileno(), asyncio.Event()
-    typed = terminal.keys(fd, left)
+    typed = terminal.read_keys(fd, left)
 
-    def moved(node: str) -> None:
-        session.note(f"\r\n[{name} migrated to {node}]\r")  # the terminal is in raw mode
+    def on_migrated(node: str) -> None:
+        session.print_note(f"\r\n[{name} migrated to {node}]\r")  # the terminal is in raw mode
 
-    printed = session.client.open_console(name, typed, force=force, on_move=moved)
-    with terminal.ended_by_signal() as signals:
+    printed = session.client.open_console(name, typed, force=force, on_move=on_migrated)
+    with terminal.cancel_on_signal() as signals:
         try:
-            with terminal.raw(fd):
-                await _until_left(printed, left)
+            with terminal.raw_mode(fd):
+                await _show_until_detached(printed, left)
         except asyncio.CancelledError:
             if not signals:
                 raise
             raise typer.Exit(128 + signals[0]) from None
         finally:
             sys.stderr.write("\n")
-    session.note(
+    session.print_note(
         f"Detached from the console of {name}." if left.is_set() else f"{name} has stopped."
     )
 
 
-async def _until_left(printed: AsyncGenerator[bytes, None], left: asyncio.Event) -> None:
+async def _show_until_detached(output: AsyncGenerator[bytes, None], detached: asyncio.Event) -> None:
     """Show the guest's output until it ends or the user detaches."""
     loop = asyncio.get_running_loop()
     # A TaskGroup would wrap the daemon's error in an ExceptionGroup.
-    showing, leaving = loop.create_task(_show(printed)), loop.create_task(left.wait())
+    showing, leaving = loop.create_task(_write_output(output)), loop.create_task(detached.wait())
     try:
         await asyncio.wait({showing, leaving}, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -125,7 +125,7 @@ async def _until_left(printed: AsyncGenerator[bytes, None], left: asyncio.Event)
         showing.result()
 
 
-async def _show(printed: AsyncGenerator[bytes, None]) -> None:
-    async with aclosing(printed):
-        async for data in printed:
+async def _write_output(output: AsyncGenerator[bytes, None]) -> None:
+    async with aclosing(output):
+        async for data in output:
             await stdout.write(data)

@@ -16,7 +16,7 @@ import typer
 from blixard.cli.base import stdout
 from blixard.cli.base.completion import vm_names
 from blixard.cli.base.options import command
-from blixard.cli.base.progress import transferring
+from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping, seconds
 from blixard.client.directories import DirectoryCopy
@@ -24,14 +24,14 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import CopyFromVmReply, CopyToVmReply, ExecInVmReply
 from blixard.model.sizes import format_bytes
 
-FAILURE = 255
+FAILURE_EXIT_CODE = 255
 """Exit code of ``exec`` if the program did not run or its status is unknown, as with ssh."""
 
-SIGNALLED = 128
-_LEFT_OUT_SHOWN = 20
+SIGNAL_EXIT_BASE = 128
+_MAX_SKIPPED_SHOWN = 20
 _STDIN_MAX = (1 << 20) + 1  # one byte over the limit, so that the daemon reports the error
 
-_IN_GUEST = re.compile(r"([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?):(/.*)", re.DOTALL)
+_GUEST_PATH = re.compile(r"([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?):(/.*)", re.DOTALL)
 
 
 @command("vm exec", option_groups={"Program options": "--env --no-stdin --timeout"})
@@ -74,7 +74,7 @@ async def exec_(
         blixard vm exec web1 -- systemctl is-active nginx
         blixard vm exec web1 --timeout 10m -- sh -c 'apt-get -y upgrade'
     """
-    session.vm, session.failure_code = name, FAILURE
+    session.vm, session.failure_code = name, FAILURE_EXIT_CODE
     environment = mapping(env, "--env")
     given = b"" if no_stdin or sys.stdin.isatty() else await _read_all(sys.stdin.fileno())
     items = session.client.exec_vm(
@@ -87,22 +87,22 @@ async def exec_(
     kept = ExecInVmReply()
     async with aclosing(items):
         async for item in items:
-            kept = _joined(kept, item) if not session.plain else item
-            if session.plain:
+            kept = _merge_replies(kept, item) if not session.is_text_output else item
+            if session.is_text_output:
                 await stdout.write(item.stdout)
                 await stdout.write(item.stderr, sys.stderr)
-    if not session.plain:
+    if not session.is_text_output:
         session.show(kept, str)
     if kept.truncated:
-        session.note(f"the program in {name} was killed because its output exceeded the limit")
-    code = SIGNALLED + kept.signal if kept.signal else kept.exit_code
-    raise typer.Exit(code if kept.exited else FAILURE)
+        session.print_note(f"the program in {name} was killed because its output exceeded the limit")
+    code = SIGNAL_EXIT_BASE + kept.signal if kept.signal else kept.exit_code
+    raise typer.Exit(code if kept.exited else FAILURE_EXIT_CODE)
 
 
-def _joined(kept: ExecInVmReply, item: ExecInVmReply) -> ExecInVmReply:
+def _merge_replies(merged: ExecInVmReply, item: ExecInVmReply) -> ExecInVmReply:
     return ExecInVmReply(
-        stdout=kept.stdout + item.stdout,
-        stderr=kept.stderr + item.stderr,
+        stdout=merged.stdout + item.stdout,
+        stderr=merged.stderr + item.stderr,
         exited=item.exited,
         exit_code=item.exit_code,
         signal=item.signal,
@@ -139,12 +139,12 @@ async def cp(
         blixard vm cp site.conf web1:/etc/nginx/conf.d/
         blixard vm cp -r web1:/var/log/nginx .
     """
-    guest_target, guest_source = _place(target), _place(source)
+    guest_target, guest_source = _parse_guest_path(target), _parse_guest_path(source)
     if (guest_target is None) == (guest_source is None):
         raise typer.BadParameter(
             "one must be a local path, and the other NAME:/PATH in a VM", param_hint="SOURCE TARGET"
         )
-    permissions = _mode(mode)
+    permissions = _parse_mode(mode)
     if guest_target is not None and await asyncio.to_thread(Path(source).is_dir):
         if not recursive:
             raise typer.BadParameter(f"{source} is a directory: add -r", param_hint="SOURCE")
@@ -152,13 +152,13 @@ async def cp(
             raise typer.BadParameter(
                 "applies only to a file, not to a directory", param_hint="--mode"
             )
-        await _directory_to(session, source, guest_target)
+        await _copy_directory_to_guest(session, source, guest_target)
         return
     if (
         guest_source is not None
         and recursive
         and not mode
-        and await _directory_from(session, guest_source, target)
+        and await _copy_directory_from_guest(session, guest_source, target)
     ):
         return
     reply: CopyToVmReply | CopyFromVmReply
@@ -170,7 +170,7 @@ async def cp(
         )
         session.vm = guest_target.name
         target = f"{guest_target.name}:{path}"
-        with transferring(target, quiet=session.settings.quiet) as report:
+        with transfer_bar(target, quiet=session.settings.quiet) as report:
             reply = await session.client.copy_to_vm(
                 source, guest_target.name, path, mode=permissions, progress=report
             )
@@ -183,77 +183,77 @@ async def cp(
         if target.endswith("/") or await asyncio.to_thread(local.is_dir):
             local /= posixpath.basename(guest_source.path)
         target = str(local)
-        with transferring(target, quiet=session.settings.quiet) as report:
+        with transfer_bar(target, quiet=session.settings.quiet) as report:
             reply = await session.client.copy_from_vm(
                 guest_source.name, guest_source.path, local, overwrite=True, progress=report
             )
     if not reply.verified:
-        session.note(f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest")
+        session.print_note(f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest")
     size = format_bytes(reply.size_bytes)
-    session.result(reply, f"{source} is copied to {target} ({size}, sha256 {reply.sha256})")
+    session.show_result(reply, f"{source} is copied to {target} ({size}, sha256 {reply.sha256})")
 
 
-async def _directory_to(session: Session, source: str, there: _Place) -> None:
-    session.vm, path = there.name, there.path
+async def _copy_directory_to_guest(session: Session, source: str, destination: _GuestPath) -> None:
+    session.vm, path = destination.name, destination.path
     if path.endswith("/"):
-        path += _last_name(source)
-    target = f"{there.name}:{path}"
-    with transferring(target, quiet=session.settings.quiet) as report:
-        copy = await session.client.copy_directory_to_vm(source, there.name, path, progress=report)
-    _tell(session, copy, source, target)
+        path += _target_name(source)
+    target = f"{destination.name}:{path}"
+    with transfer_bar(target, quiet=session.settings.quiet) as report:
+        copy = await session.client.copy_directory_to_vm(source, destination.name, path, progress=report)
+    _show_copy_result(session, copy, source, target)
 
 
-async def _directory_from(session: Session, here: _Place, target: str) -> bool:
+async def _copy_directory_from_guest(session: Session, origin: _GuestPath, target: str) -> bool:
     """Copy a directory from a guest. Return False, without copying, if the source is a file."""
-    session.vm, local = here.name, Path(target)
+    session.vm, local = origin.name, Path(target)
     if target.endswith("/") or await asyncio.to_thread(local.is_dir):
-        local /= _last_name(here.path)
+        local /= _target_name(origin.path)
     try:
-        with transferring(str(local), quiet=session.settings.quiet) as report:
+        with transfer_bar(str(local), quiet=session.settings.quiet) as report:
             copy = await session.client.copy_directory_from_vm(
-                here.name, here.path, local, progress=report
+                origin.name, origin.path, local, progress=report
             )
     except BlixardError as error:
         if (error.code, error.field) == (Code.INVALID_ARGUMENT, "directory"):
             return False
         raise
-    _tell(session, copy, f"{here.name}:{here.path}", str(local))
+    _show_copy_result(session, copy, f"{origin.name}:{origin.path}", str(local))
     return True
 
 
-def _last_name(path: str) -> str:
+def _target_name(path: str) -> str:
     """Return a directory's name in the target, or '' for ``DIR/.``, which copies its contents."""
     name = posixpath.basename(path.rstrip("/"))
     return "" if name in {".", ".."} else name
 
 
-def _tell(session: Session, copy: DirectoryCopy, source: str, target: str) -> None:
-    for why in copy.left_out[:_LEFT_OUT_SHOWN]:
-        session.note(f"skipped: {why}")
-    if (more := len(copy.left_out) - _LEFT_OUT_SHOWN) > 0:
-        session.note(f"skipped: {more} more; use -o json to list them")
+def _show_copy_result(session: Session, copy: DirectoryCopy, source: str, target: str) -> None:
+    for why in copy.left_out[:_MAX_SKIPPED_SHOWN]:
+        session.print_note(f"skipped: {why}")
+    if (more := len(copy.left_out) - _MAX_SKIPPED_SHOWN) > 0:
+        session.print_note(f"skipped: {more} more; use -o json to list them")
     if not copy.verified:
-        session.note(f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest")
+        session.print_note(f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest")
     files = f"{copy.files} file{'' if copy.files == 1 else 's'}"
-    session.result(
+    session.show_result(
         copy, f"{source} is copied to {target} ({files}, {format_bytes(copy.size_bytes)})"
     )
 
 
-class _Place(NamedTuple):
+class _GuestPath(NamedTuple):
     """A file in a VM."""
 
     name: str
     path: str
 
 
-def _place(text: str) -> _Place | None:
+def _parse_guest_path(text: str) -> _GuestPath | None:
     """Parse NAME:/PATH, or return None for a local path. ``./a:/b`` is always local."""
-    match = _IN_GUEST.fullmatch(text)
-    return None if match is None else _Place(match[1], match[2])
+    match = _GUEST_PATH.fullmatch(text)
+    return None if match is None else _GuestPath(match[1], match[2])
 
 
-def _mode(text: str) -> int | None:
+def _parse_mode(text: str) -> int | None:
     if not text:
         return None
     if not re.fullmatch(r"[0-7]{3,4}", text):
@@ -267,7 +267,7 @@ async def _read_all(fd: int) -> bytes:
     """Read standard input to its end or past the limit. The read can be cancelled."""
     data = b""
     while len(data) < _STDIN_MAX:
-        await _readable(fd)
+        await _wait_readable(fd)
         part = await asyncio.to_thread(os.read, fd, _STDIN_MAX - len(data))
         if not part:
             break
@@ -275,7 +275,7 @@ async def _read_all(fd: int) -> bytes:
     return data
 
 
-async def _readable(fd: int) -> None:
+async def _wait_readable(fd: int) -> None:
     loop = asyncio.get_running_loop()
     ready = asyncio.Event()
     try:

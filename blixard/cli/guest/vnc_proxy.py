@@ -42,18 +42,18 @@ class UnixAddress:
         :raises OSError: if the socket cannot be created. An existing file is not replaced.
         """
         if self.path:
-            with _bound(Path(self.path)) as listener:
+            with _bind_unix(Path(self.path)) as listener:
                 yield listener
         else:
             with (
                 tempfile.TemporaryDirectory(prefix="blixard-") as directory,
-                _bound(Path(directory, f"{self.name}.vnc")) as listener,
+                _bind_unix(Path(directory, f"{self.name}.vnc")) as listener,
             ):
                 yield listener
 
 
 @contextmanager
-def _bound(path: Path) -> Iterator[Listener]:
+def _bind_unix(path: Path) -> Iterator[Listener]:
     with socket.socket(socket.AF_UNIX) as sock:
         before = os.umask(0o177)  # so that other users can never connect, even briefly
         try:
@@ -85,7 +85,7 @@ class TcpAddress:
             yield Listener(sock, f"{host}:{port}", f"{host}::{port}")
 
 
-def local_address(text: str, name: str) -> UnixAddress | TcpAddress:
+def parse_listen_address(text: str, name: str) -> UnixAddress | TcpAddress:
     """Parse the value of ``--listen``. `name` is used for the default socket's file name.
 
     :raises typer.BadParameter: unless the address is a Unix socket or a loopback address.

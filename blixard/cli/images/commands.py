@@ -9,12 +9,12 @@ from typing import Annotated
 import typer
 
 from blixard.cli.base.completion import image_references
-from blixard.cli.base.options import OfTenant, command
-from blixard.cli.base.parallel import raise_for, side_by_side
-from blixard.cli.base.progress import transferring
+from blixard.cli.base.options import TenantFilter, command
+from blixard.cli.base.parallel import raise_if_any_failed, run_concurrently
+from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
-from blixard.cli.base.values import image_parts
-from blixard.cli.images.replicas import Reference, chosen
+from blixard.cli.base.values import split_image_reference
+from blixard.cli.images.replicas import Reference, resolve_image
 from blixard.cli.views.records import image_details, image_table
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
@@ -28,7 +28,7 @@ async def list_(
     name: Annotated[
         str, typer.Option(metavar="NAME", help="List only the versions of this image.")
     ] = "",
-    tenant: OfTenant = "",
+    tenant: TenantFilter = "",
 ) -> None:
     """List images.
 
@@ -71,13 +71,13 @@ async def export(
     Examples:
         blixard image export debian:12 debian.qcow2
     """
-    name, version = await chosen(session, reference)
-    with transferring(session.image, quiet=session.settings.quiet) as report:
+    name, version = await resolve_image(session, reference)
+    with transfer_bar(session.image, quiet=session.settings.quiet) as report:
         image = await session.client.export_image(
             name, version, file, overwrite=force, progress=report
         )
     size = format_bytes(image.size_bytes)
-    session.result(image, f"{session.image} is exported to {file} ({size}, sha256 {image.sha256})")
+    session.show_result(image, f"{session.image} is exported to {file} ({size}, sha256 {image.sha256})")
 
 
 @command("image verify")
@@ -110,9 +110,9 @@ async def verify(
         known = {image.sha256: image for image in await session.client.images()}
         names = sorted(f"{image.name}:{image.version}" for image in known.values())
     else:
-        await chosen(session, reference)
+        await resolve_image(session, reference)
         names = [session.image]
-    found = {name: await _verified(session, name) for name in names}
+    found = {name: await _verify_image(session, name) for name in names}
     session.show_list(
         [{"image": name, "problem": problem} for name, problem in found.items()],
         [name for name, problem in found.items() if problem],
@@ -131,8 +131,8 @@ async def verify(
 
 @command(
     "image delete",
-    asks="Delete image {references}",
-    validate=lambda given: [image_parts(reference) for reference in given["references"]],
+    prompt="Delete image {references}",
+    validate=lambda given: [split_image_reference(reference) for reference in given["references"]],
 )
 async def delete(
     session: Session,
@@ -150,28 +150,28 @@ async def delete(
     Examples:
         blixard image delete debian:11 --yes
     """
-    parts = {reference: image_parts(reference) for reference in references}
+    parts = {reference: split_image_reference(reference) for reference in references}
     if len(parts) == 1:
         session.image = references[0]
         reply = await session.client.delete_image(*parts[session.image])
-        session.result(reply, f"{session.image} is deleted")
+        session.show_result(reply, f"{session.image} is deleted")
         return
-    under_way = {reference: session.about("") for reference in parts}
+    under_way = {reference: session.for_vm("") for reference in parts}
     for reference, about in under_way.items():
         about.image = reference
 
-    done, failed = await side_by_side(
+    done, failed = await run_concurrently(
         under_way, lambda reference: session.client.delete_image(*parts[reference])
     )
-    session.result(list(done.values()), *(f"{reference} is deleted" for reference in done))
-    raise_for(failed, list(parts))
+    session.show_result(list(done.values()), *(f"{reference} is deleted" for reference in done))
+    raise_if_any_failed(failed, list(parts))
 
 
-async def _verified(session: Session, reference: str) -> str:
+async def _verify_image(session: Session, reference: str) -> str:
     """Verify an image, and return a description of its damage, or ''."""
-    name, version = image_parts(reference)
+    name, version = split_image_reference(reference)
     last = None
-    with transferring(reference, quiet=session.settings.quiet) as report:
+    with transfer_bar(reference, quiet=session.settings.quiet) as report:
         async with aclosing(session.client.verify_image(name, version)) as items:
             async for item in items:
                 report(item.done_bytes, item.total_bytes)

@@ -16,7 +16,7 @@ from typing import Annotated
 import typer
 
 from blixard.cli.base.options import command
-from blixard.cli.base.progress import StepReport, stepping
+from blixard.cli.base.progress import StepProgressCallback, step_bar
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping
 from blixard.config.text_files import TooLarge, read_text
@@ -124,11 +124,11 @@ async def import_(
         )
     session.image = f"{name}:{version}"
     notes = mapping(metadata, "--metadata")
-    checksum = await asyncio.to_thread(_checksum, checksum, _file_name(source or on_node))
-    headers = await asyncio.to_thread(_headers, header or [])
-    username, password = _login(user)
+    checksum = await asyncio.to_thread(_resolve_checksum, checksum, _file_name(source or on_node))
+    headers = await asyncio.to_thread(_parse_headers, header or [])
+    username, password = _resolve_login(user)
     client = session.client
-    with stepping(session.image, quiet=session.settings.quiet) as report:
+    with step_bar(session.image, quiet=session.settings.quiet) as report:
         if on_node:
             items = client.share_image(
                 on_node,
@@ -139,7 +139,7 @@ async def import_(
                 metadata=notes,
                 tenant=tenant,
             )
-            reply = await _finish(items, report)
+            reply = await _follow_import(items, report)
         elif is_url(source):
             items = client.fetch_image(
                 source,
@@ -153,7 +153,7 @@ async def import_(
                 password=password,
                 headers=headers,
             )
-            reply = await _finish(items, report)
+            reply = await _follow_import(items, report)
         else:
             reply = await client.upload_image(
                 sys.stdin.buffer if source == "-" else Path(source),
@@ -166,7 +166,7 @@ async def import_(
                 on_step=report,
                 tenant=tenant,
             )
-    session.result(reply, _line(session.image, reply))
+    session.show_result(reply, _format_result(session.image, reply))
 
 
 def is_url(source: str) -> bool:
@@ -174,7 +174,7 @@ def is_url(source: str) -> bool:
     return re.match(r"[A-Za-z][A-Za-z0-9+.-]*://", source) is not None
 
 
-def _line(reference: str, reply: ImageReply) -> str:
+def _format_result(reference: str, reply: ImageReply) -> str:
     image = reply.image
     size = f" ({format_bytes(image.size_bytes)}, sha256 {image.sha256})" if image else ""
     made = f" from {image.source.form}" if image and image.source and image.source.form else ""
@@ -193,19 +193,19 @@ def _file_name(source: str) -> str:
     return "" if source == "-" else source.rpartition("/")[2]
 
 
-def _checksum(given: str, file_name: str) -> str:
+def _resolve_checksum(given: str, file_name: str) -> str:
     """Return the checksum to pass to the client, looking it up if `given` is a local list."""
     if not given or checksums.is_url(given):
         return given
     if os.path.exists(given):  # noqa: PTH110 - pathlib raises for a name that is too long
-        given = _text(given, "checksum") or " "
+        given = _read_text(given, "checksum") or " "
     elif re.fullmatch(r"[^\s:]*(SUM|sum|\.sha\d*$|/)[^\s:]*", given):
         raise invalid("checksum", f"there is no file {given}")
     found = checksums.parse(given, file_name)
     return found.sha256 or found.sha512
 
 
-def _text(path: str, field: str) -> str:
+def _read_text(path: str, field: str) -> str:
     try:
         return read_text(Path(path))
     except OSError as error:
@@ -214,10 +214,10 @@ def _text(path: str, field: str) -> str:
         raise invalid(field, f"{path}: {error}") from error
 
 
-def _headers(given: list[str]) -> dict[str, str]:
+def _parse_headers(given: list[str]) -> dict[str, str]:
     headers = {}
     for item in given:
-        lines = _text(item[1:], "headers").splitlines() if item.startswith("@") else [item]
+        lines = _read_text(item[1:], "headers").splitlines() if item.startswith("@") else [item]
         for line in filter(str.strip, lines):
             name, colon, value = line.partition(":")
             if not colon:
@@ -226,7 +226,7 @@ def _headers(given: list[str]) -> dict[str, str]:
     return headers
 
 
-def _login(user: str) -> tuple[str, str]:
+def _resolve_login(user: str) -> tuple[str, str]:
     name, colon, password = user.partition(":")
     if colon or not user:
         return name, password
@@ -247,7 +247,7 @@ def _login(user: str) -> tuple[str, str]:
         signal.signal(signal.SIGINT, before)
 
 
-async def _finish(items: AsyncGenerator[ImportProgress, None], report: StepReport) -> ImageReply:
+async def _follow_import(items: AsyncGenerator[ImportProgress, None], report: StepProgressCallback) -> ImageReply:
     """Report an import's progress, and return its final result."""
     last = None
     async with aclosing(items):

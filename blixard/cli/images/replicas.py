@@ -12,9 +12,9 @@ from blixard.cli.base.completion import image_references
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
-from blixard.cli.base.values import image_parts, seconds
-from blixard.cli.views.records import moment
-from blixard.cli.views.transfers import moving, transfer_table
+from blixard.cli.base.values import split_image_reference, seconds
+from blixard.cli.views.records import format_time
+from blixard.cli.views.transfers import live_transfers, transfer_table
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.requests import ImageReply, ImageTransfer, ListVmImageCopiesReply
@@ -29,7 +29,7 @@ Reference = Annotated[
         autocompletion=image_references,
     ),
 ]
-OneVersion = Annotated[
+VersionedReference = Annotated[
     str,
     typer.Argument(
         metavar="NAME:VERSION", help="The image and its version.", autocompletion=image_references
@@ -39,7 +39,7 @@ Nodes = Annotated[
     list[str],
     typer.Argument(metavar="NODE", help="Node names, node labels as KEY=VALUE, or 'all'."),
 ]
-AnyNodes = Annotated[
+OptionalNodes = Annotated[
     list[str] | None,
     typer.Argument(
         metavar="NODE",
@@ -53,7 +53,7 @@ Node = Annotated[
 Wait = Annotated[
     bool, typer.Option("--wait/--no-wait", help="Wait until the transfers are complete.")
 ]
-Patience = Annotated[
+Timeout = Annotated[
     int | None,
     typer.Option(
         "--timeout",
@@ -77,7 +77,7 @@ async def share(
         ),
     ],
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Set the number of replicas of an image.
 
@@ -86,21 +86,21 @@ async def share(
     Examples:
         blixard image share debian:12 --replicas 3
     """
-    name, version = await chosen(session, reference)
+    name, version = await resolve_image(session, reference)
     reply = await session.client.replicate_image(name, version, replicas)
-    await _settled(session, reply, session.image, wait, patience)
+    await _wait_and_show(session, reply, session.image, wait, patience)
 
 
 @command("image prefetch")
 async def prefetch(
     session: Session,
     reference: Reference,
-    nodes: AnyNodes = None,
+    nodes: OptionalNodes = None,
     cancel: Annotated[
         bool, typer.Option("--cancel", help="Withdraw earlier prefetch requests.")
     ] = False,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Transfer an image to nodes before a VM needs it.
 
@@ -113,10 +113,10 @@ async def prefetch(
         raise typer.BadParameter("give a node name, KEY=VALUE or all", param_hint="NODE")
     # Cancelling needs an explicit version: the newest may not be the version that was
     # requested.
-    parts = _parts(session, reference) if cancel else await chosen(session, reference)
+    parts = _split_reference(session, reference) if cancel else await resolve_image(session, reference)
     on = _selectors(nodes or [])
     reply = await session.client.prefetch_image(*parts, on, cancel=cancel)
-    await _settled(session, reply, session.image, wait and not cancel, patience)
+    await _wait_and_show(session, reply, session.image, wait and not cancel, patience)
 
 
 @command("image pin")
@@ -125,7 +125,7 @@ async def pin(
     reference: Reference,
     nodes: Nodes,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Keep an image on nodes until it is unpinned.
 
@@ -134,25 +134,25 @@ async def pin(
     Examples:
         blixard image pin debian:12 all
     """
-    name, version = await chosen(session, reference)
+    name, version = await resolve_image(session, reference)
     reply = await session.client.pin_image(name, version, _selectors(nodes))
-    await _settled(session, reply, session.image, wait, patience)
+    await _wait_and_show(session, reply, session.image, wait, patience)
 
 
 @command("image unpin")
-async def unpin(session: Session, reference: OneVersion, nodes: AnyNodes = None) -> None:
+async def unpin(session: Session, reference: VersionedReference, nodes: OptionalNodes = None) -> None:
     """Allow an image's pinned replicas to be evicted.
 
     Examples:
         blixard image unpin debian:12 node2
     """
-    name, version = _parts(session, reference)
+    name, version = _split_reference(session, reference)
     reply = await session.client.unpin_image(name, version, _selectors(nodes or []))
-    session.result(reply, _said(reply, reference))
+    session.show_result(reply, _format_replica_nodes(reply, reference))
 
 
 @command("image drop")
-async def drop(session: Session, reference: OneVersion, node: Node = "") -> None:
+async def drop(session: Session, reference: VersionedReference, node: Node = "") -> None:
     """Remove an image's replica from a node.
 
     The last replica, and a replica that a VM uses, cannot be removed.
@@ -160,9 +160,9 @@ async def drop(session: Session, reference: OneVersion, node: Node = "") -> None
     Examples:
         blixard image drop debian:12 --node node2
     """
-    name, version = _parts(session, reference)
+    name, version = _split_reference(session, reference)
     reply = await session.client.drop_image_copy(name, version, node=node)
-    session.result(reply, _said(reply, reference))
+    session.show_result(reply, _format_replica_nodes(reply, reference))
 
 
 @command("image copies", watchable=True)
@@ -173,7 +173,7 @@ async def copies(session: Session, node: Node = "") -> None:
         blixard image copies --node node2
     """
     found = await session.client.image_copies(node=node)
-    session.show(found, lambda: _store(found))
+    session.show(found, lambda: _format_store(found))
 
 
 @command("image transfers")
@@ -204,15 +204,15 @@ async def transfers(
     session.image = reference
     name, _, version = reference.partition(":")
     if cancel:
-        name, version = _parts(session, reference)
+        name, version = _split_reference(session, reference)
         changed = await session.client.cancel_image_transfer(name, version, node=node)
         status = "is cancelled" if changed else "was not in progress"
-        session.result({"changed": changed}, f"the transfer of {reference} {status}")
+        session.show_result({"changed": changed}, f"the transfer of {reference} {status}")
     elif follow:
         await _follow(session, name, version, node)
     else:
         found = await session.client.image_transfers(name, version=version, node=node)
-        _tell_silent(session, found.silent)
+        _warn_unreachable(session, found.silent)
         shown = found.transfers
         session.show_list(
             shown, [transfer.image for transfer in shown], lambda: transfer_table(shown)
@@ -266,13 +266,13 @@ async def rules(
         wanted = msgspec.convert(changes, ImageRules)
         reply = await session.client.set_image_rules(wanted, list(changes))
         status = "are changed" if reply.changed else "are unchanged"
-        session.result(reply, f"the image rules {status}")
+        session.show_result(reply, f"the image rules {status}")
         return
     found = await session.client.image_rules()
-    session.show(found, lambda: _rules(found))
+    session.show(found, lambda: _format_rules(found))
 
 
-async def chosen(session: Session, reference: str) -> tuple[str, str]:
+async def resolve_image(session: Session, reference: str) -> tuple[str, str]:
     """Return an image's name and version, by default the newest, and set `session.image`."""
     session.image = reference
     name, _, version = reference.partition(":")
@@ -282,9 +282,9 @@ async def chosen(session: Session, reference: str) -> tuple[str, str]:
     return name, version
 
 
-def _parts(session: Session, reference: str) -> tuple[str, str]:
+def _split_reference(session: Session, reference: str) -> tuple[str, str]:
     session.image = reference
-    return image_parts(reference)
+    return split_image_reference(reference)
 
 
 def _selectors(nodes: list[str]) -> list[str]:
@@ -292,8 +292,8 @@ def _selectors(nodes: list[str]) -> list[str]:
     return ["*" if node == "all" else node for node in nodes]
 
 
-async def _settled(
-    session: Session, reply: ImageReply, reference: str, wait: bool, patience: int | None
+async def _wait_and_show(
+    session: Session, reply: ImageReply, reference: str, wait: bool, timeout: int | None
 ) -> None:
     """If `wait` is set, follow the image's transfers. Then print which nodes have the image.
 
@@ -302,11 +302,11 @@ async def _settled(
     if wait:
         name, _, version = reference.partition(":")
         watched = session.client.watch_image_transfers(
-            name, version=version, until_done=True, timeout_seconds=patience or 0
+            name, version=version, until_done=True, timeout_seconds=timeout or 0
         )
         left: tuple[ImageTransfer, ...] = ()
         warned = set[str]()
-        with moving(quiet=session.settings.quiet) as show:
+        with live_transfers(quiet=session.settings.quiet) as show:
             async with aclosing(watched) as items:
                 async for item in items:
                     show(item.transfers)
@@ -314,22 +314,22 @@ async def _settled(
                     for transfer in left:
                         if transfer.lacking_bytes and transfer.node not in warned:
                             warned.add(transfer.node)
-                            session.note(f"{reference} is waiting: {transfer.problem}")
+                            session.print_note(f"{reference} is waiting: {transfer.problem}")
         for transfer in sorted(left, key=lambda transfer: not transfer.problem):
-            why = transfer.problem or f"still {transfer.phase} after {patience} s"
+            why = transfer.problem or f"still {transfer.phase} after {timeout} s"
             # Not UNAVAILABLE: that exit code tells a script that the daemon did not respond.
             code = Code.FAILED_PRECONDITION if transfer.problem else Code.DEADLINE_EXCEEDED
             raise BlixardError(code, f"cannot transfer {reference} to {transfer.node}: {why}")
         image = await session.client.image(name, version=version)
         reply = ImageReply(image=image, changed=reply.changed)
-    session.result(reply, _said(reply, reference))
+    session.show_result(reply, _format_replica_nodes(reply, reference))
 
 
 async def _follow(session: Session, name: str, version: str, node: str) -> None:
     """Follow transfers until interrupted: progress bars on a terminal, and a line per change."""
     reported: dict[tuple[str, str], tuple[TransferPhase, bool]] = {}
     watched = session.client.watch_image_transfers(name, version=version, node=node)
-    with moving(quiet=session.settings.quiet) as show:
+    with live_transfers(quiet=session.settings.quiet) as show:
         async with aclosing(watched) as items:
             async for item in items:
                 show(item.transfers)
@@ -337,43 +337,43 @@ async def _follow(session: Session, name: str, version: str, node: str) -> None:
                     now = transfer.phase, transfer.lacking_bytes > 0
                     if reported.get((transfer.image, transfer.node)) != now:
                         reported[transfer.image, transfer.node] = now
-                        session.result(transfer, _line(transfer))
+                        session.show_result(transfer, _format_transfer(transfer))
 
 
-def _line(transfer: ImageTransfer) -> str:
+def _format_transfer(transfer: ImageTransfer) -> str:
     why = f" ({transfer.problem or transfer.reason})" if transfer.problem or transfer.reason else ""
     return f"{transfer.image} to {transfer.node}: {transfer.phase.value}{why}"
 
 
-def _tell_silent(session: Session, silent: tuple[str, ...]) -> None:
-    if silent:
-        session.note(
-            f"no response from {', '.join(silent)}: transfers to these nodes may be missing"
+def _warn_unreachable(session: Session, unreachable: tuple[str, ...]) -> None:
+    if unreachable:
+        session.print_note(
+            f"no response from {', '.join(unreachable)}: transfers to these nodes may be missing"
         )
 
 
-def _said(reply: ImageReply, reference: str) -> str:
+def _format_replica_nodes(reply: ImageReply, reference: str) -> str:
     holders = () if reply.image is None else reply.image.holders
     return f"{reference} is on {', '.join(holders) or 'no node'}"
 
 
-def _store(found: ListVmImageCopiesReply) -> str:
+def _format_store(reply: ListVmImageCopiesReply) -> str:
     headers = ("IMAGES", "SIZE", "SINCE", "STATE", "WHY")
     rows = (
         (
             " ".join(replica.images),
             format_bytes(replica.allocated_bytes),
-            moment(replica.since_ms),
+            format_time(replica.since_ms),
             "damaged" if replica.damaged else "ok",
             replica.reason or "evicted when space is needed",
         )
-        for replica in found.copies
+        for replica in reply.copies
     )
-    used, free = format_bytes(found.used_bytes), format_bytes(found.free_bytes)
-    return f"{table(headers, rows)} {found.node}: {used} used, {free} free\n"
+    used, free = format_bytes(reply.used_bytes), format_bytes(reply.free_bytes)
+    return f"{table(headers, rows)} {reply.node}: {used} used, {free} free\n"
 
 
-def _rules(rules: ImageRules) -> str:
+def _format_rules(rules: ImageRules) -> str:
     days, versions = rules.unused_days, rules.versions
     reasons = (
         f"after {days} days without a VM start" if days else "",

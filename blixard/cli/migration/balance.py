@@ -8,7 +8,7 @@ import typer
 
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
-from blixard.cli.migration.drain import AtOnce, Deadline, Detach, followed
+from blixard.cli.migration.drain import Concurrency, Deadline, Detach, show_and_follow
 
 
 @command("cluster balance")
@@ -27,7 +27,7 @@ async def balance(
             help="Maximum number of migrations. Default: all that improve the balance.",
         ),
     ] = 0,
-    at_once: AtOnce = 0,
+    at_once: Concurrency = 0,
     deadline: Deadline = None,
     detach: Detach = False,
 ) -> None:
@@ -44,4 +44,4 @@ async def balance(
         moves=moves, at_once=at_once, deadline_seconds=deadline or 0, dry_run=dry_run
     )
     nothing = "the cluster is balanced: no migration would improve it enough"
-    await followed(session, reply, nothing, dry_run=dry_run, detach=detach)
+    await show_and_follow(session, reply, nothing, dry_run=dry_run, detach=detach)

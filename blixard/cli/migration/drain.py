@@ -10,13 +10,13 @@ from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
 from blixard.cli.cluster.node import Name, Reason
-from blixard.cli.views.drain import Told, goes_on, plan_text
-from blixard.cli.views.follow import watching
-from blixard.cli.views.operations import outcome
+from blixard.cli.views.drain import StepReporter, format_still_running, plan_text
+from blixard.cli.views.follow import watch_operations
+from blixard.cli.views.operations import format_outcome
 from blixard.model.operation import Operation, Unmovable
 from blixard.model.requests import PlanReply, Returning
 
-AtOnce = Annotated[
+Concurrency = Annotated[
     int,
     typer.Option(
         "--at-once",
@@ -68,7 +68,7 @@ async def drain(
         ),
     ] = Unmovable.REFUSE,
     reason: Reason = "",
-    at_once: AtOnce = 0,
+    at_once: Concurrency = 0,
     deadline: Deadline = None,
     all_vms: AllVms = False,
     force: Annotated[
@@ -103,7 +103,7 @@ async def drain(
         dry_run=dry_run,
     )
     nothing = f"no guest is running on {name}: the node {'would be' if dry_run else 'is'} cordoned"
-    await followed(session, reply, nothing, dry_run=dry_run, detach=detach)
+    await show_and_follow(session, reply, nothing, dry_run=dry_run, detach=detach)
 
 
 @command("node plan")
@@ -119,7 +119,7 @@ async def plan(session: Session, name: Name, all_vms: AllVms = False) -> None:
     reply = await session.client.drain_node(
         name, unmovable=Unmovable.LEAVE, all_vms=all_vms, dry_run=True
     )
-    await followed(session, reply, f"no guest is running on {name}", dry_run=True)
+    await show_and_follow(session, reply, f"no guest is running on {name}", dry_run=True)
 
 
 @command("node return")
@@ -134,7 +134,7 @@ async def return_(
         ),
     ] = False,
     uncordon: Annotated[bool, typer.Option("--uncordon", help="Uncordon the node first.")] = False,
-    at_once: AtOnce = 0,
+    at_once: Concurrency = 0,
     deadline: Deadline = None,
     dry_run: DryRun = False,
     detach: Detach = False,
@@ -156,38 +156,38 @@ async def return_(
         deadline_seconds=deadline or 0,
         dry_run=dry_run,
     )
-    await followed(
+    await show_and_follow(
         session, reply, f"no VM needs to return to {name}", dry_run=dry_run, detach=detach
     )
 
 
-async def followed(
-    session: Session, reply: PlanReply, nothing: str, *, dry_run: bool, detach: bool = False
+async def show_and_follow(
+    session: Session, reply: PlanReply, empty_message: str, *, dry_run: bool, detach: bool = False
 ) -> None:
     """Show an operation on several VMs, and follow it to its end unless `detach` or `dry_run`.
 
-    :param nothing: the message to print if no VM has to migrate.
+    :param empty_message: the message to print if no VM has to migrate.
     :raises BlixardError: if the operation fails.
     """
     planned = reply.operation
     if planned is None:
-        session.result(reply, nothing)
+        session.show_result(reply, empty_message)
         return
     if dry_run and not planned.id:
         session.show(planned, lambda: "" if session.settings.quiet else plan_text(planned))
         return
     operation = planned
     if not reply.changed:
-        session.note(f"already in progress as operation {operation.id}")
+        session.print_note(f"already in progress as operation {operation.id}")
     if detach or dry_run:
-        session.result(operation, goes_on(operation))
+        session.show_result(operation, format_still_running(operation))
         return
-    vms = Told()
+    vms = StepReporter()
 
-    def tell(now: Operation) -> None:
-        for line in vms.lines(now):
-            session.say(line)
+    def on_update(now: Operation) -> None:
+        for line in vms.new_lines(now):
+            session.print_status(line)
 
-    with watching(session, None, tell) as watch:
-        operation = await watch.end(operation)
-    session.result(operation, outcome(operation))
+    with watch_operations(session, None, on_update) as watch:
+        operation = await watch.wait_completed(operation)
+    session.show_result(operation, format_outcome(operation))

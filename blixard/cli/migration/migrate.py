@@ -10,12 +10,12 @@ import typer
 
 from blixard.cli.base.completion import node_names
 from blixard.cli.base.options import command
-from blixard.cli.base.parallel import raise_for, side_by_side
+from blixard.cli.base.parallel import raise_if_any_failed, run_concurrently
 from blixard.cli.base.precheck import lookup_failures
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mib_per_second, seconds
-from blixard.cli.views.follow import watching
-from blixard.cli.views.operations import begun_line, outcome, plan_lines
+from blixard.cli.views.follow import watch_operations
+from blixard.cli.views.operations import started_line, format_outcome, dry_run_lines
 from blixard.cli.vm.power import Names
 from blixard.model.errors import BlixardError
 from blixard.model.operation import Operation
@@ -88,7 +88,7 @@ async def migrate(
         blixard vm migrate web1 web2 --dry-run
     """
 
-    async def begin(name: str) -> Operation:
+    async def start_migration(name: str) -> Operation:
         operation = await session.client.migrate_vm(
             name,
             to,
@@ -99,56 +99,56 @@ async def migrate(
             mib_per_second=at_most or 0,
         )
         for note in () if dry_run else operation.notes:
-            session.note(f"{name}: {note}")
+            session.print_note(f"{name}: {note}")
         return operation
 
     if len(names) > 1 and not dry_run:
         await _check_names(session, names)
     if dry_run:
-        await _each(session, names, begin, plan_lines)
+        await _run_for_each(session, names, start_migration, dry_run_lines)
     elif not wait:
-        await _each(session, names, begin, lambda operation: [begun_line(operation)])
+        await _run_for_each(session, names, start_migration, lambda operation: [started_line(operation)])
     else:
-        with watching(session, patience) as watch:
+        with watch_operations(session, patience) as watch:
 
-            async def whole(name: str) -> Operation:
-                return await watch.end(await begin(name))
+            async def migrate_and_wait(name: str) -> Operation:
+                return await watch.wait_completed(await start_migration(name))
 
-            await _each(session, names, whole, lambda operation: [outcome(operation)])
+            await _run_for_each(session, names, migrate_and_wait, lambda operation: [format_outcome(operation)])
 
 
 async def _check_names(session: Session, names: list[str]) -> None:
     """Start no migration if an argument is not a VM: ``vm migrate web1 node2`` lacks ``--to``.
 
-    :raises SomeFailed: for the names that are not VMs.
+    :raises MultiTargetError: for the names that are not VMs.
     """
-    failed = await lookup_failures({name: session.about(name) for name in names}, session.client.vm)
+    failed = await lookup_failures({name: session.for_vm(name) for name in names}, session.client.vm)
     if failed:
         with suppress(BlixardError):  # the failed lookups are what to report
             for node in (await session.client.nodes()).nodes:
                 if node.name in failed:
                     failed[node.name].hint = f"{node.name} is a node: use --to {node.name}"
-    raise_for(failed, names)
+    raise_if_any_failed(failed, names)
 
 
-async def _each(
+async def _run_for_each(
     session: Session,
     names: list[str],
-    act: Callable[[str], Awaitable[Operation]],
-    lines: Callable[[Operation], list[str]],
+    action: Callable[[str], Awaitable[Operation]],
+    format_lines: Callable[[Operation], list[str]],
 ) -> None:
-    """Run `act` for each VM, and print the results.
+    """Run `action` for each VM, and print the results.
 
-    :raises SomeFailed: if several VMs were named and any of them failed.
+    :raises MultiTargetError: if several VMs were named and any of them failed.
     """
-    under_way = {name: session.about(name) for name in names}
+    under_way = {name: session.for_vm(name) for name in names}
     if len(under_way) == 1:
         session.vm = names[0]
-        operation = await act(session.vm)
-        session.result(operation, *lines(operation))
+        operation = await action(session.vm)
+        session.show_result(operation, *format_lines(operation))
         return
-    done, failed = await side_by_side(under_way, act)
-    session.result(
-        list(done.values()), *(line for operation in done.values() for line in lines(operation))
+    done, failed = await run_concurrently(under_way, action)
+    session.show_result(
+        list(done.values()), *(line for operation in done.values() for line in format_lines(operation))
     )
-    raise_for(failed, names)
+    raise_if_any_failed(failed, names)

@@ -8,24 +8,24 @@ from typing import Annotated
 import typer
 
 from blixard.cli.base.completion import node_names, operation_ids, vm_names
-from blixard.cli.base.options import OfTenant, command
-from blixard.cli.base.progress import waiting
+from blixard.cli.base.options import TenantFilter, command
+from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
-from blixard.cli.base.wait import limit
-from blixard.cli.views.drain import Told, title
-from blixard.cli.views.follow import watching
+from blixard.cli.base.wait import effective_timeout
+from blixard.cli.views.drain import StepReporter, title
+from blixard.cli.views.follow import watch_operations
 from blixard.cli.views.operations import (
-    is_plan,
+    is_multi_vm,
     operation_details,
     operation_table,
-    outcome,
+    format_outcome,
     step_line,
 )
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import ENDED, Operation, OperationState
 
-Which = Annotated[
+OperationReference = Annotated[
     str,
     typer.Argument(
         metavar="ID",
@@ -33,7 +33,7 @@ Which = Annotated[
         autocompletion=operation_ids,
     ),
 ]
-Patience = Annotated[
+Timeout = Annotated[
     int | None,
     typer.Option(
         "--timeout", parser=seconds, metavar="TIME", help="Maximum time to wait, such as 90s or 1h."
@@ -57,7 +57,7 @@ async def list_(
     running: Annotated[
         bool, typer.Option("--running", help="List only operations that are in progress.")
     ] = False,
-    tenant: OfTenant = "",
+    tenant: TenantFilter = "",
 ) -> None:
     """List operations, newest first.
 
@@ -69,18 +69,18 @@ async def list_(
 
 
 @command("operation show")
-async def show(session: Session, which: Which) -> None:
+async def show(session: Session, which: OperationReference) -> None:
     """Show the details of an operation.
 
     Examples:
         blixard operation show web1
     """
-    operation = await session.client.operation(await _id(session, which))
+    operation = await session.client.operation(await _resolve_id(session, which))
     session.show(operation, lambda: operation_details(operation))
 
 
 @command("operation follow")
-async def follow(session: Session, which: Which, patience: Patience = None) -> None:
+async def follow(session: Session, which: OperationReference, patience: Timeout = None) -> None:
     """Show an operation's progress until it ends.
 
     Ctrl-C stops only the display. The operation continues.
@@ -88,30 +88,30 @@ async def follow(session: Session, which: Which, patience: Patience = None) -> N
     Examples:
         blixard operation follow web1
     """
-    operation = await session.client.operation(await _id(session, which))
+    operation = await session.client.operation(await _resolve_id(session, which))
     reported: list[tuple[OperationState, str]] = []
-    vms = Told()
+    vms = StepReporter()
 
-    def tell(now: Operation) -> None:
-        for line in vms.lines(now):
-            session.say(line)
+    def on_update(now: Operation) -> None:
+        for line in vms.new_lines(now):
+            session.print_status(line)
         if (now.state, now.message) not in reported[-1:] and now.state not in ENDED:
             reported.append((now.state, now.message))
-            session.result(now, step_line(now))
+            session.show_result(now, step_line(now))
 
-    with watching(session, patience, tell) as watch:
-        operation = await watch.end(operation)
-    session.result(operation, outcome(operation))
+    with watch_operations(session, patience, on_update) as watch:
+        operation = await watch.wait_completed(operation)
+    session.show_result(operation, format_outcome(operation))
 
 
 @command("operation cancel")
 async def cancel(
     session: Session,
-    which: Which,
+    which: OperationReference,
     wait: Annotated[
         bool, typer.Option("--wait/--no-wait", help="Wait until the cancellation is complete.")
     ] = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Cancel a migration, drain or rebalance.
 
@@ -122,30 +122,30 @@ async def cancel(
     Examples:
         blixard operation cancel web1
     """
-    operation = await session.client.cancel_operation(await _id(session, which))
+    operation = await session.client.cancel_operation(await _resolve_id(session, which))
     if operation.waits_for:
-        session.note(step_line(operation))
+        session.print_note(step_line(operation))
     if wait:
-        with waiting(f"cancelling {operation.id}", quiet=session.settings.quiet):
+        with spinner(f"cancelling {operation.id}", quiet=session.settings.quiet):
             operation = await session.client.wait_operation(
-                operation.id, timeout_seconds=limit(patience)
+                operation.id, timeout_seconds=effective_timeout(patience)
             )
         if operation.state is OperationState.COMPLETED:
             raise BlixardError(
-                Code.FAILED_PRECONDITION, f"too late to cancel: {outcome(operation)}"
+                Code.FAILED_PRECONDITION, f"too late to cancel: {format_outcome(operation)}"
             )
-    if is_plan(operation):
-        session.result(
-            operation, outcome(operation) if wait else f"{title(operation)} is being cancelled"
+    if is_multi_vm(operation):
+        session.show_result(
+            operation, format_outcome(operation) if wait else f"{title(operation)} is being cancelled"
         )
         return
     verb = "stays" if wait else "will stay"
-    session.result(operation, f"{operation.name} {verb} on {operation.source}")
+    session.show_result(operation, f"{operation.name} {verb} on {operation.source}")
 
 
 @command(
     "operation resolve",
-    asks=(
+    prompt=(
         "If the source host is still running, the VM will run twice (split brain), "
         "with the same addresses and with disks that cannot be merged. Is the source "
         "host powered off, and should the VM of operation {which} resume on the target"
@@ -153,7 +153,7 @@ async def cancel(
 )
 async def resolve(
     session: Session,
-    which: Which,
+    which: OperationReference,
     host_is_off: Annotated[
         bool,
         typer.Option(
@@ -162,7 +162,7 @@ async def resolve(
             "will run twice (split brain).",
         ),
     ],
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Finish a migration whose source host is down.
 
@@ -172,19 +172,19 @@ async def resolve(
     Examples:
         blixard operation resolve web1 --host-is-off
     """
-    operation = await session.client.resolve_operation(await _id(session, which), host_is_off=True)
-    with watching(session, patience) as watch:
-        operation = await watch.end(operation)
-    session.result(operation, f"{operation.name} runs on {operation.target}")
+    operation = await session.client.resolve_operation(await _resolve_id(session, which), host_is_off=True)
+    with watch_operations(session, patience) as watch:
+        operation = await watch.wait_completed(operation)
+    session.show_result(operation, f"{operation.name} runs on {operation.target}")
 
 
-async def _id(session: Session, which: str) -> str:
+async def _resolve_id(session: Session, reference: str) -> str:
     """Return an operation's ID, given the ID itself, or a VM or node for its newest operation."""
-    if _ID.fullmatch(which):
-        return which
-    found = await session.client.operations(vm=which)
-    found = found or tuple(filter(is_plan, await session.client.operations(node=which)))
+    if _ID.fullmatch(reference):
+        return reference
+    found = await session.client.operations(vm=reference)
+    found = found or tuple(filter(is_multi_vm, await session.client.operations(node=reference)))
     if not found:
-        why = f"there is no operation {which}, and no VM or node of that name has an operation"
+        why = f"there is no operation {reference}, and no VM or node of that name has an operation"
         raise BlixardError(Code.NOT_FOUND, why)
     return found[0].id

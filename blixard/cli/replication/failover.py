@@ -8,13 +8,13 @@ from typing import Annotated
 import typer
 
 from blixard.cli.base.completion import node_names, vm_names
-from blixard.cli.base.options import OfTenant, command
-from blixard.cli.base.parallel import raise_for, side_by_side
+from blixard.cli.base.options import TenantFilter, command
+from blixard.cli.base.parallel import raise_if_any_failed, run_concurrently
 from blixard.cli.base.precheck import missing_names
 from blixard.cli.base.session import Session
-from blixard.cli.base.tables import owned
-from blixard.cli.base.wait import Patience, Wait, settled, telling
-from blixard.cli.views.records import moment
+from blixard.cli.base.tables import tenant_table
+from blixard.cli.base.wait import Timeout, Wait, wait_for_vm, vm_spinner
+from blixard.cli.views.records import format_time
 from blixard.model.durations import roughly
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import RecoverVmReply
@@ -82,7 +82,7 @@ async def recover(
         ),
     ] = False,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Fail over VMs to their replicas on other nodes.
 
@@ -103,40 +103,40 @@ async def recover(
         raise typer.BadParameter("name the failed node with --from", param_hint="--all")
     for name in names or ():
         vm_name(name, "name")
-    names = names or await _vms_of(session, from_node)
+    names = names or await _list_vm_names(session, from_node)
     if not names:
-        session.result([], f"no VM is on {from_node}: nothing to do")
+        session.show_result([], f"no VM is on {from_node}: nothing to do")
         return
 
-    async def one(name: str) -> RecoverVmReply:
+    async def recover_vm(name: str) -> RecoverVmReply:
         reply = await session.client.recover_vm(
             name, node, from_node=from_node, host_is_off=host_is_off, force=force, dry_run=dry_run
         )
         if reply.vm is None or reply.recovery is None:
             return reply
         for note in reply.recovery.notes:
-            session.note(f"{name}: {note}")
+            session.print_note(f"{name}: {note}")
         if dry_run or not (reply.changed or reply.vm.status.state is VmState.CREATING):
             return reply
         goal = WaitCondition.RUNNING if reply.recovery.starts else WaitCondition.STOPPED
-        vm = await settled(session, reply.vm, goal, wait, patience)
+        vm = await wait_for_vm(session, reply.vm, goal, wait, patience)
         return RecoverVmReply(vm=vm, recovery=reply.recovery, changed=reply.changed)
 
-    under_way = {name: session.about(name) for name in names}
+    under_way = {name: session.for_vm(name) for name in names}
     if len(under_way) == 1 and not all_:
         session.vm = names[0]
-        with telling(session, f"failing over {names[0]}", names[0]):
-            reply = await one(names[0])
-        session.result(reply, _line(reply, dry_run=dry_run))
+        with vm_spinner(session, f"failing over {names[0]}", names[0]):
+            reply = await recover_vm(names[0])
+        session.show_result(reply, _format_result(reply, dry_run=dry_run))
         return
-    done, failed = await side_by_side(under_way, one)
-    session.result(
-        list(done.values()), *(_line(result, dry_run=dry_run) for result in done.values())
+    done, failed = await run_concurrently(under_way, recover_vm)
+    session.show_result(
+        list(done.values()), *(_format_result(result, dry_run=dry_run) for result in done.values())
     )
-    raise_for(failed, names)
+    raise_if_any_failed(failed, names)
 
 
-async def _vms_of(session: Session, node: str) -> list[str]:
+async def _list_vm_names(session: Session, node: str) -> list[str]:
     """Return the names of a node's VMs, or raise NOT_FOUND if the node does not exist."""
     vms = await session.client.list_vms(node=node)
     if not vms and node not in {known.name for known in (await session.client.nodes()).nodes}:
@@ -144,13 +144,13 @@ async def _vms_of(session: Session, node: str) -> list[str]:
     return [vm.spec.name for vm in vms if vm.status.state is not VmState.DELETING]
 
 
-def _line(reply: RecoverVmReply, *, dry_run: bool) -> str:
+def _format_result(reply: RecoverVmReply, *, dry_run: bool) -> str:
     vm, failover = reply.vm, reply.recovery
     assert vm is not None, "every reply has it"
     if failover is None:
         return f"{vm.spec.name} is on {vm.node}: nothing to do"
     age = roughly(max(failover.at_ms - failover.copy_at_ms, 0) / 1000)
-    copy = f"its replica of {moment(failover.copy_at_ms)}"
+    copy = f"its replica of {format_time(failover.copy_at_ms)}"
     if not reply.changed:
         return (
             f"{failover.name} has already failed over to {failover.target}, from {copy}: "
@@ -177,7 +177,7 @@ async def list_(
         str,
         typer.Option("--node", metavar="NODE", help="Filter by node.", autocompletion=node_names),
     ] = "",
-    tenant: OfTenant = "",
+    tenant: TenantFilter = "",
 ) -> None:
     """List old disks and their files.
 
@@ -189,24 +189,24 @@ async def list_(
     session.show(list(found), lambda: quiet if session.settings.quiet else _table(found))
 
 
-def _table(found: Sequence[OldDisk]) -> str:
+def _table(disks: Sequence[OldDisk]) -> str:
     rows = (
         (
             disk.id,
             disk.name,
             disk.node,
             disk.state.value + (" (split brain)" if disk.split_brain_at_ms else ""),
-            moment(disk.at_ms),
+            format_time(disk.at_ms),
             format_bytes(disk.size_bytes) if disk.paths else "",
             " ".join(disk.paths),
         )
-        for disk in found
+        for disk in disks
     )
     headers = ("ID", "VM", "NODE", "STATE", "RECOVERED", "SIZE", "FILES")
-    return owned(headers, rows, (disk.tenant for disk in found))
+    return tenant_table(headers, rows, (disk.tenant for disk in disks))
 
 
-@command("vm old-disk delete", asks="Permanently delete old disk {ids}")
+@command("vm old-disk delete", prompt="Permanently delete old disk {ids}")
 async def delete(
     session: Session,
     ids: Annotated[
@@ -227,7 +227,7 @@ async def delete(
     if missing := await missing_names(ids, known_ids):
         raise BlixardError(Code.NOT_FOUND, f"there is no old disk {', '.join(missing)}", field="id")
     left = {key: await session.client.delete_old_disk(key) for key in dict.fromkeys(ids)}
-    session.result(
+    session.show_result(
         [{"id": key, "deleted": disk is None} for key, disk in left.items()],
         *(
             f"old disk {key} is deleted"

@@ -7,17 +7,17 @@ from collections.abc import Iterator, Sequence
 from blixard.model.cluster import CLOCKS_DIFFER_MS, Member, MemberClock
 from blixard.model.durations import roughly
 
-SET_RIGHT = "timedatectl set-ntp true, or chronyc makestep"
+SYNC_CLOCK_HINT = "timedatectl set-ntp true, or chronyc makestep"
 
 
-def offset(clock: MemberClock | None) -> str:
+def format_skew(clock: MemberClock | None) -> str:
     """Format a clock's skew, as in ``+6 h``. Return '' if it is unknown."""
     if clock is None:
         return ""
     return f"{'-' if clock.ahead_ms < 0 else '+'}{roughly(abs(clock.ahead_ms) / 1000)}"
 
 
-def clock_troubles(members: Sequence[Member]) -> Iterator[tuple[str, str]]:
+def clock_problems(members: Sequence[Member]) -> Iterator[tuple[str, str]]:
     """Yield a (problem, remedy) pair for each problem with the members' clocks."""
     known = [(member.clock.ahead_ms, member) for member in members if member.clock is not None]
     for ahead_ms, member in known:
@@ -26,7 +26,7 @@ def clock_troubles(members: Sequence[Member]) -> Iterator[tuple[str, str]]:
             where = "ahead of" if ahead_ms > 0 else "behind"
             yield (
                 f"the clock of {member.name} is {far} {where} the clocks of most voters",
-                f"on {member.name}: {SET_RIGHT}",
+                f"on {member.name}: {SYNC_CLOCK_HINT}",
             )
     in_sync = [
         (ahead_ms, member.name)
@@ -40,5 +40,5 @@ def clock_troubles(members: Sequence[Member]) -> Iterator[tuple[str, str]]:
                 f"the clock of {ahead} is {roughly((most - least) / 1000)} ahead of the clock "
                 f"of {behind}, and no majority of voters agrees with either"
             ),
-            f"compare both with a reliable clock, then run on the wrong node: {SET_RIGHT}",
+            f"compare both with a reliable clock, then run on the wrong node: {SYNC_CLOCK_HINT}",
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from blixard.cli.base.progress import bar_of
+from blixard.cli.base.progress import format_bar
 from blixard.cli.base.tables import table
 from blixard.model.durations import roughly
 from blixard.model.operation import (
@@ -18,7 +18,7 @@ from blixard.model.operation import (
 )
 from blixard.model.sizes import format_bytes
 
-_WAYS = {
+_METHOD_TEXTS = {
     PlannedWay.LIVE: "live",
     PlannedWay.OFFLINE: "offline",
     PlannedWay.RESTART: "offline, with restart",
@@ -26,8 +26,8 @@ _WAYS = {
     PlannedWay.START: "start",
     PlannedWay.LEAVE: "stays",
 }
-_MOVES = frozenset({PlannedWay.LIVE, PlannedWay.OFFLINE, PlannedWay.RESTART})
-_OVER = frozenset({StepState.DONE, StepState.FAILED})
+_MIGRATION_METHODS = frozenset({PlannedWay.LIVE, PlannedWay.OFFLINE, PlannedWay.RESTART})
+_FINISHED_STATES = frozenset({StepState.DONE, StepState.FAILED})
 
 
 def title(operation: Operation) -> str:
@@ -40,9 +40,9 @@ def title(operation: Operation) -> str:
     }[operation.kind]
 
 
-def done_of(operation: Operation) -> str:
+def format_done_count(operation: Operation) -> str:
     """Format how many of an operation's VMs are finished."""
-    over = sum(step.state in _OVER for step in operation.steps)
+    over = sum(step.state in _FINISHED_STATES for step in operation.steps)
     return f"{over} of {len(operation.steps)} VMs"
 
 
@@ -53,7 +53,7 @@ def steps_table(operation: Operation) -> str:
         (
             (
                 step.name,
-                _WAYS[step.way],
+                _METHOD_TEXTS[step.way],
                 step.target,
                 format_bytes(step.bytes) if step.bytes else "",
                 *((step.state.value,) if operation.id else ()),
@@ -66,58 +66,58 @@ def steps_table(operation: Operation) -> str:
 
 def plan_text(operation: Operation) -> str:
     """Format the result of a dry run."""
-    ways = Counter(step.way in _MOVES for step in operation.steps)
+    ways = Counter(step.way in _MIGRATION_METHODS for step in operation.steps)
     size = (
         f", {format_bytes(operation.progress.bytes_total)}"
         if operation.progress.bytes_total
         else ""
     )
     time = f", about {roughly(operation.seconds_left)}" if operation.seconds_left else ""
-    stay = f"; {_vms(ways[False])} would not" if ways[False] else ""
+    stay = f"; {_format_vm_count(ways[False])} would not" if ways[False] else ""
     return (
-        f"{title(operation)}: {_vms(ways[True])} would migrate{size}{time}{stay}\n"
+        f"{title(operation)}: {_format_vm_count(ways[True])} would migrate{size}{time}{stay}\n"
         f"{steps_table(operation)}"
     )
 
 
-def picture(operation: Operation) -> str:
+def format_progress(operation: Operation) -> str:
     """Format an overall progress bar, and a line for each running step."""
     progress = operation.progress
     percent = min(100, 100 * progress.bytes_done // max(1, progress.bytes_total))
     rate = progress.bytes_per_second
     parts = (
-        done_of(operation),
+        format_done_count(operation),
         f"{format_bytes(rate)}/s" if rate else "",
         f"{roughly(operation.seconds_left)} left" if operation.seconds_left else "",
     )
     status = ", ".join(filter(None, parts))
     running = [step for step in operation.steps if step.state is StepState.RUNNING]
-    lines = [f"  {step.name} → {step.target or _WAYS[step.way]}" for step in running]
+    lines = [f"  {step.name} → {step.target or _METHOD_TEXTS[step.way]}" for step in running]
     if not running and operation.message:
         lines = [f"  {operation.message}"]
-    return "\n".join([f"{title(operation)}  {bar_of(percent)} {percent:3} %  {status}", *lines])
+    return "\n".join([f"{title(operation)}  {format_bar(percent)} {percent:3} %  {status}", *lines])
 
 
-class Told:
+class StepReporter:
     """Tracks which finished steps of an operation have already been reported."""
 
     def __init__(self) -> None:
-        self._over: set[tuple[str, StepState]] = set()
+        self._reported: set[tuple[str, StepState]] = set()
 
-    def lines(self, operation: Operation) -> Iterator[str]:
+    def new_lines(self, operation: Operation) -> Iterator[str]:
         """Yield a line for each step that has finished since the last call."""
         for step in operation.steps:
             key = step.name, step.state
-            if step.state in _OVER and key not in self._over:
-                self._over.add(key)
-                yield _line(operation, step)
+            if step.state in _FINISHED_STATES and key not in self._reported:
+                self._reported.add(key)
+                yield _format_step(operation, step)
 
 
-def _line(operation: Operation, step: OperationStep) -> str:
+def _format_step(operation: Operation, step: OperationStep) -> str:
     why = f": {step.reason}" if step.reason else ""
     if step.state is StepState.FAILED:
         return f"{step.name} was not migrated{why}"
-    if step.way in _MOVES and step.target:
+    if step.way in _MIGRATION_METHODS and step.target:
         return f"{step.name} is on {step.target}"
     if step.way is PlannedWay.SHUT_DOWN:
         return f"{step.name} is shut down until {operation.source} is uncordoned{why}"
@@ -126,7 +126,7 @@ def _line(operation: Operation, step: OperationStep) -> str:
     return f"{step.name} is done{why}"
 
 
-def outcome(operation: Operation) -> str:
+def format_outcome(operation: Operation) -> str:
     """Format an operation's result as one line."""
     why = f": {operation.message}" if operation.message else ""
     if operation.state is OperationState.COMPLETED:
@@ -140,7 +140,7 @@ def outcome(operation: Operation) -> str:
     )
 
 
-def goes_on(operation: Operation) -> str:
+def format_still_running(operation: Operation) -> str:
     """Format the message that an operation is still running, with how to follow or cancel it."""
     ends = "cancels it"
     if operation.kind is OperationKind.DRAIN_NODE:
@@ -152,5 +152,5 @@ def goes_on(operation: Operation) -> str:
     )
 
 
-def _vms(count: int) -> str:
+def _format_vm_count(count: int) -> str:
     return "1 VM" if count == 1 else f"{count} VMs"

@@ -6,67 +6,67 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import aclosing, contextmanager
 
-from blixard.cli.base.progress import Draw, drawing
+from blixard.cli.base.progress import DrawCallback, live_display
 from blixard.cli.base.session import Session
-from blixard.cli.views.operations import goes_on, outcome, picture
+from blixard.cli.views.operations import format_still_running, format_outcome, format_progress
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import ENDED, Operation, OperationState
 
-Told = Callable[[Operation], None]
+UpdateCallback = Callable[[Operation], None]
 
 
-class Watch:
-    """Follows several operations together. `seen` maps each ID to the operation's last state."""
+class OperationWatcher:
+    """Follows several operations together. `latest` maps each ID to the operation's last state."""
 
-    def __init__(self, session: Session, patience: int | None, told: Told, draw: Draw) -> None:
+    def __init__(self, session: Session, timeout: int | None, on_update: UpdateCallback, draw: DrawCallback) -> None:
         self._session = session
-        self._patience = patience
-        self._told = told
+        self._timeout = timeout
+        self._on_update = on_update
         self._draw = draw
-        self.seen: dict[str, Operation] = {}
+        self.latest: dict[str, Operation] = {}
 
-    async def end(self, operation: Operation) -> Operation:
+    async def wait_completed(self, operation: Operation) -> Operation:
         """Wait until an operation completes, and return it.
 
         :raises BlixardError: if the operation fails, is cancelled, or does not end in time.
         """
-        self._hear(operation)
+        self._record_update(operation)
         try:
-            async with asyncio.timeout(self._patience):
+            async with asyncio.timeout(self._timeout):
                 async with aclosing(self._session.client.follow_operation(operation.id)) as steps:
                     async for step in steps:
-                        self._hear(step)
+                        self._record_update(step)
         except TimeoutError as error:
             raise BlixardError(
-                Code.DEADLINE_EXCEEDED, f"timed out after {self._patience} s; {goes_on(operation)}"
+                Code.DEADLINE_EXCEEDED, f"timed out after {self._timeout} s; {format_still_running(operation)}"
             ) from error
-        operation = self.seen[operation.id]
+        operation = self.latest[operation.id]
         if operation.state is not OperationState.COMPLETED:
-            raise BlixardError(Code.FAILED_PRECONDITION, outcome(operation))
+            raise BlixardError(Code.FAILED_PRECONDITION, format_outcome(operation))
         return operation
 
-    def _hear(self, operation: Operation) -> None:
-        self.seen[operation.id] = operation
-        self._draw(lambda: picture(self.seen.values()))
-        self._told(operation)
+    def _record_update(self, operation: Operation) -> None:
+        self.latest[operation.id] = operation
+        self._draw(lambda: format_progress(self.latest.values()))
+        self._on_update(operation)
 
 
 @contextmanager
-def watching(
-    session: Session, patience: int | None, told: Told = lambda operation: None
-) -> Iterator[Watch]:
+def watch_operations(
+    session: Session, timeout: int | None, on_update: UpdateCallback = lambda operation: None
+) -> Iterator[OperationWatcher]:
     """Provide a Watch that draws a progress bar per operation. Ctrl-C only stops the watching.
 
-    :param patience: the timeout in seconds; None waits until the operations end.
-    :param told: called with each update of an operation.
+    :param timeout: the timeout in seconds; None waits until the operations end.
+    :param on_update: called with each update of an operation.
     """
-    watch: Watch | None = None
+    watch: OperationWatcher | None = None
     try:
-        with drawing(quiet=session.settings.quiet) as draw:
-            watch = Watch(session, patience, told, draw)
+        with live_display(quiet=session.settings.quiet) as draw:
+            watch = OperationWatcher(session, timeout, on_update, draw)
             yield watch
     except asyncio.CancelledError:
-        for operation in watch.seen.values() if watch else ():
+        for operation in watch.latest.values() if watch else ():
             if operation.state not in ENDED:
-                session.note(goes_on(operation))
+                session.print_note(format_still_running(operation))
         raise

@@ -12,7 +12,7 @@ from blixard.cli.base.vm_fields import field_help
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.vm import VmSpec
 
-_PLAIN = VmSpec()
+_DEFAULT_SPEC = VmSpec()
 
 
 def _option(flags: str, field: str) -> Any:
@@ -34,16 +34,16 @@ Drivers = Annotated[
 ]
 
 
-def against_preset(spec: VmSpec, mask: tuple[str, ...]) -> tuple[str, ...]:
+def explicit_default_fields(spec: VmSpec, mask: tuple[str, ...]) -> tuple[str, ...]:
     """Return the given fields that equal the defaults, which an OS preset would override."""
     if spec.os is GuestOs.OTHER and not spec.secure_boot:
         return ()
-    return tuple(name for name in mask if getattr(spec, name) == getattr(_PLAIN, name))
+    return tuple(name for name in mask if getattr(spec, name) == getattr(_DEFAULT_SPEC, name))
 
 
 def details(spec: VmSpec) -> Iterator[tuple[str, str]]:
     """Yield the hardware settings that differ from the defaults."""
     for name in ("os", "disk_bus", "nic_model", "clock", "tpm", "secure_boot", "hyperv", "drivers"):
         value = getattr(spec, name)
-        if value != getattr(_PLAIN, name):
+        if value != getattr(_DEFAULT_SPEC, name):
             yield name.replace("_", " "), "yes" if value is True else str(value)

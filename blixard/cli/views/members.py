@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from blixard.cli.base.tables import pairs, table
-from blixard.cli.views.clocks import clock_troubles, offset
-from blixard.cli.views.records import moment
+from blixard.cli.views.clocks import clock_problems, format_skew
+from blixard.cli.views.records import format_time
 from blixard.model.cluster import Enrolment, Member, MemberState
 from blixard.model.member import MemberRole
 from blixard.model.requests import ListMembersReply
 
 
-def members_details(seen: ListMembersReply) -> str:
+def members_details(reply: ListMembersReply) -> str:
     """Format the leader, the cluster's fault tolerance, and a table of the members."""
-    voters = [member for member in seen.members if member.votes]
+    voters = [member for member in reply.members if member.votes]
     needed = len(voters) // 2 + 1
     head = pairs(
         (
-            ("leader", seen.leader or _nobody(seen.members, voters, needed)),
-            ("voters", f"{len(voters)}; {_spare(voters, needed)}" if seen.leader else ""),
-            ("feature level", str(seen.level)),
+            ("leader", reply.leader or _explain_no_leader(reply.members, voters, needed)),
+            ("voters", f"{len(voters)}; {_format_fault_tolerance(voters, needed)}" if reply.leader else ""),
+            ("feature level", str(reply.level)),
         )
     )
     headers = ("NAME", "ROLE", "STATE", "BEHIND", "CLOCK", "ADDRESS", "VERSION", "JOINED")
@@ -29,22 +29,22 @@ def members_details(seen: ListMembersReply) -> str:
         (
             (
                 member.name,
-                _role(member),
+                _format_role(member),
                 member.state.value.replace("_", " "),
                 str(member.missing_entries or ""),
-                offset(member.clock),
+                format_skew(member.clock),
                 member.address,
                 member.version,
-                moment(member.joined_at_ms),
+                format_time(member.joined_at_ms),
             )
-            for member in seen.members
+            for member in reply.members
         ),
     )
-    notes = "".join(f"{what}  -> {remedy}\n" for what, remedy in clock_troubles(seen.members))
+    notes = "".join(f"{what}  -> {remedy}\n" for what, remedy in clock_problems(reply.members))
     return f"{head}\n{rows}" + (f"\n{notes}" if notes else "")
 
 
-def _nobody(members: Sequence[Member], voters: Sequence[Member], needed: int) -> str:
+def _explain_no_leader(members: Sequence[Member], voters: Sequence[Member], needed: int) -> str:
     """Explain why the responding member knows no leader. It sees only itself as ready."""
     silent = [member for member in members if member.state is MemberState.UNREACHABLE]
     if len(members) > 1 and len(silent) == len(members) - 1:
@@ -55,7 +55,7 @@ def _nobody(members: Sequence[Member], voters: Sequence[Member], needed: int) ->
     return f"none: no quorum until {needed} of {len(voters)} voters can reach each other"
 
 
-def _spare(voters: Sequence[Member], needed: int) -> str:
+def _format_fault_tolerance(voters: Sequence[Member], needed: int) -> str:
     answering = sum(member.state is not MemberState.UNREACHABLE for member in voters)
     spare = answering - needed
     return (
@@ -65,7 +65,7 @@ def _spare(voters: Sequence[Member], needed: int) -> str:
     )
 
 
-def _role(member: Member) -> str:
+def _format_role(member: Member) -> str:
     """Format a member's current role, and its desired role if that differs."""
     now = "agent" if member.role is MemberRole.AGENT else "learner"
     now = "voter" if member.votes else now
@@ -83,8 +83,8 @@ def enrolment_table(enrolments: Iterable[Enrolment], now_ms: int) -> str:
                 enrolment.role.value,
                 enrolment_state(enrolment, now_ms),
                 str(enrolment.uses_left),
-                moment(enrolment.created_at_ms),
-                moment(enrolment.expires_at_ms),
+                format_time(enrolment.created_at_ms),
+                format_time(enrolment.expires_at_ms),
             )
             for enrolment in enrolments
         ),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from blixard.cli.base.tables import pairs, table
-from blixard.cli.views.records import mapping, moment
+from blixard.cli.views.records import format_mapping, format_time
 from blixard.model.cluster import Node
 from blixard.model.placement import NodeState
 from blixard.model.sizes import format_bytes, format_mib
@@ -18,11 +18,11 @@ def node_table(nodes: Iterable[Node]) -> str:
         (
             (
                 node.name,
-                state(node),
+                format_state(node),
                 str(node.vms),
-                memory(node),
-                vcpus(node),
-                disk(node),
+                format_memory(node),
+                format_vcpus(node),
+                format_disk(node),
                 node.version,
                 node.reason,
             )
@@ -36,15 +36,15 @@ def node_details(node: Node) -> str:
     return pairs(
         (
             ("name", node.name),
-            ("state", state(node)),
+            ("state", format_state(node)),
             ("why", node.reason),
-            ("silent since", moment(node.silent_since_ms) if node.silent_since_ms else ""),
+            ("silent since", format_time(node.silent_since_ms) if node.silent_since_ms else ""),
             ("vms", str(node.vms)),
-            ("memory taken", memory(node)),
-            ("vcpus taken", vcpus(node)),
-            ("disk free", disk(node)),
+            ("memory taken", format_memory(node)),
+            ("vcpus taken", format_vcpus(node)),
+            ("disk free", format_disk(node)),
             ("host", f"{node.cpus} CPUs, {format_mib(node.memory_mib)}"),
-            ("labels", mapping(node.labels)),
+            ("labels", format_mapping(node.labels)),
             ("networks", ", ".join(node.networks)),
             ("address", node.address),
             ("accelerator", node.accelerator),
@@ -54,7 +54,7 @@ def node_details(node: Node) -> str:
     )
 
 
-def state(node: Node) -> str:
+def format_state(node: Node) -> str:
     """Format a node's state, and mark it if it is unreachable."""
     return f"{node.state.value}, silent" if node.silent_since_ms else node.state.value
 
@@ -67,17 +67,17 @@ def state_line(node: Node) -> str:
     return f"{node.name} is cordoned: it accepts no new VMs and starts none{empty}"
 
 
-def memory(node: Node) -> str:
+def format_memory(node: Node) -> str:
     """Format a node's allocated memory and its limit."""
     return f"{format_mib(node.load.memory_mib)} of {format_mib(node.load.most_memory_mib)}"
 
 
-def vcpus(node: Node) -> str:
+def format_vcpus(node: Node) -> str:
     """Format a node's allocated vCPUs and its limit."""
     return f"{node.load.vcpus} of {node.load.most_vcpus}"
 
 
-def disk(node: Node) -> str:
+def format_disk(node: Node) -> str:
     """Format a node's free and total disk space. Return '' if the node has not reported them."""
     if not node.load.disk_mib:
         return ""

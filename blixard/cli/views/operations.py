@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from blixard.cli.base.progress import bar_of
-from blixard.cli.base.tables import owned, pairs
+from blixard.cli.base.progress import format_bar
+from blixard.cli.base.tables import tenant_table, pairs
 from blixard.cli.views import drain as plan_views
-from blixard.cli.views.records import moment
+from blixard.cli.views.records import format_time
 from blixard.model.durations import roughly
 from blixard.model.operation import ENDED, MigrationWay, Operation, OperationKind, OperationState
 from blixard.model.sizes import format_bytes
 
-_WAYS = {
+_METHOD_TEXTS = {
     MigrationWay.LIVE: "live",
     MigrationWay.OFFLINE: "offline",
     MigrationWay.RESTART: "offline, with restart",
@@ -22,18 +22,18 @@ _WAYS = {
 def operation_table(operations: Sequence[Operation]) -> str:
     """Format operations as a table."""
     headers = ("ID", "VM", "FROM", "TO", "STATE", "COPIED", "LEFT", "BEGUN", "MESSAGE")
-    return owned(
+    return tenant_table(
         headers,
         (
             (
                 operation.id,
-                f"{plan_views.done_of(operation)}" if is_plan(operation) else operation.name,
+                f"{plan_views.format_done_count(operation)}" if is_multi_vm(operation) else operation.name,
                 operation.source,
                 operation.target,
-                state(operation),
-                "" if operation.state in ENDED else amount(operation),
+                format_state(operation),
+                "" if operation.state in ENDED else format_bytes_copied(operation),
                 roughly(operation.seconds_left) if operation.seconds_left else "",
-                moment(operation.created_at_ms),
+                format_time(operation.created_at_ms),
                 operation.message,
             )
             for operation in operations
@@ -42,7 +42,7 @@ def operation_table(operations: Sequence[Operation]) -> str:
     )
 
 
-def is_plan(operation: Operation) -> bool:
+def is_multi_vm(operation: Operation) -> bool:
     """Return whether the operation covers several VMs."""
     return operation.kind is not OperationKind.MIGRATE_VM
 
@@ -54,30 +54,30 @@ def operation_details(operation: Operation) -> str:
     shown = pairs(
         (
             ("id", operation.id),
-            ("what", plan_views.title(operation) if is_plan(operation) else ""),
+            ("what", plan_views.title(operation) if is_multi_vm(operation) else ""),
             ("vm", operation.name),
             ("tenant", operation.tenant),
             ("from", operation.source),
             ("to", operation.target),
-            ("how", "" if is_plan(operation) else _WAYS[operation.way]),
+            ("how", "" if is_multi_vm(operation) else _METHOD_TEXTS[operation.way]),
             ("part of", operation.part_of),
-            ("state", state(operation)),
+            ("state", format_state(operation)),
             ("waits for", operation.waits_for),
             ("message", operation.message),
             *(("note", note) for note in operation.notes),
-            ("copied", amount(operation)),
-            ("rate", rate(operation)),
+            ("copied", format_bytes_copied(operation)),
+            ("rate", format_rate(operation)),
             ("time left", roughly(operation.seconds_left) if operation.seconds_left else ""),
             ("downtime" if over else "expected downtime", downtime),
             ("requested by", operation.principal),
-            ("begun", moment(operation.created_at_ms)),
-            ("ended" if over else "in this state since", moment(operation.since_ms)),
+            ("begun", format_time(operation.created_at_ms)),
+            ("ended" if over else "in this state since", format_time(operation.since_ms)),
         )
     )
-    return f"{shown}\n{plan_views.steps_table(operation)}" if is_plan(operation) else shown
+    return f"{shown}\n{plan_views.steps_table(operation)}" if is_multi_vm(operation) else shown
 
 
-def state(operation: Operation) -> str:
+def format_state(operation: Operation) -> str:
     """Format an operation's state, and whether it is being cancelled."""
     return (
         f"{operation.state.value}, to be cancelled"
@@ -86,65 +86,65 @@ def state(operation: Operation) -> str:
     )
 
 
-def amount(operation: Operation) -> str:
+def format_bytes_copied(operation: Operation) -> str:
     """Format the bytes copied and the total."""
     done, total = operation.progress.bytes_done, operation.progress.bytes_total
     return f"{format_bytes(done)} of {format_bytes(total)}" if total else ""
 
 
-def rate(operation: Operation) -> str:
+def format_rate(operation: Operation) -> str:
     """Format the transfer rate of an operation that is still running."""
     speed = operation.progress.bytes_per_second
     return f"{format_bytes(speed)}/s" if speed and operation.state not in ENDED else ""
 
 
-def picture(operations: Iterable[Operation]) -> str:
+def format_progress(operations: Iterable[Operation]) -> str:
     """Format a progress bar for each operation."""
-    return "\n".join(map(_line, operations))
+    return "\n".join(map(_progress_line, operations))
 
 
-def _line(operation: Operation) -> str:
-    if is_plan(operation):
-        return plan_views.picture(operation)
+def _progress_line(operation: Operation) -> str:
+    if is_multi_vm(operation):
+        return plan_views.format_progress(operation)
     progress = operation.progress
     percent = min(100, 100 * progress.bytes_done // max(1, progress.bytes_total))
     parts = [
-        amount(operation),
-        rate(operation),
+        format_bytes_copied(operation),
+        format_rate(operation),
         f"{roughly(operation.seconds_left)} left" if operation.seconds_left else "",
     ]
     step = (
-        state(operation)
+        format_state(operation)
         if operation.cancelling and not operation.waits_for
         else operation.message or operation.state.value
     )
     status = ", ".join(filter(None, (step, *parts)))
-    return f"{operation.name} → {operation.target}  {bar_of(percent)} {percent:3} %  {status}"
+    return f"{operation.name} → {operation.target}  {format_bar(percent)} {percent:3} %  {status}"
 
 
 def step_line(operation: Operation) -> str:
     """Format an operation's state as a log line."""
     why = f" ({operation.message})" if operation.message else ""
-    if is_plan(operation):
-        return f"{plan_views.title(operation)}: {state(operation)}{why}"
+    if is_multi_vm(operation):
+        return f"{plan_views.title(operation)}: {format_state(operation)}{why}"
     return (
-        f"{operation.name} from {operation.source} to {operation.target}: {state(operation)}{why}"
+        f"{operation.name} from {operation.source} to {operation.target}: {format_state(operation)}{why}"
     )
 
 
-def plan_lines(operation: Operation) -> list[str]:
+def dry_run_lines(operation: Operation) -> list[str]:
     """Format the result of a migration's dry run."""
     total, seconds = operation.progress.bytes_total, operation.seconds_left
     size = f": {format_bytes(total)}" if total else ""
     time = f", about {roughly(seconds)}" if seconds else ""
     head = (
         f"{operation.name} would migrate from {operation.source} to {operation.target}, "
-        f"{_WAYS[operation.way]}{size}{time}"
+        f"{_METHOD_TEXTS[operation.way]}{size}{time}"
     )
     return [head, *(f"  {note}" for note in operation.notes)]
 
 
-def begun_line(operation: Operation) -> str:
+def started_line(operation: Operation) -> str:
     """Format the message that a migration has started, with the command to follow it."""
     return (
         f"{operation.name} is migrating from {operation.source} to {operation.target}: "
@@ -152,10 +152,10 @@ def begun_line(operation: Operation) -> str:
     )
 
 
-def goes_on(operation: Operation) -> str:
+def format_still_running(operation: Operation) -> str:
     """Format the message that an operation is still running, with how to follow or cancel it."""
-    if is_plan(operation):
-        return plan_views.goes_on(operation)
+    if is_multi_vm(operation):
+        return plan_views.format_still_running(operation)
     return (
         f"{operation.name} is still migrating to {operation.target}: blixard operation "
         f"follow {operation.id} shows the progress, blixard operation cancel "
@@ -163,10 +163,10 @@ def goes_on(operation: Operation) -> str:
     )
 
 
-def outcome(operation: Operation) -> str:
+def format_outcome(operation: Operation) -> str:
     """Format an operation's result as one line."""
-    if is_plan(operation):
-        return plan_views.outcome(operation)
+    if is_multi_vm(operation):
+        return plan_views.format_outcome(operation)
     if operation.state is not OperationState.COMPLETED:
         ended = "failed" if operation.state is OperationState.FAILED else "was cancelled"
         why = f": {operation.message}" if operation.message else ""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
-from blixard.cli.base.tables import owned, pairs, table
+from blixard.cli.base.tables import tenant_table, pairs, table
 from blixard.cli.views import hardware
-from blixard.cli.views import replication as protection
-from blixard.cli.views.clocks import offset
+from blixard.cli.views import replication as replication_views
+from blixard.cli.views.clocks import format_skew
 from blixard.model.cluster import Member, MemberState, Node, Token
 from blixard.model.image import Image
 from blixard.model.placement import GROUPS, NodeState, PlacementSpec
@@ -21,7 +21,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
     """Format VMs as a table."""
     headers = ("NAME", "STATE", "NODE", "VCPUS", "MEMORY", "IMAGE", "ADDRESS")
     protected = any(vm.status.protection for vm in vms)
-    return owned(
+    return tenant_table(
         (*headers, "COPY") if protected else headers,
         (
             (
@@ -32,7 +32,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
                 format_mib(vm.spec.memory_mib),
                 vm.image or vm.spec.image,
                 next(iter(vm.status.addresses), ""),
-                *([protection.brief(vm)] if protected else []),
+                *([replication_views.format_summary(vm)] if protected else []),
             )
             for vm in vms
         ),
@@ -40,24 +40,24 @@ def vm_table(vms: Sequence[Vm]) -> str:
     )
 
 
-def vm_details(vm: Vm, *, made: bool = True) -> str:
-    """Format all details of a VM. If `made` is false, the VM is the result of a dry run."""
+def vm_details(vm: Vm, *, exists: bool = True) -> str:
+    """Format all details of a VM. If `exists` is false, the VM is the result of a dry run."""
     spec, status = vm.spec, vm.status
     return pairs(
         (
             ("name", spec.name),
             ("tenant", vm.tenant),
             ("description", spec.description),
-            ("state", status.state.value if made else ""),
+            ("state", status.state.value if exists else ""),
             ("message", status.message),
             ("disk damage", status.disk_damage),
             ("asked for", vm.power.value),
             ("node", vm.node),
             ("home", vm.home),
-            ("vcpus", _of_at_most(str(spec.vcpus), str(spec.max_vcpus or ""))),
-            ("memory", _memory(vm)),
+            ("vcpus", _with_maximum(str(spec.vcpus), str(spec.max_vcpus or ""))),
+            ("memory", _format_memory(vm)),
             ("disk", format_mib(spec.disk_mib) if spec.disk_mib else ""),
-            ("volumes", ", ".join(map(volume, spec.disks))),
+            ("volumes", ", ".join(map(format_volume, spec.disks))),
             ("cdrom", spec.cdrom),
             ("image", vm.image or spec.image),
             ("image sha256", vm.image_sha256),
@@ -65,34 +65,34 @@ def vm_details(vm: Vm, *, made: bool = True) -> str:
             ("platform", str(vm.platform or "")),
             ("addresses", ", ".join(status.addresses)),
             ("guest agent", "connected" if status.agent_connected else ""),
-            ("interfaces", ", ".join(map(interface, spec.nics))),
-            ("forwards", ", ".join(_forwards(spec))),
+            ("interfaces", ", ".join(map(format_interface, spec.nics))),
+            ("forwards", ", ".join(_format_forwards(spec))),
             ("hostname", spec.hostname),
             ("firmware", spec.firmware.value if spec.firmware is not Firmware.BIOS else ""),
             ("graphics", spec.graphics.value if spec.graphics is not Graphics.NONE else ""),
             *hardware.details(spec),
-            ("autostart", _autostart(spec)),
-            *((name.replace("_", " "), value) for name, value in _placement(spec.placement)),
-            *protection.details(vm),
-            ("labels", mapping(spec.labels)),
+            ("autostart", _format_autostart(spec)),
+            *((name.replace("_", " "), value) for name, value in _placement_rows(spec.placement)),
+            *replication_views.details(vm),
+            ("labels", format_mapping(spec.labels)),
             ("user data", f"hmac-sha256 {vm.user_data_sha256}" if vm.user_data_sha256 else ""),
             ("reboot needed", "yes" if status.reboot_required else ""),
             ("snapshots", ", ".join(snapshot.name for snapshot in vm.snapshots)),
             ("reverting to", vm.reverting_to),
             ("uuid", vm.uuid),
-            ("created", moment(vm.created_at_ms) if made else ""),
+            ("created", format_time(vm.created_at_ms) if exists else ""),
         )
     )
 
 
-def _placement(placement: PlacementSpec) -> Iterator[tuple[str, str]]:
+def _placement_rows(placement: PlacementSpec) -> Iterator[tuple[str, str]]:
     """Yield a VM's placement constraints."""
     for name in GROUPS:
         yield name, ", ".join(getattr(placement, name))
-    yield "node_labels", mapping(placement.node_labels)
+    yield "node_labels", format_mapping(placement.node_labels)
 
 
-def _autostart(spec: VmSpec) -> str:
+def _format_autostart(spec: VmSpec) -> str:
     """Format a VM's autostart settings. Return '' if they are the defaults."""
     order = f"order {spec.autostart_order}" if spec.autostart_order else ""
     delay = spec.autostart_delay_seconds
@@ -103,18 +103,18 @@ def _autostart(spec: VmSpec) -> str:
     return f"{spec.autostart.value} ({details})" if details else spec.autostart.value
 
 
-def _memory(vm: Vm) -> str:
+def _format_memory(vm: Vm) -> str:
     spec, has = vm.spec, vm.status.memory_mib
     most = format_mib(spec.max_memory_mib) if spec.max_memory_mib else ""
-    shown = _of_at_most(format_mib(spec.memory_mib), most)
+    shown = _with_maximum(format_mib(spec.memory_mib), most)
     return shown if has in {0, spec.memory_mib} else f"{shown}; the guest has {format_mib(has)}"
 
 
-def _of_at_most(value: str, most: str) -> str:
-    return f"{value} (at most {most})" if most else value
+def _with_maximum(value: str, maximum: str) -> str:
+    return f"{value} (at most {maximum})" if maximum else value
 
 
-def _forwards(spec: VmSpec) -> list[str]:
+def _format_forwards(spec: VmSpec) -> list[str]:
     return [
         f"{forward.listener} to {forward.guest_port}"
         for nic in spec.nics
@@ -122,12 +122,12 @@ def _forwards(spec: VmSpec) -> list[str]:
     ]
 
 
-def interface(nic: NicSpec) -> str:
+def format_interface(nic: NicSpec) -> str:
     """Format an interface: its network, its MAC, and its address if the cluster assigned one."""
     return " ".join(filter(None, (nic.network, nic.mac, nic.address or "")))
 
 
-def volume(disk: DiskSpec) -> str:
+def format_volume(disk: DiskSpec) -> str:
     """Format a VM's volume: its name, its size, and whether it is read-only."""
     size = f" {format_mib(disk.size_mib)}" if disk.size_mib else ""
     return f"{disk.volume}{size}{' read-only' if disk.read_only else ''}"
@@ -142,7 +142,7 @@ def vm_line(vm: Vm) -> str:
 def image_table(images: Sequence[Image]) -> str:
     """Format images as a table."""
     headers = ("NAME", "VERSION", "FORMAT", "SIZE", "DISK", "VMS", "SHA256", "STATE")
-    return owned(
+    return tenant_table(
         headers,
         (
             (
@@ -161,11 +161,11 @@ def image_table(images: Sequence[Image]) -> str:
     )
 
 
-def image_details(image: Image, due: Iterable[ImageTransfer] = ()) -> str:
+def image_details(image: Image, pending: Iterable[ImageTransfer] = ()) -> str:
     """Format all details of an image, including its pending transfers."""
     coming = [
         f"{transfer.node}: {transfer.phase.value} ({transfer.problem or transfer.reason})"
-        for transfer in due
+        for transfer in pending
     ]
     return pairs(
         (
@@ -174,10 +174,10 @@ def image_details(image: Image, due: Iterable[ImageTransfer] = ()) -> str:
             ("tenant", image.tenant),
             ("sha256", image.sha256),
             ("format", image.format.value),
-            *_source(image),
+            *_source_rows(image),
             ("size", format_bytes(image.size_bytes)),
             ("disk", format_bytes(image.virtual_size_bytes)),
-            ("metadata", mapping(image.metadata)),
+            ("metadata", format_mapping(image.metadata)),
             ("holders", ", ".join(image.holders)),
             ("copies", str(image.placing.replicas or "")),
             ("pinned on", ", ".join(image.placing.pins)),
@@ -185,12 +185,12 @@ def image_details(image: Image, due: Iterable[ImageTransfer] = ()) -> str:
             ("damaged on", ", ".join(image.damaged_on) or "none"),
             *((("coming to", "; ".join(coming)),) if coming else ()),
             ("used by", f"{image.used_by} VM{'s' * (image.used_by != 1)}"),
-            ("created", moment(image.created_at_ms)),
+            ("created", format_time(image.created_at_ms)),
         )
     )
 
 
-def _source(image: Image) -> list[tuple[str, str]]:
+def _source_rows(image: Image) -> list[tuple[str, str]]:
     """Return the rows that describe an image's source file, if the image's hash does not."""
     if (source := image.source) is None:
         return []
@@ -209,8 +209,8 @@ def token_table(tokens: Iterable[Token], now_ms: int) -> str:
                 token.name,
                 token.role.value + (" (delegated)" if token.delegated else ""),
                 token_state(token, now_ms),
-                moment(token.created_at_ms),
-                moment(token.expires_at_ms) or "never",
+                format_time(token.created_at_ms),
+                format_time(token.expires_at_ms) or "never",
                 ", ".join(token.tenants) or "all",
             )
             for token in tokens
@@ -236,7 +236,7 @@ def cluster_details(
     rows = [
         ("cluster", status.cluster_id),
         ("node" if single else "leader", status.leader),
-        ("members", "" if single else ", ".join(map(member, members))),
+        ("members", "" if single else ", ".join(map(format_member, members))),
         ("version", status.version),
         ready,
         ("vms", f"{status.vms} ({status.vms_running} running)"),
@@ -244,7 +244,7 @@ def cluster_details(
         ("old disks", _old_disks(status)),
         ("split brains", f"{status.split_brains}: VMs ran twice" if status.split_brains else ""),
         ("damaged backups", _damaged_backups(status)),
-        ("not accepting VMs", ", ".join(_away(status.nodes))),
+        ("not accepting VMs", ", ".join(_unschedulable_nodes(status.nodes))),
     ]
     for node in status.nodes:
         name = "hypervisor" if single else f"hypervisor of {node.name}"
@@ -265,7 +265,7 @@ def _old_disks(status: GetClusterStatusReply) -> str:
     return f"{status.old_disks}{size}: blixard vm old-disk list"
 
 
-def _away(nodes: Iterable[Node]) -> Iterator[str]:
+def _unschedulable_nodes(nodes: Iterable[Node]) -> Iterator[str]:
     """Yield the nodes that accept no VMs, with the reason."""
     for node in nodes:
         if node.state is not NodeState.ACTIVE:
@@ -273,21 +273,21 @@ def _away(nodes: Iterable[Node]) -> Iterator[str]:
             yield f"{node.name} ({node.state.value}{why})"
 
 
-def member(value: Member) -> str:
+def format_member(value: Member) -> str:
     """Format a member's name, with its state or clock skew if there is a problem."""
     if value.clock is not None and value.clock.wrong:
-        return f"{value.name} (clock {offset(value.clock)})"
+        return f"{value.name} (clock {format_skew(value.clock)})"
     if value.state in {MemberState.READY, MemberState.UNKNOWN}:
         return value.name
     return f"{value.name} ({value.state.value.replace('_', ' ')})"
 
 
-def mapping(value: Mapping[str, str]) -> str:
+def format_mapping(value: Mapping[str, str]) -> str:
     """Format labels or metadata, sorted by key."""
     return ", ".join(f"{key}={value[key]}" for key in sorted(value))
 
 
-def moment(unix_ms: int) -> str:
+def format_time(unix_ms: int) -> str:
     """Format a time in UTC to the second. Return '' for 0."""
     if not unix_ms:
         return ""

@@ -15,7 +15,7 @@ from blixard.model.sizes import format_bytes
 from blixard.model.standby import COPIES_MAX, Protect, Standby
 from blixard.model.vm import Vm, VmSpec
 
-Copies = Annotated[
+ReplicaCount = Annotated[
     int | None,
     typer.Option(
         "--copies",
@@ -24,7 +24,7 @@ Copies = Annotated[
         f"to {COPIES_MAX}. 0 deletes the replicas. Default for a new VM: 0.",
     ),
 ]
-CopyEvery = Annotated[
+ReplicationInterval = Annotated[
     int | None,
     typer.Option(
         "--copy-every",
@@ -42,21 +42,21 @@ QuiesceBackups = Annotated[
 ]
 
 
-def protect(copies: int | None, every: int | None, had: Protect | None = None) -> Protect | None:
+def replication_settings(replicas: int | None, interval: int | None, current: Protect | None = None) -> Protect | None:
     """Return the replication settings from the options, or None if no option is given.
 
-    Settings that are not given are taken from `had`.
+    Settings that are not given are taken from `current`.
     """
-    if copies is None and every is None:
+    if replicas is None and interval is None:
         return None
-    had = had or Protect()
+    current = current or Protect()
     return Protect(
-        copies=(had.copies or 1) if copies is None else copies,
-        every_seconds=had.every_seconds if every is None else every,
+        copies=(current.copies or 1) if replicas is None else replicas,
+        every_seconds=current.every_seconds if interval is None else interval,
     )
 
 
-def brief(vm: Vm) -> str:
+def format_summary(vm: Vm) -> str:
     """Format a table cell with the replication lag and the nodes that have a complete replica."""
     if (seen := vm.status.protection) is None:
         return ""
@@ -64,7 +64,7 @@ def brief(vm: Vm) -> str:
     if not seen.taken_at_ms:
         return f"damaged on {damaged}" if damaged else "none yet"
     nodes = ",".join(replica.node for replica in seen.copies if replica.taken_at_ms)
-    usable = f"{_age(seen.age_seconds)} on {nodes}" + (" (late)" if seen.late else "")
+    usable = f"{_format_age(seen.age_seconds)} on {nodes}" + (" (late)" if seen.late else "")
     return f"{usable}, damaged on {damaged}" if damaged else usable
 
 
@@ -73,22 +73,22 @@ def details(vm: Vm) -> Iterator[tuple[str, str]]:
     wanted, seen = vm.spec.protect, vm.status.protection
     if wanted.copies:
         count = "1 replica" if wanted.copies == 1 else f"{wanted.copies} replicas"
-        yield "protect", f"{count}, every {_age(wanted.every_seconds)}"
+        yield "protect", f"{count}, every {_format_age(wanted.every_seconds)}"
     replicas, backups, usual = vm.spec.quiesce_replicas, vm.spec.quiesce_backups, VmSpec()
     if wanted.copies or (replicas, backups) != (usual.quiesce_replicas, usual.quiesce_backups):
         yield "quiesce", f"replicas: {replicas}, backups: {backups}"
     if seen is not None:
-        yield "copies", "; ".join(map(_copy, seen.copies))
+        yield "copies", "; ".join(map(_format_replica, seen.copies))
         yield "copies note", seen.message
 
 
-def _copy(replica: Standby) -> str:
+def _format_replica(replica: Standby) -> str:
     if replica.damaged:
         return f"{replica.node}: damaged"
     if not replica.taken_at_ms:
         return f"{replica.node}: not complete yet"
     age = (
-        f"{_age(replica.age_seconds)} old" if replica.age_seconds or replica.late else "up to date"
+        f"{_format_age(replica.age_seconds)} old" if replica.age_seconds or replica.late else "up to date"
     )
     return (
         f"{replica.node}: {age}{' (late)' if replica.late else ''}, "
@@ -96,5 +96,5 @@ def _copy(replica: Standby) -> str:
     )
 
 
-def _age(count: int) -> str:
-    return roughly(count) if count >= 2 else f"{count} s"
+def _format_age(age_seconds: int) -> str:
+    return roughly(age_seconds) if age_seconds >= 2 else f"{age_seconds} s"

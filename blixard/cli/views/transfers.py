@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
-from blixard.cli.base.progress import bar_of, drawing
+from blixard.cli.base.progress import format_bar, live_display
 from blixard.cli.base.tables import table
 from blixard.model.requests import ImageTransfer
 from blixard.model.sizes import format_bytes
 from blixard.model.transfer import TransferPhase
 
-Show = Callable[[Iterable[ImageTransfer]], None]
+TransfersCallback = Callable[[Iterable[ImageTransfer]], None]
 
 
 def transfer_table(transfers: Iterable[ImageTransfer]) -> str:
@@ -27,7 +27,7 @@ def transfer_table(transfers: Iterable[ImageTransfer]) -> str:
                 f"{percent(transfer)} % of {format_bytes(transfer.total_bytes)}",
                 f"{format_bytes(transfer.bytes_per_second)}/s" if transfer.bytes_per_second else "",
                 f"{transfer.eta_seconds} s" if transfer.eta_seconds else "",
-                givers(transfer),
+                format_sources(transfer),
                 transfer.problem or transfer.reason,
             )
             for transfer in transfers
@@ -40,7 +40,7 @@ def percent(transfer: ImageTransfer) -> int:
     return 100 * transfer.done_bytes // transfer.total_bytes if transfer.total_bytes else 0
 
 
-def givers(transfer: ImageTransfer) -> str:
+def format_sources(transfer: ImageTransfer) -> str:
     """Format how many bytes each source has contributed."""
     given = [
         f"{source.node} {format_bytes(source.bytes)}"
@@ -54,17 +54,17 @@ def givers(transfer: ImageTransfer) -> str:
 
 
 @contextmanager
-def moving(*, quiet: bool) -> Iterator[Show]:
+def live_transfers(*, quiet: bool) -> Iterator[TransfersCallback]:
     """Show live progress of transfers on standard error, if it is a terminal."""
-    with drawing(quiet=quiet) as draw:
-        yield lambda transfers: draw(lambda: picture(transfers))
+    with live_display(quiet=quiet) as draw:
+        yield lambda transfers: draw(lambda: format_progress(transfers))
 
 
-def picture(transfers: Iterable[ImageTransfer]) -> str:
+def format_progress(transfers: Iterable[ImageTransfer]) -> str:
     """Format a progress bar for each transfer, with a line below it for each source node."""
     lines = []
     for transfer in transfers:
-        bar = bar_of(percent(transfer))
+        bar = format_bar(percent(transfer))
         left = f", {transfer.eta_seconds} s left" if transfer.eta_seconds else ""
         rate = f" {format_bytes(transfer.bytes_per_second)}/s" if transfer.bytes_per_second else ""
         phase = "" if transfer.phase is TransferPhase.FETCHING else f" {transfer.phase.value}"

@@ -9,11 +9,11 @@ import typer
 
 from blixard.cli.base import vm_fields
 from blixard.cli.base.options import Tenant, command
-from blixard.cli.base.progress import transferring
+from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.base.values import mapping
-from blixard.cli.base.wait import Patience, Wait, settled
+from blixard.cli.base.wait import Timeout, Wait, wait_for_vm
 from blixard.cli.views import hardware
 from blixard.cli.views.records import vm_details, vm_line
 from blixard.model.errors import BlixardError, Code
@@ -74,7 +74,7 @@ async def adopt(
     dry_run: DryRun = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
     tenant: Tenant = "",
 ) -> None:
     """Create a VM from an unmanaged libvirt domain.
@@ -97,7 +97,7 @@ async def adopt(
     if not domain or not name:
         raise typer.BadParameter("give a DOMAIN and --name, or --list", param_hint="DOMAIN")
     session.vm = name
-    spec, mask = vm_fields.given_spec(
+    spec, mask = vm_fields.spec_from_options(
         name=name,
         vcpus=vcpus,
         memory_mib=memory,
@@ -114,7 +114,7 @@ async def adopt(
         (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
     )
     vm = None
-    with transferring(domain, quiet=session.settings.quiet) as report:
+    with transfer_bar(domain, quiet=session.settings.quiet) as report:
         items = session.client.adopt_vm(
             domain,
             spec,
@@ -131,18 +131,18 @@ async def adopt(
     if vm is None:
         raise BlixardError(Code.INTERNAL, "the daemon ended the adoption without returning a VM")
     if dry_run:
-        show_foreseen(session, vm)
+        show_dry_run(session, vm)
         return
-    vm = await settled(session, vm, goal, wait, patience)
-    session.result(vm, vm_line(vm))
+    vm = await wait_for_vm(session, vm, goal, wait, patience)
+    session.show_result(vm, vm_line(vm))
 
 
-def show_foreseen(session: Session, vm: Vm) -> None:
+def show_dry_run(session: Session, vm: Vm) -> None:
     """Print the VM that a dry run would create."""
-    session.show(vm, lambda: f"{vm.spec.name} would be created:\n{vm_details(vm, made=False)}")
+    session.show(vm, lambda: f"{vm.spec.name} would be created:\n{vm_details(vm, exists=False)}")
 
 
-@command("vm discard", asks="Permanently delete {domain} and its disk")
+@command("vm discard", prompt="Permanently delete {domain} and its disk")
 async def discard(
     session: Session,
     domain: Annotated[
@@ -161,7 +161,7 @@ async def discard(
         blixard vm discard web1
     """
     await session.client.discard_foreign_domain(domain)
-    session.say(f"{domain} is deleted")
+    session.print_status(f"{domain} is deleted")
 
 
 def _table(domains: tuple[ForeignDomain, ...]) -> str:

@@ -9,7 +9,7 @@ import typer
 from blixard.cli.base import vm_fields
 from blixard.cli.base.completion import vm_names
 from blixard.cli.base.options import command
-from blixard.cli.base.progress import waiting
+from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping, seconds
 from blixard.cli.base.wait import Wait
@@ -19,7 +19,7 @@ from blixard.cli.vm.query import Name
 from blixard.model.validate import vm_name
 from blixard.model.vm import Power, WaitCondition
 
-COPY_SECONDS = 3600
+CLONE_TIMEOUT_SECONDS = 3600
 """Default timeout for a clone. Copying a disk takes much longer than starting a VM."""
 
 Source = Annotated[
@@ -27,7 +27,7 @@ Source = Annotated[
 ]
 NewName = Annotated[str, typer.Argument(metavar="NEW", help="The new VM name.")]
 
-CopyPatience = Annotated[
+CloneTimeout = Annotated[
     int | None,
     typer.Option(
         "--timeout",
@@ -64,7 +64,7 @@ async def clone(
     tpm: hardware.Tpm = None,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the clone.")] = False,
     wait: Wait = True,
-    patience: CopyPatience = None,
+    patience: CloneTimeout = None,
 ) -> None:
     """Create a copy of a VM with a new identity.
 
@@ -76,8 +76,8 @@ async def clone(
         blixard vm clone web1 web2 --memory 4GiB --start
         blixard vm clone web1 web3 --snapshot before-upgrade --no-volumes
     """
-    session.vm, session.new = name, new
-    spec, mask = vm_fields.given_spec(
+    session.vm, session.new_name = name, new
+    spec, mask = vm_fields.spec_from_options(
         name=new,
         vcpus=vcpus,
         memory_mib=memory,
@@ -93,15 +93,15 @@ async def clone(
     power, goal = (
         (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
     )
-    with waiting(f"cloning {name}", quiet=session.settings.quiet):
+    with spinner(f"cloning {name}", quiet=session.settings.quiet):
         vm = await session.client.clone_vm(
             name, spec, update_mask=mask, power=power, from_snapshot=snapshot
         )
         session.vm = new
         if wait:
-            limit = COPY_SECONDS if patience is None else patience
+            limit = CLONE_TIMEOUT_SECONDS if patience is None else patience
             vm = (await session.client.wait_vm(new, [goal], timeout_seconds=limit)).vm or vm
-    session.result(vm, vm_line(vm))
+    session.show_result(vm, vm_line(vm))
 
 
 @command("vm rename")
@@ -113,7 +113,7 @@ async def rename(session: Session, name: Name, new: NewName) -> None:
     Examples:
         blixard vm rename web1 shop
     """
-    session.vm, session.new = name, new
+    session.vm, session.new_name = name, new
     vm_name(new, "new_name")
     vm = await session.client.rename_vm(name, new)
-    session.result(vm, f"{name} is renamed to {new}")
+    session.show_result(vm, f"{name} is renamed to {new}")

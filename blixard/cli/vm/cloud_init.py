@@ -14,7 +14,7 @@ from blixard.cli.base.values import text_file
 from blixard.cloud_init import first_boot, passwords, public_keys
 
 
-def _keys(given: str) -> str:
+def _parse_keys(given: str) -> str:
     """Parse an --ssh-key value, which is a key or a file, into one key per line."""
     is_text = public_keys.is_key(given)
     text = given if is_text else text_file(os.path.expanduser(given))  # noqa: PTH111 - keeps "-"
@@ -24,7 +24,7 @@ def _keys(given: str) -> str:
         raise typer.BadParameter(str(error) if is_text else f"{given}: {error}") from None
 
 
-def _password(given: str) -> str:
+def _read_password(given: str) -> str:
     """Read the password while arguments are parsed, before the event loop would block Ctrl-C."""
     if given != "-":
         return given
@@ -47,7 +47,7 @@ SshKeys = Annotated[
     list[str] | None,
     typer.Option(
         "--ssh-key",
-        parser=_keys,
+        parser=_parse_keys,
         metavar="FILE|KEY",
         help="SSH public key, or a file of keys, for the image's default user. Repeatable.",
     ),
@@ -56,7 +56,7 @@ Password = Annotated[
     str | None,
     typer.Option(
         "--password",
-        parser=_password,
+        parser=_read_password,
         metavar="-|PASSWORD",
         help="Console password of the default user. Only its hash is sent. Use - to be "
         "prompted or to read standard input, which keeps the password out of ps and "
@@ -71,14 +71,14 @@ Packages = Annotated[
 ]
 
 
-def user_data(
+def build_user_data(
     vm: str,
-    own: str | None,
+    base: str | None,
     keys: Sequence[str] | None,
     password: str | None,
     packages: Sequence[str] | None,
 ) -> str | None:
-    """Merge the options into the --user-data text `own`.
+    """Merge the options into the --user-data text `base`.
 
     :raises typer.BadParameter: naming the invalid option.
     """
@@ -87,11 +87,11 @@ def user_data(
     except first_boot.FirstBootError as error:
         raise typer.BadParameter(str(error), param_hint="--packages") from None
     if not keys and password is None and not names:
-        return own
+        return base
     lines = [line for text in keys or () for line in text.split("\n")]
     try:
         hashed = "" if password is None else passwords.hashed(password, vm)
-        return first_boot.user_data(own or "", lines, hashed, names)
+        return first_boot.user_data(base or "", lines, hashed, names)
     except passwords.PasswordError as error:
         raise typer.BadParameter(str(error), param_hint="--password") from None
     except first_boot.FirstBootError as error:

@@ -10,23 +10,23 @@ from msgspec.structs import replace
 from blixard.cli.base import vm_fields
 from blixard.cli.base.completion import node_names
 from blixard.cli.base.options import Tenant, command
-from blixard.cli.base.progress import waiting
+from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import disks, mapping
-from blixard.cli.base.wait import Patience, Wait, limit, settled, telling
+from blixard.cli.base.wait import Timeout, Wait, effective_timeout, wait_for_vm, vm_spinner
 from blixard.cli.guest.console import Follow, Tail, write_log
 from blixard.cli.views import hardware
-from blixard.cli.views import replication as protection
+from blixard.cli.views import replication as replication_views
 from blixard.cli.views.records import vm_line
 from blixard.cli.vm import cloud_init
-from blixard.cli.vm.dry_run import foresee
+from blixard.cli.vm.dry_run import show_placement
 from blixard.cli.vm.network import Nics
 from blixard.cli.vm.query import Name
 from blixard.model.placement import PlacementSpec
 from blixard.model.platform import PlatformWish
 from blixard.model.vm import DesiredState, NicSpec, Power, WaitCondition
 
-FIRST_BOOT = (
+FIRST_BOOT_NOTE = (
     "cloud-init reads user-data only at the first boot. If the guest has already "
     "booted, run 'cloud-init clean' in the guest and restart it"
 )
@@ -51,7 +51,7 @@ async def create(
     user_data: vm_fields.UserData = None,
     network_config: vm_fields.NetworkConfig = None,
     firmware: vm_fields.BootFirmware = None,
-    graphics: vm_fields.Screen = None,
+    graphics: vm_fields.GraphicsOption = None,
     os: hardware.Os = None,
     disk_bus: hardware.Bus = None,
     nic_model: hardware.Model = None,
@@ -64,7 +64,7 @@ async def create(
     max_memory: vm_fields.MaxMemory = None,
     volume: vm_fields.Volumes = None,
     cdrom: vm_fields.Cdrom = None,
-    autostart: vm_fields.Starts = None,
+    autostart: vm_fields.AutostartOption = None,
     autostart_order: vm_fields.StartOrder = None,
     autostart_delay: vm_fields.StartDelay = None,
     apart: vm_fields.Apart = None,
@@ -72,13 +72,13 @@ async def create(
     prefer_apart: vm_fields.PreferApart = None,
     prefer_together: vm_fields.PreferTogether = None,
     node_label: vm_fields.NodeLabels = None,
-    copies: protection.Copies = None,
-    copy_every: protection.CopyEvery = None,
-    quiesce_replicas: protection.QuiesceReplicas = None,
-    quiesce_backups: protection.QuiesceBackups = None,
+    copies: replication_views.ReplicaCount = None,
+    copy_every: replication_views.ReplicationInterval = None,
+    quiesce_replicas: replication_views.QuiesceReplicas = None,
+    quiesce_backups: replication_views.QuiesceBackups = None,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = True,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
     nic: Nics = None,
     tenant: Tenant = "",
     node: Annotated[
@@ -109,7 +109,7 @@ async def create(
         blixard vm create web2 --image debian:12 --nic network=nat,forward=2222:22
     """
     session.vm, session.image = name, image
-    spec, mask = vm_fields.given_spec(
+    spec, mask = vm_fields.spec_from_options(
         name=name,
         image=image,
         vcpus=vcpus,
@@ -118,9 +118,9 @@ async def create(
         description=description,
         labels=mapping(label, "--label") if label else None,
         hostname=hostname,
-        user_data=cloud_init.user_data(name, user_data, ssh_key, password, packages),
+        user_data=cloud_init.build_user_data(name, user_data, ssh_key, password, packages),
         network_config=network_config,
-        nics=_nics(nic),
+        nics=_requested_nics(nic),
         firmware=firmware,
         graphics=graphics,
         os=os,
@@ -139,24 +139,24 @@ async def create(
         autostart_order=autostart_order,
         autostart_delay_seconds=autostart_delay,
         placement=vm_fields.placement(apart, together, prefer_apart, prefer_together, node_label),
-        protect=protection.protect(copies, copy_every),
+        protect=replication_views.replication_settings(copies, copy_every),
         quiesce_replicas=quiesce_replicas,
         quiesce_backups=quiesce_backups,
     )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
-        await foresee(session, spec, state=state, tenant=tenant, on_node=node, mask=mask)
+        await show_placement(session, spec, state=state, tenant=tenant, on_node=node, mask=mask)
         return
     power, goal = (
         (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
     )
-    with telling(session, f"creating {name}", name):
-        given = hardware.against_preset(spec, mask)
+    with vm_spinner(session, f"creating {name}", name):
+        given = hardware.explicit_default_fields(spec, mask)
         vm = await session.client.create_vm(
             spec, power=power, tenant=tenant, on_node=node, given=given
         )
-        vm = await settled(session, vm, goal, wait, patience)
-    session.result(vm, vm_line(vm))
+        vm = await wait_for_vm(session, vm, goal, wait, patience)
+    session.show_result(vm, vm_line(vm))
 
 
 @command("vm update", option_groups=vm_fields.OPTION_GROUPS)
@@ -174,7 +174,7 @@ async def update(
         bool, typer.Option("--no-nics", help="Remove all network interfaces.")
     ] = False,
     firmware: vm_fields.BootFirmware = None,
-    graphics: vm_fields.Screen = None,
+    graphics: vm_fields.GraphicsOption = None,
     os: hardware.Os = None,
     disk_bus: hardware.Bus = None,
     nic_model: hardware.Model = None,
@@ -190,7 +190,7 @@ async def update(
         bool, typer.Option("--no-volumes", help="Detach all volumes. The volumes are not deleted.")
     ] = False,
     cdrom: vm_fields.Cdrom = None,
-    autostart: vm_fields.Starts = None,
+    autostart: vm_fields.AutostartOption = None,
     autostart_order: vm_fields.StartOrder = None,
     autostart_delay: vm_fields.StartDelay = None,
     apart: vm_fields.Apart = None,
@@ -198,10 +198,10 @@ async def update(
     prefer_apart: vm_fields.PreferApart = None,
     prefer_together: vm_fields.PreferTogether = None,
     node_label: vm_fields.NodeLabels = None,
-    copies: protection.Copies = None,
-    copy_every: protection.CopyEvery = None,
-    quiesce_replicas: protection.QuiesceReplicas = None,
-    quiesce_backups: protection.QuiesceBackups = None,
+    copies: replication_views.ReplicaCount = None,
+    copy_every: replication_views.ReplicationInterval = None,
+    quiesce_replicas: replication_views.QuiesceReplicas = None,
+    quiesce_backups: replication_views.QuiesceBackups = None,
     anywhere: Annotated[
         bool, typer.Option("--anywhere", help="Remove all placement rules and preferences.")
     ] = False,
@@ -250,14 +250,14 @@ async def update(
             "cannot be combined with placement options", param_hint="--anywhere"
         )
     labels = mapping(label, "--label") if label or no_labels else None
-    spec, mask = vm_fields.given_spec(
+    spec, mask = vm_fields.spec_from_options(
         name=name,
         vcpus=vcpus,
         memory_mib=memory,
         disk_mib=disk,
         description=description,
         labels=labels,
-        nics=_nics(nic, no_nics),
+        nics=_requested_nics(nic, no_nics),
         firmware=firmware,
         graphics=graphics,
         os=os,
@@ -277,7 +277,7 @@ async def update(
         autostart_delay_seconds=autostart_delay,
         user_data=user_data,
         placement=PlacementSpec() if anywhere else vm_fields.placement(*place_options),
-        protect=protection.protect(copies, copy_every),
+        protect=replication_views.replication_settings(copies, copy_every),
         quiesce_replicas=quiesce_replicas,
         quiesce_backups=quiesce_backups,
     )
@@ -286,9 +286,9 @@ async def update(
             "give at least one setting to change", param_hint="--vcpus, --memory, --label ..."
         )
     before = await session.client.vm(name)
-    if place := vm_fields.placement(*place_options, had=before.spec.placement):
+    if place := vm_fields.placement(*place_options, current=before.spec.placement):
         spec = replace(spec, placement=place)
-    if protect := protection.protect(copies, copy_every, before.spec.protect):
+    if protect := replication_views.replication_settings(copies, copy_every, before.spec.protect):
         spec = replace(spec, protect=protect)
     vm = await session.client.update_vm(
         spec, update_mask=mask, new_tenant=tenant, platform=platform, home=home
@@ -301,8 +301,8 @@ async def update(
     if vm.tenant != before.tenant:
         done = ("changed, and " if changed else "") + f"transferred to tenant {vm.tenant}"
     later = "; restart it to apply the change" if vm.status.reboot_required else ""
-    lines = [FIRST_BOOT] if other_data else []
-    session.result(vm, f"{name} is {done}{later}", *lines)
+    lines = [FIRST_BOOT_NOTE] if other_data else []
+    session.show_result(vm, f"{name} is {done}{later}", *lines)
 
 
 @command("vm wait")
@@ -316,7 +316,7 @@ async def wait_(
     console_text: Annotated[
         str, typer.Option(metavar="TEXT", help="Wait until this text appears in the serial log.")
     ] = "",
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Wait until a VM meets a condition.
 
@@ -333,15 +333,15 @@ async def wait_(
         conditions.append(WaitCondition.CONSOLE)
     if WaitCondition.CONSOLE in conditions and not console_text:
         raise typer.BadParameter("required with --for console", param_hint="--console-text")
-    with waiting(f"waiting for {name}", quiet=session.settings.quiet):
+    with spinner(f"waiting for {name}", quiet=session.settings.quiet):
         reply = await session.client.wait_vm(
             name,
             conditions or [WaitCondition.RUNNING],
             console_text=console_text,
-            timeout_seconds=limit(patience),
+            timeout_seconds=effective_timeout(patience),
         )
     line = vm_line(reply.vm) if reply.vm else f"{name} is absent"
-    session.result(reply, f"{line}: {reply.console_line}" if reply.console_line else line)
+    session.show_result(reply, f"{line}: {reply.console_line}" if reply.console_line else line)
 
 
 @command("vm console")
@@ -356,8 +356,8 @@ async def console(session: Session, name: Name, follow: Follow = False, tail: Ta
     await write_log(session, name, follow=follow, tail=tail)
 
 
-def _nics(given: list[NicSpec] | None, none: bool = False) -> tuple[NicSpec, ...] | None:
+def _requested_nics(given: list[NicSpec] | None, remove_all: bool = False) -> tuple[NicSpec, ...] | None:
     """Return the requested interfaces, or None if the options do not mention them."""
-    if none and given:
+    if remove_all and given:
         raise typer.BadParameter("cannot be combined with --nic", param_hint="--no-nics")
-    return tuple(given) if given else () if none else None
+    return tuple(given) if given else () if remove_all else None

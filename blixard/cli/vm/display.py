@@ -13,13 +13,13 @@ import typer
 
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
-from blixard.cli.guest.vnc_proxy import Listener, local_address
+from blixard.cli.guest.vnc_proxy import Listener, parse_listen_address
 from blixard.cli.vm.query import Name
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Graphics
 
 _READ_BYTES = 64 * 1024
-_ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_TERMINATION_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 Listen = Annotated[
     str,
@@ -45,7 +45,7 @@ async def display(session: Session, name: Name, listen: Listen = "") -> None:
         blixard vm display desk1 --listen 127.0.0.1:5901
     """
     session.vm = name
-    address = local_address(listen, name)
+    address = parse_listen_address(listen, name)
     vm = await session.client.vm(name)
     if vm.spec.graphics is Graphics.NONE:
         raise BlixardError(
@@ -58,20 +58,20 @@ async def display(session: Session, name: Name, listen: Listen = "") -> None:
             raise BlixardError(
                 Code.INVALID_ARGUMENT, f"cannot listen: {error.strerror}", field="listen"
             ) from error
-        await _serve(session, name, listener, stack.enter_context(_told_to_end()))
-    session.note(f"Stopped serving the display of {name}.")
+        await _serve(session, name, listener, stack.enter_context(_shutdown_event()))
+    session.print_note(f"Stopped serving the display of {name}.")
 
 
 @contextmanager
-def _told_to_end() -> Iterator[asyncio.Event]:
+def _shutdown_event() -> Iterator[asyncio.Event]:
     """Yield an event that is set on SIGINT, SIGTERM or SIGHUP."""
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
-    for number in _ENDINGS:
+    for number in _TERMINATION_SIGNALS:
         loop.add_signal_handler(number, stop.set)
     try:
         yield stop
     finally:
-        for number in _ENDINGS:
+        for number in _TERMINATION_SIGNALS:
             loop.remove_signal_handler(number)
 
 
@@ -79,23 +79,23 @@ async def _serve(session: Session, name: str, listener: Listener, stopped: async
     """Serve viewers until `stopped` is set, then disconnect them."""
     viewers: set[asyncio.Task[None]] = set()
 
-    def came(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        viewer = asyncio.get_running_loop().create_task(_view(session, name, reader, writer))
+    def on_connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        viewer = asyncio.get_running_loop().create_task(_serve_viewer(session, name, reader, writer))
         viewers.add(viewer)
-        viewer.add_done_callback(went)
+        viewer.add_done_callback(on_disconnect)
 
-    def went(viewer: asyncio.Task[None]) -> None:
+    def on_disconnect(viewer: asyncio.Task[None]) -> None:
         if viewer.cancelled() or viewer.exception() is None:
             viewers.discard(viewer)
         else:
             stopped.set()  # a bug; the exception is raised below
 
-    server = await asyncio.start_server(came, sock=listener.socket)
+    server = await asyncio.start_server(on_connect, sock=listener.socket)
     async with server:
         where = {"name": name, "listen": listener.address}
-        session.result(where, f"The display of {name}: vncviewer {listener.viewer}")
+        session.show_result(where, f"The display of {name}: vncviewer {listener.viewer}")
         sys.stdout.flush()  # a script may be waiting for this line while the command keeps running
-        session.note("Press Ctrl-C to stop.")
+        session.print_note("Press Ctrl-C to stop.")
         await stopped.wait()
         server.close()
         for viewer in viewers:
@@ -105,13 +105,13 @@ async def _serve(session: Session, name: str, listener: Listener, stopped: async
                 raise ended
 
 
-async def _view(
+async def _serve_viewer(
     session: Session, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
     """Serve one viewer until the viewer or the display disconnects."""
     gone = asyncio.Event()
     loop = asyncio.get_running_loop()
-    showing = loop.create_task(_show(session, name, reader, writer, gone))
+    showing = loop.create_task(_relay_display(session, name, reader, writer, gone))
     leaving = loop.create_task(gone.wait())
     try:
         await asyncio.wait({showing, leaving}, return_when=asyncio.FIRST_COMPLETED)
@@ -121,28 +121,28 @@ async def _view(
         (ended, _) = await asyncio.gather(showing, leaving, return_exceptions=True)
         writer.close()
     if isinstance(ended, BlixardError):
-        session.note(str(ended))
+        session.print_note(str(ended))
     elif isinstance(ended, Exception) and not isinstance(ended, ConnectionError):
         raise ended
 
 
-async def _show(
+async def _relay_display(
     session: Session,
     name: str,
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
-    gone: asyncio.Event,
+    disconnected: asyncio.Event,
 ) -> None:
-    async with aclosing(session.client.open_display(name, _said(reader, gone))) as shown:
+    async with aclosing(session.client.open_display(name, _read_from_viewer(reader, disconnected))) as shown:
         async for data in shown:
             writer.write(data)
             await writer.drain()
-    session.note(f"The display of {name} closed the connection.")
+    session.print_note(f"The display of {name} closed the connection.")
 
 
-async def _said(reader: asyncio.StreamReader, gone: asyncio.Event) -> AsyncGenerator[bytes, None]:
-    """Yield the viewer's data, and set `gone` when the viewer disconnects."""
+async def _read_from_viewer(reader: asyncio.StreamReader, disconnected: asyncio.Event) -> AsyncGenerator[bytes, None]:
+    """Yield the viewer's data, and set `disconnected` when the viewer disconnects."""
     with suppress(ConnectionError):  # a reset also counts as a disconnect
         while data := await reader.read(_READ_BYTES):
             yield data
-    gone.set()
+    disconnected.set()

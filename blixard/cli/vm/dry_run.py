@@ -9,7 +9,7 @@ from blixard.model.placement import NodeVerdict, Verdict
 from blixard.model.vm import DesiredState, VmSpec
 
 
-async def foresee(
+async def show_placement(
     session: Session,
     spec: VmSpec,
     *,
@@ -27,10 +27,10 @@ async def foresee(
     )
     if reply.vm is not None:
         raise BlixardError(Code.ALREADY_EXISTS, f"VM {spec.name} already exists", field="spec.name")
-    session.show(reply, lambda: f"{_line(spec.name, reply.nodes)}\n{_table(reply.nodes)}")
+    session.show(reply, lambda: f"{_format_result(spec.name, reply.nodes)}\n{_table(reply.nodes)}")
 
 
-def _line(name: str, nodes: tuple[NodeVerdict, ...]) -> str:
+def _format_result(name: str, nodes: tuple[NodeVerdict, ...]) -> str:
     chosen = "".join(f" on {result.node}" for result in nodes if result.verdict is Verdict.CHOSEN)
     return f"{name} would be created{chosen}"
 

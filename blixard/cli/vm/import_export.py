@@ -9,11 +9,11 @@ import typer
 
 from blixard.cli.base import vm_fields
 from blixard.cli.base.options import Tenant, command
-from blixard.cli.base.progress import transferring
+from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
-from blixard.cli.base.wait import Patience, Wait, settled
+from blixard.cli.base.wait import Timeout, Wait, wait_for_vm
 from blixard.cli.views.records import vm_line
-from blixard.cli.vm.adopt import DryRun, Networks, show_foreseen
+from blixard.cli.vm.adopt import DryRun, Networks, show_dry_run
 from blixard.cli.vm.clone import Source
 from blixard.model.sizes import format_bytes
 from blixard.model.vm import Power, WaitCondition
@@ -34,9 +34,9 @@ async def export(
         blixard vm export web1 web1.tar
     """
     session.vm = name
-    with transferring(name, quiet=session.settings.quiet) as report:
+    with transfer_bar(name, quiet=session.settings.quiet) as report:
         size = await session.client.export_vm(name, file, overwrite=force, progress=report)
-    session.result(
+    session.show_result(
         {"name": name, "file": str(file), "size_bytes": size},
         f"{name} is exported to {file} ({format_bytes(size)})",
     )
@@ -95,7 +95,7 @@ async def import_(
     dry_run: DryRun = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
     tenant: Tenant = "",
 ) -> None:
     """Import a VM from an archive, Proxmox, VMware or libvirt.
@@ -109,13 +109,13 @@ async def import_(
         blixard vm import shop.ova --network lan --dry-run
     """
     # The name may come from the archive, so validate the other fields with a placeholder name.
-    spec, _ = vm_fields.given_spec(
+    spec, _ = vm_fields.spec_from_options(
         name=name or "archive", vcpus=vcpus, memory_mib=memory, disk_mib=disk, hostname=hostname
     )
     power, goal = (
         (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
     )
-    with transferring(file.name, quiet=session.settings.quiet) as report:
+    with transfer_bar(file.name, quiet=session.settings.quiet) as report:
         vm = await session.client.import_vm(
             file,
             name=name,
@@ -128,19 +128,19 @@ async def import_(
             tenant=tenant,
             networks=network or (),
             directories=disks or (),
-            files=dict(map(_part, part or ())),
+            files=dict(map(_parse_part, part or ())),
             dry_run=dry_run,
             root_disk=root_disk,
         )
     if dry_run:
-        show_foreseen(session, vm)
+        show_dry_run(session, vm)
         return
     session.vm = vm.spec.name
-    vm = await settled(session, vm, goal, wait, patience)
-    session.result(vm, vm_line(vm))
+    vm = await wait_for_vm(session, vm, goal, wait, patience)
+    session.show_result(vm, vm_line(vm))
 
 
-def _part(text: str) -> tuple[str, Path]:
+def _parse_part(text: str) -> tuple[str, Path]:
     label, _, path = text.partition("=")
     if not label or not path:
         raise typer.BadParameter(f"{text} is not PART=PATH", param_hint="--file")

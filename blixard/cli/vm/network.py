@@ -31,7 +31,7 @@ class Network(Value, frozen=True):
     nodes: tuple[str, ...]
 
 
-def nic(text: str) -> NicSpec:
+def parse_nic(text: str) -> NicSpec:
     """Parse an interface from ``network=NAME,mac=MAC,address=ADDRESS``.
 
     :raises typer.BadParameter: if the text is invalid.
@@ -40,7 +40,7 @@ def nic(text: str) -> NicSpec:
     for part in filter(None, text.split(",")):
         key, equals, value = (word.strip() for word in part.partition("="))
         if key in {"forward", "forwards"}:
-            found = replace(found, forwards=(*(found.forwards or ()), forward(value)))
+            found = replace(found, forwards=(*(found.forwards or ()), parse_forward(value)))
             continue
         if not equals or key not in NicSpec.__struct_fields__:
             raise typer.BadParameter(
@@ -50,7 +50,7 @@ def nic(text: str) -> NicSpec:
     return found
 
 
-def forward(text: str) -> Forward:
+def parse_forward(text: str) -> Forward:
     """Parse a port forward from ``[ADDRESS:]HOST_PORT:GUEST_PORT``, or raise BadParameter."""
     match = _FORWARD.fullmatch(text.strip())
     if match is None:
@@ -66,7 +66,7 @@ Nics = Annotated[
     list[NicSpec] | None,
     typer.Option(
         "--nic",
-        parser=nic,
+        parser=parse_nic,
         metavar="network=NAME,mac=MAC,address=ADDRESS",
         help=f"{field_help('nics')} Give one --nic for every interface of the VM. Example: "
         "--nic network=nat,forward=2222:22 --nic network=lan,mac=52:54:00:12:34:56.",
@@ -81,11 +81,11 @@ async def list_(session: Session) -> None:
     Examples:
         blixard network list
     """
-    found = networks((await session.client.nodes()).nodes)
+    found = collect_networks((await session.client.nodes()).nodes)
     session.show_list(found, [network.name for network in found], lambda: network_table(found))
 
 
-def networks(nodes: Iterable[Node]) -> list[Network]:
+def collect_networks(nodes: Iterable[Node]) -> list[Network]:
     """Return the nodes' networks: the built-in networks first, then the others by name."""
     having: dict[str, list[str]] = {}
     for node in nodes:
@@ -98,7 +98,7 @@ def networks(nodes: Iterable[Node]) -> list[Network]:
     ]
 
 
-def network_table(found: Iterable[Network]) -> str:
+def network_table(networks: Iterable[Network]) -> str:
     """Format networks as a table."""
-    rows = ((network.name, network.kind, ", ".join(network.nodes)) for network in found)
+    rows = ((network.name, network.kind, ", ".join(network.nodes)) for network in networks)
     return table(("NAME", "KIND", "NODES"), rows)

@@ -9,11 +9,11 @@ import typer
 
 from blixard.cli.base.completion import vm_names
 from blixard.cli.base.options import command
-from blixard.cli.base.parallel import raise_for, side_by_side
-from blixard.cli.base.progress import waiting
+from blixard.cli.base.parallel import raise_if_any_failed, run_concurrently
+from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
-from blixard.cli.base.wait import Patience, Wait, settled, telling
+from blixard.cli.base.wait import Timeout, Wait, wait_for_vm, vm_spinner
 from blixard.cli.views.records import vm_line
 from blixard.model.validate import vm_name
 from blixard.model.vm import Vm, WaitCondition
@@ -40,7 +40,7 @@ Grace = Annotated[
         "vm.stop_timeout_seconds.",
     ),
 ]
-Alone = Annotated[
+WithoutQuorum = Annotated[
     bool,
     typer.Option(
         "--alone",
@@ -48,20 +48,20 @@ Alone = Annotated[
         "If another host already runs a VM, it will run twice (split brain).",
     ),
 ]
-ALONE = (
+WITHOUT_QUORUM_PROMPT = (
     "The cluster has no quorum, so it is unknown whether another host already runs "
     "{names}. A VM that runs twice (split brain) can corrupt shared data, and its "
     "newest disks may be on another host. Start {names} on this node"
 )
 
 
-@command("vm start", asks=ALONE, asks_with="alone")
+@command("vm start", prompt=WITHOUT_QUORUM_PROMPT, prompt_if="alone")
 async def start(
     session: Session,
     names: Names,
     wait: Wait = True,
-    patience: Patience = None,
-    alone: Alone = False,
+    patience: Timeout = None,
+    alone: WithoutQuorum = False,
 ) -> None:
     """Start VMs.
 
@@ -69,22 +69,22 @@ async def start(
         blixard vm start web1 web2
     """
 
-    async def one(name: str) -> Vm:
+    async def start_vm(name: str) -> Vm:
         if alone:
             return await session.client.start_vm_alone(name)
         vm = await session.client.start_vm(name)
-        return await settled(session, vm, WaitCondition.RUNNING, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, patience)
 
     if alone:
-        await _each(
+        await _run_for_each(
             session,
             names,
             "starting",
-            one,
+            start_vm,
             lambda vm: f"{vm.spec.name} was started",
         )
     else:
-        await _each(session, names, "starting", one)
+        await _run_for_each(session, names, "starting", start_vm)
 
 
 @command("vm stop")
@@ -94,7 +94,7 @@ async def stop(
     force: Force = False,
     grace: Grace = None,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Shut down VMs gracefully.
 
@@ -105,16 +105,16 @@ async def stop(
         blixard vm stop web1 --grace 5m
     """
 
-    async def one(name: str) -> Vm:
+    async def stop_vm(name: str) -> Vm:
         vm = await session.client.stop_vm(name, force=force, timeout_seconds=grace or 0)
-        return await settled(session, vm, WaitCondition.STOPPED, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.STOPPED, wait, patience)
 
-    await _each(session, names, "stopping", one)
+    await _run_for_each(session, names, "stopping", stop_vm)
 
 
 @command("vm pause")
 async def pause(
-    session: Session, names: Names, wait: Wait = True, patience: Patience = None
+    session: Session, names: Names, wait: Wait = True, patience: Timeout = None
 ) -> None:
     """Pause running VMs, keeping their memory.
 
@@ -122,16 +122,16 @@ async def pause(
         blixard vm pause web1
     """
 
-    async def one(name: str) -> Vm:
+    async def pause_vm(name: str) -> Vm:
         vm = await session.client.pause_vm(name)
-        return await settled(session, vm, WaitCondition.PAUSED, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.PAUSED, wait, patience)
 
-    await _each(session, names, "pausing", one)
+    await _run_for_each(session, names, "pausing", pause_vm)
 
 
 @command("vm resume")
 async def resume(
-    session: Session, names: Names, wait: Wait = True, patience: Patience = None
+    session: Session, names: Names, wait: Wait = True, patience: Timeout = None
 ) -> None:
     """Resume paused VMs.
 
@@ -139,11 +139,11 @@ async def resume(
         blixard vm resume web1
     """
 
-    async def one(name: str) -> Vm:
+    async def resume_vm(name: str) -> Vm:
         vm = await session.client.resume_vm(name)
-        return await settled(session, vm, WaitCondition.RUNNING, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, patience)
 
-    await _each(session, names, "resuming", one)
+    await _run_for_each(session, names, "resuming", resume_vm)
 
 
 @command("vm restart")
@@ -153,7 +153,7 @@ async def restart(
     force: Force = False,
     grace: Grace = None,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Shut down VMs gracefully and start them again.
 
@@ -163,16 +163,16 @@ async def restart(
         blixard vm restart web1 --grace 2m
     """
 
-    async def one(name: str) -> Vm:
+    async def restart_vm(name: str) -> Vm:
         vm = await session.client.restart_vm(name, force=force, timeout_seconds=grace or 0)
-        return await settled(session, vm, WaitCondition.RUNNING, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, patience)
 
-    await _each(session, names, "restarting", one)
+    await _run_for_each(session, names, "restarting", restart_vm)
 
 
 @command("vm reset")
 async def reset(
-    session: Session, names: Names, wait: Wait = True, patience: Patience = None
+    session: Session, names: Names, wait: Wait = True, patience: Timeout = None
 ) -> None:
     """Reset running VMs without a graceful shutdown.
 
@@ -182,14 +182,14 @@ async def reset(
         blixard vm reset web1
     """
 
-    async def one(name: str) -> Vm:
+    async def reset_vm(name: str) -> Vm:
         vm = await session.client.reset_vm(name)
-        return await settled(session, vm, WaitCondition.RUNNING, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, patience)
 
-    await _each(session, names, "resetting", one)
+    await _run_for_each(session, names, "resetting", reset_vm)
 
 
-@command("vm delete", asks="Permanently delete VM {names}, including the root disk")
+@command("vm delete", prompt="Permanently delete VM {names}, including the root disk")
 async def delete(
     session: Session,
     names: Names,
@@ -200,7 +200,7 @@ async def delete(
         ),
     ] = False,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Delete VMs with their root disks and snapshots.
 
@@ -210,44 +210,44 @@ async def delete(
         blixard vm delete web1 web2 --yes
     """
 
-    async def one(name: str) -> Vm:
+    async def delete_vm(name: str) -> Vm:
         vm = await session.client.delete_vm(name, force=force)
-        await settled(session, vm, WaitCondition.ABSENT, wait, patience)
+        await wait_for_vm(session, vm, WaitCondition.ABSENT, wait, patience)
         return vm
 
     end = "deleted" if wait else "being deleted"
-    await _each(session, names, "deleting", one, lambda vm: f"{vm.spec.name} is {end}")
+    await _run_for_each(session, names, "deleting", delete_vm, lambda vm: f"{vm.spec.name} is {end}")
 
 
-async def _each(
+async def _run_for_each(
     session: Session,
     names: list[str],
-    doing: str,
-    act: Callable[[str], Awaitable[Vm]],
-    line: Callable[[Vm], str] = vm_line,
+    progress_text: str,
+    action: Callable[[str], Awaitable[Vm]],
+    format_line: Callable[[Vm], str] = vm_line,
 ) -> None:
-    """Run `act` for each VM concurrently, and print the results in the order of `names`.
+    """Run `action` for each VM concurrently, and print the results in the order of `names`.
 
-    :raises SomeFailed: for several VMs: before any is changed if a name is unknown, and otherwise
+    :raises MultiTargetError: for several VMs: before any is changed if a name is unknown, and otherwise
         after all have finished if any of them failed.
     """
-    under_way = {name: session.about(name) for name in names}
+    under_way = {name: session.for_vm(name) for name in names}
     if len(under_way) == 1:
         session.vm = names[0]
-        with telling(session, f"{doing} {session.vm}", session.vm):
-            vm = await act(session.vm)
-        session.result(vm, line(vm))
+        with vm_spinner(session, f"{progress_text} {session.vm}", session.vm):
+            vm = await action(session.vm)
+        session.show_result(vm, format_line(vm))
         return
 
     # Only the syntax is checked first. A script that lists a deleted VM must still stop the others.
     for name in names:
         vm_name(name, "name")
 
-    async def left() -> str:
+    async def pending_names() -> str:
         return ", ".join(under_way)
 
-    with waiting(f"{doing} {len(under_way)} VMs", quiet=session.settings.quiet, ask=left):
-        done, failed = await side_by_side(under_way, act)
+    with spinner(f"{progress_text} {len(under_way)} VMs", quiet=session.settings.quiet, get_status=pending_names):
+        done, failed = await run_concurrently(under_way, action)
     vms = list(done.values())
-    session.result(vms, *map(line, vms))
-    raise_for(failed, names)
+    session.show_result(vms, *map(format_line, vms))
+    raise_if_any_failed(failed, names)

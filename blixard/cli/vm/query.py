@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from blixard.cli.base.completion import vm_names
-from blixard.cli.base.options import OfTenant, command
+from blixard.cli.base.options import TenantFilter, command
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping
 from blixard.cli.views.records import vm_details, vm_table
@@ -24,7 +24,7 @@ async def list_(
     label: Annotated[
         list[str] | None, typer.Option(metavar="KEY=VALUE", help="Filter by label. Repeatable.")
     ] = None,
-    tenant: OfTenant = "",
+    tenant: TenantFilter = "",
 ) -> None:
     """List VMs.
 

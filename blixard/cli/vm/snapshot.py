@@ -10,11 +10,11 @@ import typer
 
 from blixard.cli.base.completion import snapshot_names
 from blixard.cli.base.options import command
-from blixard.cli.base.progress import waiting
+from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
-from blixard.cli.base.wait import Patience, Wait, limit
-from blixard.cli.views.records import moment, vm_line
+from blixard.cli.base.wait import Timeout, Wait, effective_timeout
+from blixard.cli.views.records import format_time, vm_line
 from blixard.cli.vm.query import Name
 from blixard.model.sizes import format_mib
 from blixard.model.vm import Power, VmSnapshot
@@ -41,7 +41,7 @@ async def create(
     snapshot: NewSnapshot,
     description: Annotated[str, typer.Option(metavar="TEXT", help="Free-form description.")] = "",
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Take a snapshot of a VM's disks and memory.
 
@@ -52,14 +52,14 @@ async def create(
         blixard vm snapshot create web1 before-upgrade
     """
     session.vm = name
-    with waiting(f"taking snapshot {snapshot} of {name}", quiet=session.settings.quiet):
+    with spinner(f"taking snapshot {snapshot} of {name}", quiet=session.settings.quiet):
         new = await session.client.create_snapshot(name, snapshot, description=description)
         if wait:
             reply = await session.client.wait_snapshot(
-                name, snapshot, timeout_seconds=limit(patience)
+                name, snapshot, timeout_seconds=effective_timeout(patience)
             )
             new = reply.snapshot or new
-    session.result(new, f"snapshot {snapshot} of {name} is {new.state}{_content(new)}")
+    session.show_result(new, f"snapshot {snapshot} of {name} is {new.state}{_memory_suffix(new)}")
 
 
 @command("vm snapshot list", watchable=True)
@@ -72,7 +72,7 @@ async def list_(session: Session, name: Name) -> None:
     session.vm = name
     reply = await session.client.snapshots(name)
     if reply.reverting_to:
-        session.note(f"{name} is being reverted to {reply.reverting_to}")
+        session.print_note(f"{name} is being reverted to {reply.reverting_to}")
     session.show_list(
         reply.snapshots,
         [snapshot.name for snapshot in reply.snapshots],
@@ -80,13 +80,13 @@ async def list_(session: Session, name: Name) -> None:
     )
 
 
-@command("vm snapshot delete", asks="Delete snapshot {snapshot} of {name}")
+@command("vm snapshot delete", prompt="Delete snapshot {snapshot} of {name}")
 async def delete(
     session: Session,
     name: Name,
     snapshot: Snapshot,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Delete a snapshot.
 
@@ -96,19 +96,19 @@ async def delete(
         blixard vm snapshot delete web1 before-upgrade --yes
     """
     session.vm = name
-    with waiting(f"deleting snapshot {snapshot} of {name}", quiet=session.settings.quiet):
+    with spinner(f"deleting snapshot {snapshot} of {name}", quiet=session.settings.quiet):
         vm = await session.client.delete_snapshot(name, snapshot)
         if wait:
             reply = await session.client.wait_snapshot(
-                name, snapshot, timeout_seconds=limit(patience)
+                name, snapshot, timeout_seconds=effective_timeout(patience)
             )
             vm = reply.vm or vm
     done = "deleted" if wait else "being deleted"
-    session.result(vm, f"snapshot {snapshot} of {name} is {done}")
+    session.show_result(vm, f"snapshot {snapshot} of {name} is {done}")
 
 
 @command(
-    "vm snapshot revert", asks="Revert {name} to snapshot {snapshot} and discard all later changes"
+    "vm snapshot revert", prompt="Revert {name} to snapshot {snapshot} and discard all later changes"
 )
 async def revert(
     session: Session,
@@ -121,7 +121,7 @@ async def revert(
         ),
     ] = PowerAfter.AS_IT_WAS,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
 ) -> None:
     """Revert a VM to a snapshot, discarding later changes.
 
@@ -132,15 +132,15 @@ async def revert(
     """
     session.vm = name
     wanted = None if power is PowerAfter.AS_IT_WAS else Power(power.value)
-    with waiting(f"reverting {name} to {snapshot}", quiet=session.settings.quiet):
+    with spinner(f"reverting {name} to {snapshot}", quiet=session.settings.quiet):
         vm = await session.client.revert_vm(name, snapshot, power=wanted)
         if wait:
             reply = await session.client.wait_snapshot(
-                name, snapshot, timeout_seconds=limit(patience)
+                name, snapshot, timeout_seconds=effective_timeout(patience)
             )
             vm = reply.vm or vm
     done = f"reverted to {snapshot}" if wait else f"being reverted to {snapshot}"
-    session.result(vm, f"{name} is {done}; {vm_line(vm)}" if wait else f"{name} is {done}")
+    session.show_result(vm, f"{name} is {done}; {vm_line(vm)}" if wait else f"{name} is {done}")
 
 
 def snapshot_table(snapshots: Iterable[VmSnapshot]) -> str:
@@ -154,7 +154,7 @@ def snapshot_table(snapshots: Iterable[VmSnapshot]) -> str:
                 snapshot.state.value,
                 f"{snapshot.power.value}, with memory" if snapshot.memory else snapshot.power.value,
                 format_mib(snapshot.disk_mib) if snapshot.disk_mib else "",
-                moment(snapshot.created_at_ms),
+                format_time(snapshot.created_at_ms),
                 snapshot.message or snapshot.description,
             )
             for snapshot in snapshots
@@ -162,5 +162,5 @@ def snapshot_table(snapshots: Iterable[VmSnapshot]) -> str:
     )
 
 
-def _content(snapshot: VmSnapshot) -> str:
+def _memory_suffix(snapshot: VmSnapshot) -> str:
     return ", with the guest's memory" if snapshot.memory else ""

@@ -7,12 +7,12 @@ from typing import Annotated
 import typer
 
 from blixard.cli.base.completion import volume_names
-from blixard.cli.base.options import OfTenant, Tenant, command
-from blixard.cli.base.progress import waiting
+from blixard.cli.base.options import TenantFilter, Tenant, command
+from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
-from blixard.cli.base.tables import owned, pairs
+from blixard.cli.base.tables import tenant_table, pairs
 from blixard.cli.base.values import seconds, size_mib
-from blixard.cli.views.records import moment
+from blixard.cli.views.records import format_time
 from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_mib
 from blixard.model.volume import Volume, VolumeState
@@ -31,14 +31,14 @@ Size = Annotated[
     ),
 ]
 Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the change is complete.")]
-Patience = Annotated[
+Timeout = Annotated[
     int | None,
     typer.Option(
         "--timeout", parser=seconds, metavar="TIME", help="Maximum time to wait. Default: 5m."
     ),
 ]
 
-_PATIENCE_SECONDS = 300
+_DEFAULT_TIMEOUT_SECONDS = 300
 
 
 @command("volume create")
@@ -47,7 +47,7 @@ async def create(
     name: NewName,
     size: Size,
     wait: Wait = True,
-    patience: Patience = None,
+    patience: Timeout = None,
     tenant: Tenant = "",
 ) -> None:
     """Create an empty volume.
@@ -55,10 +55,10 @@ async def create(
     Examples:
         blixard volume create data --size 10GiB
     """
-    with waiting(f"creating {name}", quiet=session.settings.quiet):
+    with spinner(f"creating {name}", quiet=session.settings.quiet):
         volume = await session.client.create_volume(name, size, tenant=tenant)
-        volume = await _settled(session, volume, wait, patience)
-    session.result(volume, _line(volume))
+        volume = await _wait_applied(session, volume, wait, patience)
+    session.show_result(volume, _format_status(volume))
 
 
 @command("volume list", watchable=True)
@@ -68,7 +68,7 @@ async def list_(
     vm: Annotated[
         str, typer.Option(metavar="VM", help="Filter by the VM that the volume is attached to.")
     ] = "",
-    tenant: OfTenant = "",
+    tenant: TenantFilter = "",
 ) -> None:
     """List volumes.
 
@@ -93,7 +93,7 @@ async def show(session: Session, name: Name) -> None:
 
 @command("volume resize")
 async def resize(
-    session: Session, name: Name, size: Size, wait: Wait = True, patience: Patience = None
+    session: Session, name: Name, size: Size, wait: Wait = True, patience: Timeout = None
 ) -> None:
     """Grow a volume.
 
@@ -102,41 +102,41 @@ async def resize(
     Examples:
         blixard volume resize data --size 20GiB
     """
-    with waiting(f"growing {name}", quiet=session.settings.quiet):
+    with spinner(f"growing {name}", quiet=session.settings.quiet):
         volume = await session.client.resize_volume(name, size)
-        volume = await _settled(session, volume, wait, patience)
-    session.result(volume, _line(volume))
+        volume = await _wait_applied(session, volume, wait, patience)
+    session.show_result(volume, _format_status(volume))
 
 
-@command("volume delete", asks="Permanently delete volume {name} and its data")
+@command("volume delete", prompt="Permanently delete volume {name} and its data")
 async def delete(
-    session: Session, name: Name, wait: Wait = True, patience: Patience = None
+    session: Session, name: Name, wait: Wait = True, patience: Timeout = None
 ) -> None:
     """Delete a detached volume and its data.
 
     Examples:
         blixard volume delete data --yes
     """
-    with waiting(f"deleting {name}", quiet=session.settings.quiet):
+    with spinner(f"deleting {name}", quiet=session.settings.quiet):
         reply = await session.client.delete_volume(name)
         if wait:
-            await _gone(session, name, patience)
-    session.result(reply.volume or {}, f"{name} is {'deleted' if wait else 'being deleted'}")
+            await _wait_deleted(session, name, patience)
+    session.show_result(reply.volume or {}, f"{name} is {'deleted' if wait else 'being deleted'}")
 
 
-async def _settled(session: Session, volume: Volume, wait: bool, patience: int | None) -> Volume:
+async def _wait_applied(session: Session, volume: Volume, wait: bool, timeout: int | None) -> Volume:
     """Wait until the node has applied the change, if `wait` is set, and return the volume."""
     if not wait:
         return volume
-    limit = _PATIENCE_SECONDS if patience is None else patience
+    limit = _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout
     volume = await session.client.volume(volume.name, wait_seconds=limit)
     if volume.state is VolumeState.FAILED:
         raise BlixardError(Code.FAILED_PRECONDITION, volume.message)
     return volume
 
 
-async def _gone(session: Session, name: str, patience: int | None) -> None:
-    limit = _PATIENCE_SECONDS if patience is None else patience
+async def _wait_deleted(session: Session, name: str, timeout: int | None) -> None:
+    limit = _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout
     try:
         await session.client.volume(name, wait_seconds=limit)
     except BlixardError as error:
@@ -144,13 +144,13 @@ async def _gone(session: Session, name: str, patience: int | None) -> None:
             raise
 
 
-def _line(volume: Volume) -> str:
+def _format_status(volume: Volume) -> str:
     return f"{volume.name} is {volume.state.value} on {volume.node}, {format_mib(volume.size_mib)}"
 
 
 def _table(volumes: tuple[Volume, ...]) -> str:
     headers = ("NAME", "STATE", "NODE", "SIZE", "VM")
-    return owned(
+    return tenant_table(
         headers,
         ((v.name, v.state.value, v.node, format_mib(v.size_mib), v.attached_to) for v in volumes),
         (v.tenant for v in volumes),
@@ -170,6 +170,6 @@ def _details(volume: Volume) -> str:
             ("size so far", "" if grown else format_mib(volume.seen_mib)),
             ("attached to", volume.attached_to),
             ("uuid", volume.uuid),
-            ("created", moment(volume.created_at_ms)),
+            ("created", format_time(volume.created_at_ms)),
         )
     )

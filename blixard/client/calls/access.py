@@ -41,7 +41,7 @@ class AccessCalls(Calls):
             tenants=tuple(tenants),
             delegated=delegated,
         )
-        await self._ask(request, r.TokenReply)
+        await self._unary(request, r.TokenReply)
         return text
 
     async def create_certificate(
@@ -74,47 +74,47 @@ class AccessCalls(Calls):
             delegated=delegated,
             certificate_request=new_request(key, name=stored.id, names=()).decode(),
         )
-        reply = await self._ask(request, r.TokenReply)
+        reply = await self._unary(request, r.TokenReply)
         return key_pem(key) + reply.certificate.encode()
 
     async def tokens(self) -> tuple[Token, ...]:
         """List the API tokens, including revoked and expired tokens."""
-        return (await self._ask(r.ListTokensRequest(), r.ListTokensReply)).tokens
+        return (await self._unary(r.ListTokensRequest(), r.ListTokensReply)).tokens
 
     async def revoke_token(self, token_id: str) -> Token:
         """Revoke an API token by its ID."""
-        reply = await self._ask(r.RevokeTokenRequest(id=token_id), r.TokenReply)
+        reply = await self._unary(r.RevokeTokenRequest(id=token_id), r.TokenReply)
         return present(reply.token, "token")
 
     async def policies(self) -> tuple[Policy, ...]:
         """List the authorization policies: the built-in policies first, then the operator's."""
-        return (await self._ask(g.ListPoliciesRequest(), g.ListPoliciesReply)).policies
+        return (await self._unary(g.ListPoliciesRequest(), g.ListPoliciesReply)).policies
 
     async def set_policy(self, name: str, text: str) -> g.PolicyReply:
         """Store Cedar policies under a name.
 
         :raises BlixardError: with the reason, if the policies are rejected.
         """
-        return await self._ask(g.SetPolicyRequest(name=name, text=text), g.PolicyReply)
+        return await self._unary(g.SetPolicyRequest(name=name, text=text), g.PolicyReply)
 
     async def delete_policy(self, name: str) -> None:
         """Delete the policies stored under a name."""
-        await self._ask(g.DeletePolicyRequest(name=name), g.PolicyReply)
+        await self._unary(g.DeletePolicyRequest(name=name), g.PolicyReply)
 
     async def check_policy(self, text: str) -> int:
         """Validate Cedar policies without storing them, and return how many the text contains.
 
         :raises BlixardError: with the reason, if the policies would be rejected.
         """
-        return (await self._ask(g.CheckPolicyRequest(text=text), g.CheckPolicyReply)).policies
+        return (await self._unary(g.CheckPolicyRequest(text=text), g.CheckPolicyReply)).policies
 
     async def quotas(self) -> tuple[TenantQuota, ...]:
         """List the limits and usage of all tenants."""
-        return (await self._ask(g.ListTenantQuotasRequest(), g.ListTenantQuotasReply)).quotas
+        return (await self._unary(g.ListTenantQuotasRequest(), g.ListTenantQuotasReply)).quotas
 
     async def quota(self, tenant: str) -> TenantQuota:
         """Return the limits and usage of a tenant."""
-        reply = await self._ask(g.GetTenantQuotaRequest(tenant=tenant), g.TenantQuotaReply)
+        reply = await self._unary(g.GetTenantQuotaRequest(tenant=tenant), g.TenantQuotaReply)
         return present(reply.quota, "quota")
 
     async def set_quota(
@@ -125,8 +125,8 @@ class AccessCalls(Calls):
         Without `backup_limits`, the tenant's backup limits are unchanged.
         """
         request = g.SetTenantQuotaRequest(tenant, limits, backup_limits)
-        return await self._ask(request, g.TenantQuotaReply)
+        return await self._unary(request, g.TenantQuotaReply)
 
     async def remove_quota(self, tenant: str) -> None:
         """Remove a tenant's own quota, so that the default quota applies if there is one."""
-        await self._ask(g.RemoveTenantQuotaRequest(tenant=tenant), g.TenantQuotaReply)
+        await self._unary(g.RemoveTenantQuotaRequest(tenant=tenant), g.TenantQuotaReply)

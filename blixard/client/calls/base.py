@@ -18,7 +18,7 @@ WAIT_GRACE = 10.0
 """Extra seconds that the daemon has to reply after a requested wait has expired."""
 
 _log = logging.getLogger("blixard.client")
-_BY_REQUEST = {method.request: method for method in METHODS}
+_METHOD_BY_REQUEST = {method.request: method for method in METHODS}
 
 
 def log_warning(text: str) -> None:
@@ -58,7 +58,7 @@ class Calls:
             timeout_seconds=self._timeout if timeout_seconds is None else timeout_seconds,
             request_id=request_id,
         )
-        return self._heard(reply)
+        return self._report_warnings(reply)
 
     def stream(
         self,
@@ -76,24 +76,24 @@ class Calls:
             method, request, timeout_seconds=timeout_seconds, request_id=request_id, inputs=inputs
         )
 
-    async def _ask(self, request: Value, reply: type[V], *, within: float | None = None) -> V:
-        method = _BY_REQUEST[type(request)]
-        return _typed(await self.call(method, request, timeout_seconds=within), reply)
+    async def _unary(self, request: Value, reply: type[V], *, timeout_seconds: float | None = None) -> V:
+        method = _METHOD_BY_REQUEST[type(request)]
+        return _expect_type(await self.call(method, request, timeout_seconds=timeout_seconds), reply)
 
-    async def _send(self, request: Value, reply: type[V], body: Body) -> V:
+    async def _upload_call(self, request: Value, reply: type[V], body: Body) -> V:
         """Make an UPLOAD call, which has no time limit."""
-        method = _BY_REQUEST[type(request)]
-        return _typed(self._heard(await self._caller.unary(method, request, body=body)), reply)
+        method = _METHOD_BY_REQUEST[type(request)]
+        return _expect_type(self._report_warnings(await self._caller.unary(method, request, body=body)), reply)
 
-    async def _items(
+    async def _stream_items(
         self, request: Value, item: type[V], *, inputs: AsyncIterator[Value] | None = None
     ) -> AsyncGenerator[V, None]:
-        stream = self.stream(_BY_REQUEST[type(request)], request, inputs=inputs)
+        stream = self.stream(_METHOD_BY_REQUEST[type(request)], request, inputs=inputs)
         async with aclosing(stream):
             async for value in stream:
-                yield _typed(self._heard(value), item)
+                yield _expect_type(self._report_warnings(value), item)
 
-    def _heard(self, reply: Value) -> Value:
+    def _report_warnings(self, reply: Value) -> Value:
         for warning in getattr(reply, "warnings", ()):
             self._on_warning(warning)
         return reply
@@ -109,7 +109,7 @@ def present(value: V | None, what: str) -> V:
     return value
 
 
-def _typed(value: Value, expected: type[V]) -> V:
+def _expect_type(value: Value, expected: type[V]) -> V:
     if not isinstance(value, expected):
         raise BlixardError(
             Code.INTERNAL,

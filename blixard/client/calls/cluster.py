@@ -21,30 +21,30 @@ class ClusterCalls(Calls):
 
     async def status(self) -> r.GetClusterStatusReply:
         """Return the cluster's ID, leader, nodes, resource counts and CA fingerprint."""
-        return await self._ask(r.GetClusterStatusRequest(), r.GetClusterStatusReply)
+        return await self._unary(r.GetClusterStatusRequest(), r.GetClusterStatusReply)
 
     async def health(self) -> r.HealthCheckReply:
         """Return whether the daemon is healthy and, if it is not, the reason."""
-        return await self._ask(r.HealthCheckRequest(), r.HealthCheckReply)
+        return await self._unary(r.HealthCheckRequest(), r.HealthCheckReply)
 
     async def nodes(self) -> r.ListNodesReply:
         """List the cluster's nodes."""
-        return await self._ask(r.ListNodesRequest(), r.ListNodesReply)
+        return await self._unary(r.ListNodesRequest(), r.ListNodesReply)
 
     async def platform(self) -> r.PlatformReply:
         """Return the CPU baseline and machine type for new VMs, and what each node supports."""
-        return await self._ask(r.GetPlatformRequest(), r.PlatformReply)
+        return await self._unary(r.GetPlatformRequest(), r.PlatformReply)
 
     async def raise_platform(self, *, dry_run: bool = False) -> r.PlatformReply:
         """Raise the baseline for new VMs to the newest CPU and machine type that all nodes support.
 
         :raises BlixardError: FAILED_PRECONDITION if the nodes have none in common.
         """
-        return await self._ask(r.RaisePlatformRequest(dry_run=dry_run), r.PlatformReply)
+        return await self._unary(r.RaisePlatformRequest(dry_run=dry_run), r.PlatformReply)
 
     async def placement_rules(self) -> r.PlacementRulesReply:
         """Return the cluster's overcommit limits and placement strategy."""
-        return await self._ask(r.GetPlacementRulesRequest(), r.PlacementRulesReply)
+        return await self._unary(r.GetPlacementRulesRequest(), r.PlacementRulesReply)
 
     async def set_placement_rules(
         self, rules: PlacementRules, update_mask: Sequence[str]
@@ -54,7 +54,7 @@ class ClusterCalls(Calls):
         Setting a limit also turns enforcement on, unless `update_mask` names `enforced` too.
         """
         request = r.SetPlacementRulesRequest(rules=rules, update_mask=tuple(update_mask))
-        return await self._ask(request, r.PlacementRulesReply)
+        return await self._unary(request, r.PlacementRulesReply)
 
     async def audit_events(
         self,
@@ -84,13 +84,13 @@ class ClusterCalls(Calls):
             result=result,
             from_index=from_index,
         )
-        async with aclosing(self._items(request, r.ListAuditEventsReply)) as items:
+        async with aclosing(self._stream_items(request, r.ListAuditEventsReply)) as items:
             async for item in items:
                 yield present(item.event, "event")
 
     async def verify_audit(self) -> r.VerifyAuditReply:
         """Verify the audit log of the connected node, and report the first broken record."""
-        return await self._ask(r.VerifyAuditRequest(), r.VerifyAuditReply)
+        return await self._unary(r.VerifyAuditRequest(), r.VerifyAuditReply)
 
     async def backup_state(self, path: Path, *, overwrite: bool = False) -> int:
         """Back up the cluster's replicated state to a local file, and return the file's size.
@@ -100,14 +100,14 @@ class ClusterCalls(Calls):
         :raises BlixardError: as for `blixard.client.download.FileTarget`.
         """
         # No other call needs the state machine, which is slow to import.
-        from blixard.state.nodes.state_backup import data_of  # noqa: PLC0415
+        from blixard.state.nodes.state_backup import extract_snapshot  # noqa: PLC0415
 
         target = await in_thread(lambda: FileTarget(path, overwrite=overwrite, mode=0o600))
         try:
-            async with aclosing(self._items(r.BackupStateRequest(), r.BackupPart)) as parts:
+            async with aclosing(self._stream_items(r.BackupStateRequest(), r.BackupPart)) as parts:
                 content = b"".join([part.data async for part in parts])
             try:
-                data_of(content)
+                extract_snapshot(content)
             except ValueError as error:
                 message = f"the backup was corrupted in transit: {error}"
                 raise BlixardError(Code.INTERNAL, message) from error

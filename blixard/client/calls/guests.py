@@ -21,8 +21,8 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 
 
-def _ignore(node: str) -> None:
-    """Ignore a migration notice. This is the default `on_move` handler."""
+def _ignore_migration(node: str) -> None:
+    """Ignore a migration notice. This is the default `on_address_change` handler."""
 
 
 class GuestCalls(Calls):
@@ -34,7 +34,7 @@ class GuestCalls(Calls):
         *,
         follow: bool = False,
         tail_bytes: int = 0,
-        on_move: Callable[[str], None] = _ignore,
+        on_move: Callable[[str], None] = _ignore_migration,
     ) -> AsyncGenerator[bytes, None]:
         """Stream a VM's serial console log.
 
@@ -42,7 +42,7 @@ class GuestCalls(Calls):
         migrations, and calls `on_move` with the name of each new node.
         """
         request = r.ReadVmConsoleRequest(name=name, follow=follow, tail_bytes=tail_bytes)
-        async with aclosing(self._items(request, r.ConsoleChunk)) as chunks:
+        async with aclosing(self._stream_items(request, r.ConsoleChunk)) as chunks:
             async for chunk in chunks:
                 if chunk.moved_to:
                     on_move(chunk.moved_to)
@@ -55,7 +55,7 @@ class GuestCalls(Calls):
         typed: AsyncIterator[bytes],
         *,
         force: bool = False,
-        on_move: Callable[[str], None] = _ignore,
+        on_move: Callable[[str], None] = _ignore_migration,
     ) -> AsyncGenerator[bytes, None]:
         """Attach to a VM's serial console: send the `typed` input and stream the guest's output.
 
@@ -64,7 +64,7 @@ class GuestCalls(Calls):
         through migrations, and calls `on_move` with the name of each new node.
         """
         request = r.ConsoleInput(name=name, force=force)
-        async with aclosing(self._items(request, r.ConsoleChunk, inputs=_inputs(typed))) as chunks:
+        async with aclosing(self._stream_items(request, r.ConsoleChunk, inputs=_console_inputs(typed))) as chunks:
             async for chunk in chunks:
                 if chunk.moved_to:
                     on_move(chunk.moved_to)
@@ -82,7 +82,7 @@ class GuestCalls(Calls):
         :raises BlixardError: CONFLICT if the VM has migrated; the viewer must then reconnect.
         """
         request = r.DisplayInput(name=name)
-        async with aclosing(self._items(request, r.DisplayChunk, inputs=_seen(sent))) as chunks:
+        async with aclosing(self._stream_items(request, r.DisplayChunk, inputs=_display_inputs(sent))) as chunks:
             async for chunk in chunks:
                 yield chunk.data
 
@@ -107,7 +107,7 @@ class GuestCalls(Calls):
             environment=dict(environment or {}),
             timeout_seconds=timeout_seconds,
         )
-        return self._items(request, r.ExecInVmReply)
+        return self._stream_items(request, r.ExecInVmReply)
 
     async def copy_to_vm(
         self,
@@ -131,7 +131,7 @@ class GuestCalls(Calls):
             mode=body.mode if mode is None else mode,
             size_bytes=body.size_bytes,
         )
-        return await self._send(request, r.CopyToVmReply, body)
+        return await self._upload_call(request, r.CopyToVmReply, body)
 
     async def copy_from_vm(
         self,
@@ -149,7 +149,7 @@ class GuestCalls(Calls):
         :raises BlixardError: for field ``path``: INVALID_ARGUMENT if the local file cannot be
             written, ALREADY_EXISTS if it exists.
         """
-        items = self._items(r.CopyFromVmRequest(name=name, path=path), r.CopyFromVmReply)
+        items = self._stream_items(r.CopyFromVmRequest(name=name, path=path), r.CopyFromVmReply)
         async with aclosing(items):
             return await receive(items, Path(target), overwrite=overwrite, progress=progress)
 
@@ -171,7 +171,7 @@ class GuestCalls(Calls):
             contents = await in_thread(lambda: directories.pack(Path(source), archive))
             body = await asyncio.to_thread(FileBody, archive, progress)
             request = r.CopyToVmRequest(name=name, directory=path, size_bytes=body.size_bytes)
-            reply = await self._send(request, r.CopyToVmReply, body)
+            reply = await self._upload_call(request, r.CopyToVmReply, body)
         finally:
             await in_thread(lambda: shutil.rmtree(place))
         return replace(contents, verified=reply.verified)
@@ -195,7 +195,7 @@ class GuestCalls(Calls):
         place = await in_thread(lambda: directories.workplace(local), undo=shutil.rmtree)
         try:
             archive = place / "archive"
-            items = self._items(r.CopyFromVmRequest(name=name, directory=path), r.CopyFromVmReply)
+            items = self._stream_items(r.CopyFromVmRequest(name=name, directory=path), r.CopyFromVmReply)
             async with aclosing(items):
                 reply = await receive(items, archive, overwrite=False, progress=progress)
             await in_thread(lambda: archive.chmod(0o600))
@@ -205,11 +205,11 @@ class GuestCalls(Calls):
         return replace(contents, verified=reply.verified)
 
 
-async def _inputs(typed: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:
+async def _console_inputs(typed: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:
     async for data in typed:
         yield r.ConsoleInput(data=data)
 
 
-async def _seen(sent: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:
+async def _display_inputs(sent: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:
     async for data in sent:
         yield r.DisplayInput(data=data)

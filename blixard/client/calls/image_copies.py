@@ -23,24 +23,24 @@ class ImageCopyCalls(Calls):
         `cancel` withdraws the prefetch requests for `on`, or all of them if `on` is empty.
         """
         request = r.PrefetchVmImageRequest(name=name, version=version, on=tuple(on), cancel=cancel)
-        return await self._ask(request, r.ImageReply)
+        return await self._unary(request, r.ImageReply)
 
     async def pin_image(self, name: str, version: str, on: Sequence[str]) -> r.ImageReply:
         """Pin an image to nodes, which fetch it and keep it until it is unpinned."""
         request = r.PinVmImageRequest(name=name, version=version, on=tuple(on))
-        return await self._ask(request, r.ImageReply)
+        return await self._unary(request, r.ImageReply)
 
     async def unpin_image(self, name: str, version: str, on: Sequence[str] = ()) -> r.ImageReply:
         """Remove an image's pins for `on`, or all of its pins if `on` is empty."""
         request = r.PinVmImageRequest(name=name, version=version, on=tuple(on), unpin=True)
-        return await self._ask(request, r.ImageReply)
+        return await self._unary(request, r.ImageReply)
 
     async def replicate_image(self, name: str, version: str, replicas: int) -> r.ImageReply:
         """Set the minimum number of replicas of an image, where 0 uses the cluster's image
         rules.
         """
         request = r.ReplicateVmImageRequest(name=name, version=version, replicas=replicas)
-        return await self._ask(request, r.ImageReply)
+        return await self._unary(request, r.ImageReply)
 
     async def drop_image_copy(self, name: str, version: str, *, node: str = "") -> r.ImageReply:
         """Remove an image's replica from `node`, by default the connected node.
@@ -48,18 +48,18 @@ class ImageCopyCalls(Calls):
         :raises BlixardError: FAILED_PRECONDITION, with the reason, if the replica is still needed.
         """
         request = r.DropVmImageCopyRequest(name=name, version=version, node=node)
-        return await self._ask(request, r.ImageReply)
+        return await self._unary(request, r.ImageReply)
 
     async def image_copies(self, *, node: str = "") -> r.ListVmImageCopiesReply:
         """List the image replicas on `node`, by default the connected node."""
-        return await self._ask(r.ListVmImageCopiesRequest(node=node), r.ListVmImageCopiesReply)
+        return await self._unary(r.ListVmImageCopiesRequest(node=node), r.ListVmImageCopiesReply)
 
     async def image_transfers(
         self, name: str = "", *, version: str = "", node: str = ""
     ) -> r.ImageTransfersReply:
         """List the active and pending image transfers."""
         request = r.ListImageTransfersRequest(name=name, version=version, node=node)
-        return await self._ask(request, r.ImageTransfersReply)
+        return await self._unary(request, r.ImageTransfersReply)
 
     def watch_image_transfers(
         self,
@@ -83,7 +83,7 @@ class ImageCopyCalls(Calls):
             until_done=until_done,
             timeout_seconds=timeout_seconds,
         )
-        return self._items(request, r.ImageTransfersReply)
+        return self._stream_items(request, r.ImageTransfersReply)
 
     async def cancel_image_transfer(self, name: str, version: str, *, node: str = "") -> bool:
         """Cancel an image's transfer to `node`, by default the connected node.
@@ -91,11 +91,11 @@ class ImageCopyCalls(Calls):
         Return False if there is no such transfer.
         """
         request = r.CancelImageTransferRequest(name=name, version=version, node=node)
-        return (await self._ask(request, r.CancelImageTransferReply)).changed
+        return (await self._unary(request, r.CancelImageTransferReply)).changed
 
     async def image_rules(self) -> ImageRules:
         """Return the cluster's rules for image replicas."""
-        reply = await self._ask(r.GetImageRulesRequest(), r.ImageRulesReply)
+        reply = await self._unary(r.GetImageRulesRequest(), r.ImageRulesReply)
         return present(reply.rules, "rules")
 
     async def set_image_rules(
@@ -103,4 +103,4 @@ class ImageCopyCalls(Calls):
     ) -> r.ImageRulesReply:
         """Change the image rules that `update_mask` names."""
         request = r.SetImageRulesRequest(rules=rules, update_mask=tuple(update_mask))
-        return await self._ask(request, r.ImageRulesReply)
+        return await self._unary(request, r.ImageRulesReply)

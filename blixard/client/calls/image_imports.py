@@ -24,7 +24,7 @@ OnStep = Callable[[str, int, int], None]
 """Called with the node's current processing step, the bytes done, and the total bytes."""
 
 ASK_SECONDS = 0.5
-_BEGINNINGS = 3
+_UPLOAD_ATTEMPTS = 3
 
 
 class ImageImportCalls(Calls):
@@ -55,7 +55,7 @@ class ImageImportCalls(Calls):
         :raises BlixardError: INVALID_ARGUMENT for field ``path`` if the file is unreadable.
         """
         file_name = Path(path).name if isinstance(path, str | os.PathLike) else ""
-        sha256, checksum = _fields(sha256, checksum, file_name)
+        sha256, checksum = _checksum_fields(sha256, checksum, file_name)
         request = r.UploadVmImageRequest(
             name=name,
             version=version,
@@ -69,8 +69,8 @@ class ImageImportCalls(Calls):
             return await self._upload(request, StreamBody(path, progress), on_step)
         body = await asyncio.to_thread(FileBody, Path(path), progress)
         request = replace(request, size_bytes=body.size_bytes)
-        for _ in range(_BEGINNINGS if body.size_bytes > RESUMED_BYTES_MIN else 0):
-            if (upload := await self._upload_there(name, version)) is None:
+        for _ in range(_UPLOAD_ATTEMPTS if body.size_bytes > RESUMED_BYTES_MIN else 0):
+            if (upload := await self._remote_upload_state(name, version)) is None:
                 break
             resumes = await body.begins_with(upload.kept_bytes, upload.kept_sha256, on_step)
             body.offset_bytes = upload.kept_bytes if resumes else 0
@@ -156,11 +156,11 @@ class ImageImportCalls(Calls):
     async def _import(
         self, request: r.ShareVmImageRequest | r.FetchVmImageRequest, file_name: str
     ) -> AsyncGenerator[r.ImportProgress, None]:
-        sha256, checksum = _fields(request.sha256, request.checksum, file_name)
+        sha256, checksum = _checksum_fields(request.sha256, request.checksum, file_name)
         request = replace(request, sha256=sha256, checksum=checksum)
-        async with aclosing(self._items(request, r.ImportProgress)) as items:
+        async with aclosing(self._stream_items(request, r.ImportProgress)) as items:
             async for item in items:
-                _check_checked(item.image, checksum)
+                _require_verified_checksum(item.image, checksum)
                 yield item
 
     async def _upload(
@@ -168,42 +168,42 @@ class ImageImportCalls(Calls):
     ) -> r.ImageReply:
         sent = asyncio.Event()
 
-        async def to_its_end() -> AsyncIterator[bytes]:
+        async def body_then_signal() -> AsyncIterator[bytes]:
             async for data in body():
                 yield data
             sent.set()
 
-        async def ask() -> None:
+        async def poll_progress() -> None:
             await sent.wait()
             while on_step is not None:
                 await asyncio.sleep(ASK_SECONDS)
-                if (upload := await self._upload_there(request.name, request.version)) is None:
+                if (upload := await self._remote_upload_state(request.name, request.version)) is None:
                     return
                 if upload.step:
                     on_step(upload.step, upload.done_bytes, upload.total_bytes)
 
         # Ignore polling errors: the upload itself reports any problem with the node.
-        asking = spawn(ask(), name="poll upload progress", on_failure=lambda _: None)
+        asking = spawn(poll_progress(), name="poll upload progress", on_failure=lambda _: None)
         try:
-            reply = await self._send(request, r.ImageReply, to_its_end)
+            reply = await self._upload_call(request, r.ImageReply, body_then_signal)
         finally:
             asking.cancel()
             await asyncio.wait({asking})
-        _check_checked(reply.image, request.checksum)
+        _require_verified_checksum(reply.image, request.checksum)
         return reply
 
-    async def _upload_there(self, name: str, version: str) -> r.GetVmImageUploadReply | None:
+    async def _remote_upload_state(self, name: str, version: str) -> r.GetVmImageUploadReply | None:
         """Return the node's state of an upload, or None if it gives none (an older daemon)."""
         try:
             request = r.GetVmImageUploadRequest(name=name, version=version)
-            return await self._ask(request, r.GetVmImageUploadReply)
+            return await self._unary(request, r.GetVmImageUploadReply)
         except BlixardError as error:
             if error.code is Code.UNAVAILABLE:
                 raise
             return None
 
 
-def _fields(sha256: str, checksum: str, file_name: str) -> tuple[str, str]:
+def _checksum_fields(sha256: str, checksum: str, file_name: str) -> tuple[str, str]:
     """Return the request's `sha256` and `checksum`. Older daemons read only `sha256`."""
     first = checksums.parse(sha256, file_name, "sha256")
     if checksums.is_url(checksum):
@@ -214,7 +214,7 @@ def _fields(sha256: str, checksum: str, file_name: str) -> tuple[str, str]:
     return (first or second).sha256, (first or second).sha512
 
 
-def _check_checked(image: Image | None, checksum: str) -> None:
+def _require_verified_checksum(image: Image | None, checksum: str) -> None:
     """Raise an error if an older daemon ignored a SHA-512, as gRPC drops unknown fields."""
     if image is not None and image.source is None and len(checksum) == 128 and checksum.isalnum():
         raise BlixardError(

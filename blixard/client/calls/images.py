@@ -26,7 +26,7 @@ class ImageCalls(ImageImportCalls):
         The last item describes any damage.
         """
         request = r.VerifyVmImageRequest(name=name, version=version)
-        return self._items(request, r.VerifyProgress)
+        return self._stream_items(request, r.VerifyProgress)
 
     async def export_image(
         self,
@@ -50,7 +50,7 @@ class ImageCalls(ImageImportCalls):
         )
         try:
             request = r.ExportVmImageRequest(name=name, version=image.version)
-            async with aclosing(self._items(request, r.ImageExtent)) as items:
+            async with aclosing(self._stream_items(request, r.ImageExtent)) as items:
                 async for item in items:
                     await in_thread(partial(target.write, item.zeros, item.data))
                     if progress is not None:
@@ -87,12 +87,12 @@ class ImageCalls(ImageImportCalls):
             tenant=tenant,
             checksum=checksum,
         )
-        return await self._ask(request, r.ApplyVmImageReply)
+        return await self._unary(request, r.ApplyVmImageReply)
 
     async def images(self, *, name: str = "", tenant: str = "") -> tuple[Image, ...]:
         """List all images, or the versions of the image `name`."""
         return (
-            await self._ask(r.ListVmImagesRequest(name=name, tenant=tenant), r.ListVmImagesReply)
+            await self._unary(r.ListVmImagesRequest(name=name, tenant=tenant), r.ListVmImagesReply)
         ).images
 
     async def image(self, name: str, *, version: str = "", sha256: str = "") -> Image:
@@ -101,8 +101,8 @@ class ImageCalls(ImageImportCalls):
         :raises BlixardError: NOT_FOUND.
         """
         request = r.GetVmImageRequest(name=name, version=version, sha256=sha256)
-        return present((await self._ask(request, r.ImageReply)).image, "image")
+        return present((await self._unary(request, r.ImageReply)).image, "image")
 
     async def delete_image(self, name: str, version: str) -> r.ImageReply:
         """Delete an image that no VM uses."""
-        return await self._ask(r.DeleteVmImageRequest(name=name, version=version), r.ImageReply)
+        return await self._unary(r.DeleteVmImageRequest(name=name, version=version), r.ImageReply)

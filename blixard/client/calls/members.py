@@ -17,7 +17,7 @@ class MemberCalls(Calls):
 
     async def members(self) -> r.ListMembersReply:
         """List the cluster's members, with the leader and each member's Raft log lag."""
-        return await self._ask(r.ListMembersRequest(), r.ListMembersReply)
+        return await self._unary(r.ListMembersRequest(), r.ListMembersReply)
 
     async def set_member_role(self, name: str, role: MemberRole) -> Member:
         """Promote a member to voter, or demote it.
@@ -25,19 +25,19 @@ class MemberCalls(Calls):
         A promoted member gets its vote once it has caught up with the log.
         """
         request = r.SetMemberRoleRequest(name=name, role=role)
-        return present((await self._ask(request, r.MemberReply)).member, "member")
+        return present((await self._unary(request, r.MemberReply)).member, "member")
 
     async def remove_member(self, name: str, *, data_lost: bool = False) -> None:
         """Remove a member from the cluster permanently.
 
         `data_lost` accepts the loss of the VMs, volumes and images that only this member has.
         """
-        await self._ask(r.RemoveMemberRequest(name=name, data_lost=data_lost), r.MemberReply)
+        await self._unary(r.RemoveMemberRequest(name=name, data_lost=data_lost), r.MemberReply)
 
     async def transfer_leadership(self, name: str) -> Member:
         """Transfer Raft leadership to another voter, and wait until that voter is the leader."""
         request = r.TransferLeadershipRequest(name=name)
-        return present((await self._ask(request, r.MemberReply)).member, "member")
+        return present((await self._unary(request, r.MemberReply)).member, "member")
 
     async def enter_cluster(
         self, addresses: Sequence[str], enrolment_token: str
@@ -47,12 +47,12 @@ class MemberCalls(Calls):
         `addresses` are ``HOST:PORT`` of that cluster's members. The node restarts afterwards.
         """
         request = r.EnterClusterRequest(addresses=tuple(addresses), enrolment_token=enrolment_token)
-        return await self._ask(request, r.EnterClusterReply)
+        return await self._unary(request, r.EnterClusterReply)
 
     async def leave_cluster(self, *, removed: bool = False, data_lost: bool = False) -> None:
         """Make the connected node start a new cluster, after its former cluster removed it."""
         request = r.LeaveClusterRequest(removed=removed, data_lost=data_lost)
-        await self._ask(request, r.LeaveClusterReply)
+        await self._unary(request, r.LeaveClusterReply)
 
     async def create_enrolment(
         self, *, role: MemberRole | None = None, uses: int = 0, ttl_seconds: int = 0
@@ -62,7 +62,7 @@ class MemberCalls(Calls):
         The text cannot be retrieved later, because the secret is generated locally. See
         `CreateEnrolmentRequest` for the defaults.
         """
-        cluster = await self._ask(r.GetClusterStatusRequest(), r.GetClusterStatusReply)
+        cluster = await self._unary(r.GetClusterStatusRequest(), r.GetClusterStatusReply)
         text, stored = enrolment.mint(secrets.token_bytes, cluster.ca_sha256)
         request = r.CreateEnrolmentRequest(
             id=stored.id,
@@ -71,15 +71,15 @@ class MemberCalls(Calls):
             uses=uses,
             ttl_seconds=ttl_seconds,
         )
-        return text, present((await self._ask(request, r.EnrolmentReply)).enrolment, "enrolment")
+        return text, present((await self._unary(request, r.EnrolmentReply)).enrolment, "enrolment")
 
     async def enrolments(self) -> tuple[Enrolment, ...]:
         """List the enrolment tokens, including used and revoked tokens."""
-        return (await self._ask(r.ListEnrolmentsRequest(), r.ListEnrolmentsReply)).enrolments
+        return (await self._unary(r.ListEnrolmentsRequest(), r.ListEnrolmentsReply)).enrolments
 
     async def revoke_enrolment(self, token_id: str) -> Enrolment:
         """Revoke an enrolment token, so that no more hosts can join with it."""
-        reply = await self._ask(r.RevokeEnrolmentRequest(id=token_id), r.EnrolmentReply)
+        reply = await self._unary(r.RevokeEnrolmentRequest(id=token_id), r.EnrolmentReply)
         return present(reply.enrolment, "enrolment")
 
     async def member_certificate(
@@ -89,7 +89,7 @@ class MemberCalls(Calls):
         node.
         """
         request = r.GetMemberCertificateRequest(name=name)
-        return await self._ask(request, r.MemberCertificateReply, within=timeout_seconds)
+        return await self._unary(request, r.MemberCertificateReply, timeout_seconds=timeout_seconds)
 
     async def renew_certificate(self, name: str = "") -> r.MemberCertificateReply:
         """Renew the certificate of a member, by default the connected node.
@@ -97,7 +97,7 @@ class MemberCalls(Calls):
         Open connections are not interrupted.
         """
         request = r.RenewMemberCertificateRequest(name=name)
-        return await self._ask(request, r.MemberCertificateReply)
+        return await self._unary(request, r.MemberCertificateReply)
 
     async def locate_member(self, name: str, address: str) -> r.LocateMemberReply:
         """Give the connected node the new address (``HOST:PORT``) of another member.
@@ -105,11 +105,11 @@ class MemberCalls(Calls):
         Use this when the members cannot find each other because all their addresses have changed.
         """
         request = r.LocateMemberRequest(name=name, address=address)
-        return await self._ask(request, r.LocateMemberReply)
+        return await self._unary(request, r.LocateMemberReply)
 
     async def transport_status(self, name: str = "") -> r.TransportStatusReply:
         """Return the transport settings and link health of a member, by default the connected
         node.
         """
         request = r.GetTransportStatusRequest(name=name)
-        return await self._ask(request, r.TransportStatusReply)
+        return await self._unary(request, r.TransportStatusReply)

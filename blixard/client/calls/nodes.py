@@ -19,14 +19,14 @@ class NodeCalls(Calls):
 
         `reason` is free text for operators.
         """
-        return await self._ask(r.CordonNodeRequest(name=name, reason=reason), r.NodeReply)
+        return await self._unary(r.CordonNodeRequest(name=name, reason=reason), r.NodeReply)
 
     async def uncordon_node(self, name: str) -> r.NodeReply:
         """Uncordon a node, and restart the VMs that its drain shut down.
 
         A drain of the node that is in progress ends.
         """
-        return await self._ask(r.UncordonNodeRequest(name=name), r.NodeReply)
+        return await self._unary(r.UncordonNodeRequest(name=name), r.NodeReply)
 
     async def drain_node(
         self,
@@ -63,7 +63,7 @@ class NodeCalls(Calls):
             all_vms=all_vms,
             dry_run=dry_run,
         )
-        return await self._ask(request, r.PlanReply)
+        return await self._unary(request, r.PlanReply)
 
     async def return_vms(
         self,
@@ -92,7 +92,7 @@ class NodeCalls(Calls):
             deadline_seconds=deadline_seconds,
             dry_run=dry_run,
         )
-        return await self._ask(request, r.PlanReply)
+        return await self._unary(request, r.PlanReply)
 
     async def balance_cluster(
         self,
@@ -112,4 +112,4 @@ class NodeCalls(Calls):
         request = r.BalanceClusterRequest(
             moves=moves, at_once=at_once, deadline_seconds=deadline_seconds, dry_run=dry_run
         )
-        return await self._ask(request, r.PlanReply)
+        return await self._unary(request, r.PlanReply)

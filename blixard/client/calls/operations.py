@@ -43,7 +43,7 @@ class OperationCalls(Calls):
             dry_run=dry_run,
             mib_per_second=mib_per_second,
         )
-        return _operation_of(await self._ask(request, r.MigrateVmReply))
+        return _operation_of(await self._unary(request, r.MigrateVmReply))
 
     async def operations(
         self, *, vm: str = "", node: str = "", running: bool = False, tenant: str = ""
@@ -53,14 +53,14 @@ class OperationCalls(Calls):
         `running` excludes finished operations.
         """
         request = r.ListOperationsRequest(vm_name=vm, node=node, running=running, tenant=tenant)
-        return (await self._ask(request, r.ListOperationsReply)).operations
+        return (await self._unary(request, r.ListOperationsReply)).operations
 
     async def operation(self, operation_id: str) -> Operation:
         """Return the current state of an operation.
 
         :raises BlixardError: NOT_FOUND.
         """
-        return _operation_of(await self._ask(r.GetOperationRequest(id=operation_id), _REPLY))
+        return _operation_of(await self._unary(r.GetOperationRequest(id=operation_id), _REPLY))
 
     async def wait_operation(
         self, operation_id: str, *, timeout_seconds: float = 3600.0
@@ -70,7 +70,7 @@ class OperationCalls(Calls):
         :raises BlixardError: DEADLINE_EXCEEDED.
         """
         request = r.GetOperationRequest(id=operation_id, wait_seconds=timeout_seconds)
-        return _operation_of(await self._ask(request, _REPLY, within=timeout_seconds + WAIT_GRACE))
+        return _operation_of(await self._unary(request, _REPLY, timeout_seconds=timeout_seconds + WAIT_GRACE))
 
     async def follow_operation(self, operation_id: str) -> AsyncGenerator[Operation, None]:
         """Stream an operation's current state and each change, until the operation ends.
@@ -80,7 +80,7 @@ class OperationCalls(Calls):
         last: Operation | None = None
         while True:
             received = False
-            items = self._items(r.FollowOperationRequest(id=operation_id), _REPLY)
+            items = self._stream_items(r.FollowOperationRequest(id=operation_id), _REPLY)
             try:
                 async with aclosing(items):
                     async for item in items:
@@ -102,7 +102,7 @@ class OperationCalls(Calls):
         :raises BlixardError: FAILED_PRECONDITION if it is too late; the message names the VM's
             node.
         """
-        return _operation_of(await self._ask(r.CancelOperationRequest(id=operation_id), _REPLY))
+        return _operation_of(await self._unary(r.CancelOperationRequest(id=operation_id), _REPLY))
 
     async def resolve_operation(self, operation_id: str, *, host_is_off: bool) -> Operation:
         """Finish a migration whose source host is confirmed off, and resume the VM on the target.
@@ -110,7 +110,7 @@ class OperationCalls(Calls):
         If the source host is still running, the VM will run twice (split brain).
         """
         request = r.ResolveOperationRequest(id=operation_id, host_is_off=host_is_off)
-        return _operation_of(await self._ask(request, _REPLY))
+        return _operation_of(await self._unary(request, _REPLY))
 
 
 _REPLY = r.OperationReply

@@ -30,25 +30,25 @@ class ScheduleCalls(Calls):
         request = r.SetBackupScheduleRequest(
             spec=spec, update_mask=tuple(update_mask), tenant=tenant, dry_run=dry_run
         )
-        return await self._ask(request, r.BackupScheduleReply)
+        return await self._unary(request, r.BackupScheduleReply)
 
     async def backup_schedule(self, name: str) -> BackupSchedule:
         """Return a backup schedule, with the result of its last run for each VM."""
-        reply = await self._ask(r.GetBackupScheduleRequest(name=name), r.BackupScheduleReply)
+        reply = await self._unary(r.GetBackupScheduleRequest(name=name), r.BackupScheduleReply)
         return present(reply.schedule, "schedule")
 
     async def backup_schedules(self, *, tenant: str = "") -> tuple[BackupSchedule, ...]:
         """List the backup schedules, ordered by name."""
         request = r.ListBackupSchedulesRequest(tenant=tenant)
-        return (await self._ask(request, r.ListBackupSchedulesReply)).schedules
+        return (await self._unary(request, r.ListBackupSchedulesReply)).schedules
 
     async def delete_backup_schedule(self, name: str) -> None:
         """Delete a backup schedule, but keep its backups."""
-        await self._ask(r.DeleteBackupScheduleRequest(name=name), r.BackupScheduleReply)
+        await self._unary(r.DeleteBackupScheduleRequest(name=name), r.BackupScheduleReply)
 
     async def prune_backup_schedule(
         self, name: str, *, node: str = "", dry_run: bool = False
     ) -> r.PruneBackupScheduleReply:
         """Delete the backups of a schedule that its retention rules do not keep."""
         request = r.PruneBackupScheduleRequest(name=name, node=node, dry_run=dry_run)
-        return await self._ask(request, r.PruneBackupScheduleReply, within=PRUNE_SECONDS)
+        return await self._unary(request, r.PruneBackupScheduleReply, timeout_seconds=PRUNE_SECONDS)

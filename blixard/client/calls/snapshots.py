@@ -13,13 +13,13 @@ class SnapshotCalls(Calls):
     async def create_snapshot(self, vm: str, snapshot: str, *, description: str = "") -> VmSnapshot:
         """Request a snapshot of a VM. Use `wait_snapshot` to wait until it is ready."""
         request = r.CreateVmSnapshotRequest(name=vm, snapshot=snapshot, description=description)
-        reply = await self._ask(request, r.VmSnapshotReply)
+        reply = await self._unary(request, r.VmSnapshotReply)
         return present(reply.snapshot, "snapshot")
 
     async def delete_snapshot(self, vm: str, snapshot: str) -> Vm:
         """Request the deletion of a snapshot."""
         request = r.DeleteVmSnapshotRequest(name=vm, snapshot=snapshot)
-        return present((await self._ask(request, r.VmSnapshotReply)).vm, "vm")
+        return present((await self._unary(request, r.VmSnapshotReply)).vm, "vm")
 
     async def revert_vm(self, vm: str, snapshot: str, *, power: Power | None = None) -> Vm:
         """Request that a VM revert to a snapshot.
@@ -27,11 +27,11 @@ class SnapshotCalls(Calls):
         If `power` is None, the VM gets the power state that it had in the snapshot.
         """
         request = r.RevertVmSnapshotRequest(name=vm, snapshot=snapshot, power=power)
-        return present((await self._ask(request, r.VmSnapshotReply)).vm, "vm")
+        return present((await self._unary(request, r.VmSnapshotReply)).vm, "vm")
 
     async def snapshots(self, vm: str) -> r.ListVmSnapshotsReply:
         """List a VM's snapshots, oldest first, and any pending revert."""
-        return await self._ask(r.ListVmSnapshotsRequest(name=vm), r.ListVmSnapshotsReply)
+        return await self._unary(r.ListVmSnapshotsRequest(name=vm), r.ListVmSnapshotsReply)
 
     async def wait_snapshot(
         self, vm: str, snapshot: str, *, timeout_seconds: float = 300.0
@@ -43,4 +43,4 @@ class SnapshotCalls(Calls):
         request = r.WaitVmSnapshotRequest(
             name=vm, snapshot=snapshot, timeout_seconds=timeout_seconds
         )
-        return await self._ask(request, r.VmSnapshotReply, within=timeout_seconds + WAIT_GRACE)
+        return await self._unary(request, r.VmSnapshotReply, timeout_seconds=timeout_seconds + WAIT_GRACE)

@@ -32,7 +32,7 @@ class VmBackupCalls(Calls):
         `full` reads all blocks of the disks, instead of only the changes since the last backup.
         """
         request, backup = r.BackupVmRequest(name=name, store=store, full=full), None
-        async with aclosing(self._items(request, r.BackupVmProgress)) as items:
+        async with aclosing(self._stream_items(request, r.BackupVmProgress)) as items:
             async for item in items:
                 backup = item.backup or backup
                 if progress is not None:
@@ -47,7 +47,7 @@ class VmBackupCalls(Calls):
         token = ""
         while True:
             request = r.ListVmBackupsRequest(name, store, node, tenant, PAGE_SIZE, token)
-            reply = await self._ask(request, r.ListVmBackupsReply)
+            reply = await self._unary(request, r.ListVmBackupsReply)
             found += reply.backups
             if not (token := reply.next_page_token):
                 return tuple(found)
@@ -60,7 +60,7 @@ class VmBackupCalls(Calls):
         An item with `backup` is the result for that backup; its `problem` is empty if it is intact.
         """
         request = r.VerifyVmBackupsRequest(name, tuple(backups), store, node)
-        async with aclosing(self._items(request, r.VerifyVmBackupsProgress)) as items:
+        async with aclosing(self._stream_items(request, r.VerifyVmBackupsProgress)) as items:
             async for item in items:
                 yield item
 
@@ -72,7 +72,7 @@ class VmBackupCalls(Calls):
         IDs that do not exist are ignored.
         """
         request = r.DeleteVmBackupsRequest(name, tuple(backups), store, node)
-        return await self._ask(request, r.DeleteVmBackupsReply, within=FREEING_SECONDS)
+        return await self._unary(request, r.DeleteVmBackupsReply, timeout_seconds=FREEING_SECONDS)
 
     async def restore_vm(
         self,
@@ -127,7 +127,7 @@ class VmBackupCalls(Calls):
             drop_labels=tuple(drop_labels),
         )
         vm = None
-        async with aclosing(self._items(request, r.RestoreVmProgress)) as items:
+        async with aclosing(self._stream_items(request, r.RestoreVmProgress)) as items:
             async for item in items:
                 vm = item.vm or vm
                 if on_backup is not None and item.backup:
@@ -156,7 +156,7 @@ class VmBackupCalls(Calls):
         """
         request = r.RestoreVmDiskRequest(name, backup, store, node, disk, volume, tenant, dry_run)
         last = None
-        async with aclosing(self._items(request, r.RestoreVmDiskProgress)) as items:
+        async with aclosing(self._stream_items(request, r.RestoreVmDiskProgress)) as items:
             async for item in items:
                 last = item if item.volume is not None else last
                 if progress is not None and item.total_bytes:
@@ -165,11 +165,11 @@ class VmBackupCalls(Calls):
 
     async def vm_backup_stores(self, *, node: str = "") -> r.ListVmBackupStoresReply:
         """List the backup stores that a node is configured with, and their status."""
-        return await self._ask(r.ListVmBackupStoresRequest(node=node), r.ListVmBackupStoresReply)
+        return await self._unary(r.ListVmBackupStoresRequest(node=node), r.ListVmBackupStoresReply)
 
     async def init_vm_backup_store(
         self, store: str = "", *, node: str = ""
     ) -> r.InitVmBackupStoreReply:
         """Initialize a configured directory as a backup store, unless it already is one."""
         request = r.InitVmBackupStoreRequest(store=store, node=node)
-        return await self._ask(request, r.InitVmBackupStoreReply)
+        return await self._unary(request, r.InitVmBackupStoreReply)

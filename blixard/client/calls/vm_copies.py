@@ -45,7 +45,7 @@ class VmCopyCalls(Calls):
             tenant=tenant,
             from_snapshot=from_snapshot,
         )
-        return vm_of(await self._ask(request, r.VmReply))
+        return vm_of(await self._unary(request, r.VmReply))
 
     async def export_vm(
         self,
@@ -68,7 +68,7 @@ class VmCopyCalls(Calls):
         try:
             last = r.VmArchivePart()
             async with aclosing(
-                self._items(r.ExportVmRequest(name=name), r.VmArchivePart)
+                self._stream_items(r.ExportVmRequest(name=name), r.VmArchivePart)
             ) as parts:
                 async for last in parts:
                     await in_thread(partial(target.write, last.zeros, last.data))
@@ -137,17 +137,17 @@ class VmCopyCalls(Calls):
             dry_run=dry_run,
             root_disk=root_disk,
         )
-        return vm_of(await self._send(request, r.VmReply, body))
+        return vm_of(await self._upload_call(request, r.VmReply, body))
 
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
         """List the connected node's libvirt domains that the cluster does not manage, by name."""
         request = r.ListForeignDomainsRequest()
-        return (await self._ask(request, r.ListForeignDomainsReply)).domains
+        return (await self._unary(request, r.ListForeignDomainsReply)).domains
 
     async def discard_foreign_domain(self, domain: str) -> None:
         """Remove the leftover domain and disk of a VM that the cluster no longer has."""
         request = r.DiscardForeignDomainRequest(domain=domain)
-        await self._ask(request, r.DiscardForeignDomainReply)
+        await self._unary(request, r.DiscardForeignDomainReply)
 
     async def adopt_vm(
         self,
@@ -182,6 +182,6 @@ class VmCopyCalls(Calls):
             networks=tuple(networks),
             dry_run=dry_run,
         )
-        async with aclosing(self._items(request, r.AdoptProgress)) as items:
+        async with aclosing(self._stream_items(request, r.AdoptProgress)) as items:
             async for item in items:
                 yield item

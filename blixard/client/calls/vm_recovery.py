@@ -6,7 +6,7 @@ from blixard.client.calls.base import Calls
 from blixard.model import requests as r
 from blixard.model.vm_recovery import OldDisk
 
-_RECOVERY_SECONDS = 120.0
+_FAILOVER_SECONDS = 120.0
 """Minimum time limit for a failover. A host that has just failed is probed first, and must then
 stay unreachable for a while.
 """
@@ -43,15 +43,15 @@ class VmRecoveryCalls(Calls):
             force=force,
             dry_run=dry_run,
         )
-        within = max(self._timeout, _RECOVERY_SECONDS)
-        return await self._ask(request, r.RecoverVmReply, within=within)
+        within = max(self._timeout, _FAILOVER_SECONDS)
+        return await self._unary(request, r.RecoverVmReply, timeout_seconds=within)
 
     async def old_disks(
         self, name: str = "", *, node: str = "", tenant: str = ""
     ) -> tuple[OldDisk, ...]:
         """List the disks that VMs left on their former nodes after a failover."""
         request = r.ListOldDisksRequest(name=name, node=node, tenant=tenant)
-        return (await self._ask(request, r.ListOldDisksReply)).old_disks
+        return (await self._unary(request, r.ListOldDisksReply)).old_disks
 
     async def delete_old_disk(self, old_disk_id: str) -> OldDisk | None:
         """Delete an old disk permanently.
@@ -59,4 +59,4 @@ class VmRecoveryCalls(Calls):
         Return the old disk if its node has yet to remove it, and otherwise None.
         """
         request = r.DeleteOldDiskRequest(id=old_disk_id)
-        return (await self._ask(request, r.DeleteOldDiskReply)).old_disk
+        return (await self._unary(request, r.DeleteOldDiskReply)).old_disk

@@ -32,7 +32,7 @@ class VmCalls(Calls):
         request = r.CreateVmRequest(
             spec=spec, power=power, tenant=tenant, on_node=on_node, given=tuple(given)
         )
-        return vm_of(await self._ask(request, r.VmReply))
+        return vm_of(await self._unary(request, r.VmReply))
 
     async def update_vm(
         self,
@@ -56,7 +56,7 @@ class VmCalls(Calls):
             platform=platform,
             home=home,
         )
-        return vm_of(await self._ask(request, r.VmReply))
+        return vm_of(await self._unary(request, r.VmReply))
 
     async def apply_vm(
         self,
@@ -96,15 +96,15 @@ class VmCalls(Calls):
             new_tenant=new_tenant,
         )
         within = self._timeout + stop_timeout_seconds
-        return await self._ask(request, r.ApplyVmReply, within=within)
+        return await self._unary(request, r.ApplyVmReply, timeout_seconds=within)
 
     async def rename_vm(self, name: str, new_name: str) -> Vm:
         """Rename a VM without interrupting its guest."""
-        return vm_of(await self._ask(r.RenameVmRequest(name=name, new_name=new_name), r.VmReply))
+        return vm_of(await self._unary(r.RenameVmRequest(name=name, new_name=new_name), r.VmReply))
 
     async def start_vm(self, name: str) -> Vm:
         """Request that a VM start. Use `wait_vm` to wait until it is running."""
-        return vm_of(await self._ask(r.StartVmRequest(name=name), r.VmReply))
+        return vm_of(await self._unary(r.StartVmRequest(name=name), r.VmReply))
 
     async def start_vm_alone(self, name: str) -> Vm:
         """Start a VM on its own node while the cluster has no quorum.
@@ -112,47 +112,47 @@ class VmCalls(Calls):
         The call is accepted only on that node's Unix socket. The VM may also be running on another
         node (split brain), which would corrupt its disks.
         """
-        return vm_of(await self._ask(r.StartVmAloneRequest(name=name), r.VmReply))
+        return vm_of(await self._unary(r.StartVmAloneRequest(name=name), r.VmReply))
 
     async def stop_vm(self, name: str, *, force: bool = False, timeout_seconds: int = 0) -> Vm:
         """Request a graceful shutdown of a VM, or power it off with `force`."""
         request = r.StopVmRequest(name=name, force=force, timeout_seconds=timeout_seconds)
-        return vm_of(await self._ask(request, r.VmReply, within=self._timeout + timeout_seconds))
+        return vm_of(await self._unary(request, r.VmReply, timeout_seconds=self._timeout + timeout_seconds))
 
     async def pause_vm(self, name: str) -> Vm:
         """Request that a running VM pause, keeping its memory."""
-        return vm_of(await self._ask(r.PauseVmRequest(name=name), r.VmReply))
+        return vm_of(await self._unary(r.PauseVmRequest(name=name), r.VmReply))
 
     async def resume_vm(self, name: str) -> Vm:
         """Request that a paused VM resume."""
-        return vm_of(await self._ask(r.ResumeVmRequest(name=name), r.VmReply))
+        return vm_of(await self._unary(r.ResumeVmRequest(name=name), r.VmReply))
 
     async def restart_vm(self, name: str, *, force: bool = False, timeout_seconds: int = 0) -> Vm:
         """Request a restart of a VM, with a graceful shutdown unless `force` is set."""
         request = r.RestartVmRequest(name=name, force=force, timeout_seconds=timeout_seconds)
-        return vm_of(await self._ask(request, r.VmReply, within=self._timeout + timeout_seconds))
+        return vm_of(await self._unary(request, r.VmReply, timeout_seconds=self._timeout + timeout_seconds))
 
     async def reset_vm(self, name: str) -> Vm:
         """Request a hard reset of a running VM."""
-        return vm_of(await self._ask(r.ResetVmRequest(name=name), r.VmReply))
+        return vm_of(await self._unary(r.ResetVmRequest(name=name), r.VmReply))
 
     async def delete_vm(self, name: str, *, force: bool = False) -> Vm:
         """Delete a VM and its root disk. Deleting a running VM requires `force`."""
-        return vm_of(await self._ask(r.DeleteVmRequest(name=name, force=force), r.VmReply))
+        return vm_of(await self._unary(r.DeleteVmRequest(name=name, force=force), r.VmReply))
 
     async def list_vms(
         self, *, node: str = "", labels: Mapping[str, str] | None = None, tenant: str = ""
     ) -> tuple[Vm, ...]:
         """List the VMs that match all given filters."""
         request = r.ListVmsRequest(node=node, labels=dict(labels or {}), tenant=tenant)
-        return (await self._ask(request, r.ListVmsReply)).vms
+        return (await self._unary(request, r.ListVmsReply)).vms
 
     async def vm(self, name: str) -> Vm:
         """Return a VM by name.
 
         :raises BlixardError: NOT_FOUND.
         """
-        return vm_of(await self._ask(r.GetVmStatusRequest(name=name), r.VmReply))
+        return vm_of(await self._unary(r.GetVmStatusRequest(name=name), r.VmReply))
 
     async def wait_vm(
         self,
@@ -172,7 +172,7 @@ class VmCalls(Calls):
             console_text=console_text,
             timeout_seconds=timeout_seconds,
         )
-        return await self._ask(request, r.WaitVmReply, within=timeout_seconds + WAIT_GRACE)
+        return await self._unary(request, r.WaitVmReply, timeout_seconds=timeout_seconds + WAIT_GRACE)
 
 
 def vm_of(reply: r.VmReply) -> Vm:

@@ -13,19 +13,19 @@ class VolumeCalls(Calls):
     async def create_volume(self, name: str, size_mib: int, *, tenant: str = "") -> Volume:
         """Create an empty volume. Use `volume` with `wait_seconds` to wait until it is ready."""
         request = r.CreateVolumeRequest(name=name, size_mib=size_mib, tenant=tenant)
-        return _volume(await self._ask(request, r.VolumeReply))
+        return _volume_of(await self._unary(request, r.VolumeReply))
 
     async def resize_volume(self, name: str, size_mib: int) -> Volume:
         """Grow a volume, even while a running guest uses it."""
         request = r.ResizeVolumeRequest(name=name, size_mib=size_mib)
-        return _volume(await self._ask(request, r.VolumeReply))
+        return _volume_of(await self._unary(request, r.VolumeReply))
 
     async def delete_volume(self, name: str) -> r.VolumeReply:
         """Delete a volume that is not attached to a VM.
 
         The reply contains the volume if the deletion is still in progress.
         """
-        return await self._ask(r.DeleteVolumeRequest(name=name), r.VolumeReply)
+        return await self._unary(r.DeleteVolumeRequest(name=name), r.VolumeReply)
 
     async def apply_volume(
         self,
@@ -40,7 +40,7 @@ class VolumeCalls(Calls):
         request = r.ApplyVolumeRequest(
             name=name, size_mib=size_mib, absent=absent, dry_run=dry_run, tenant=tenant
         )
-        return await self._ask(request, r.ApplyVolumeReply)
+        return await self._unary(request, r.ApplyVolumeReply)
 
     async def volume(self, name: str, *, wait_seconds: float = 0.0) -> Volume:
         """Return a volume, waiting up to `wait_seconds` for its last change to finish.
@@ -49,15 +49,15 @@ class VolumeCalls(Calls):
         """
         request = r.GetVolumeRequest(name=name, wait_seconds=wait_seconds)
         within = wait_seconds + WAIT_GRACE if wait_seconds else None
-        return _volume(await self._ask(request, r.VolumeReply, within=within))
+        return _volume_of(await self._unary(request, r.VolumeReply, timeout_seconds=within))
 
     async def volumes(
         self, *, node: str = "", vm: str = "", tenant: str = ""
     ) -> tuple[Volume, ...]:
         """List the volumes that match all given filters."""
         request = r.ListVolumesRequest(node=node, vm=vm, tenant=tenant)
-        return (await self._ask(request, r.ListVolumesReply)).volumes
+        return (await self._unary(request, r.ListVolumesReply)).volumes
 
 
-def _volume(reply: r.VolumeReply) -> Volume:
+def _volume_of(reply: r.VolumeReply) -> Volume:
     return present(reply.volume, "volume")

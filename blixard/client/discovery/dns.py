@@ -41,18 +41,18 @@ async def look_up(address: Address) -> Found:
             name, "TXT", lifetime=ANSWER_SECONDS, raise_on_no_answer=False
         )
     except dns.exception.DNSException as error:
-        raise _nothing(address, f"failed to look up the SRV records of {name}: {error}") from error
+        raise _discovery_error(address, f"failed to look up the SRV records of {name}: {error}") from error
     assert hosts.rrset is not None  # an empty answer raises an exception
     records = [record for record in hosts.rrset.processing_order() if isinstance(record, SRV)]
     scheme = _scheme(record for record in texts.rrset or () if isinstance(record, TXT))
     if scheme not in DEFAULT_PORTS:
-        raise _nothing(address, f"the TXT record of {name} names an unknown scheme, {scheme!r}")
+        raise _discovery_error(address, f"the TXT record of {name} names an unknown scheme, {scheme!r}")
     try:
         found = [_endpoint(scheme, record) for record in records if str(record.target) != "."]
     except AddressError as error:
-        raise _nothing(address, f"an SRV record of {name} is invalid: {error}") from error
+        raise _discovery_error(address, f"an SRV record of {name} is invalid: {error}") from error
     if not found:
-        raise _nothing(
+        raise _discovery_error(
             address, f"the SRV records of {name} state that the service is not available"
         )
     return Found(tuple(found), max(hosts.rrset.ttl, _TTL_SECONDS_MIN))
@@ -73,5 +73,5 @@ def _endpoint(scheme: str, record: SRV) -> Address:
     return read(f"{scheme}://{host}:{record.port}")
 
 
-def _nothing(address: Address, message: str) -> BlixardError:
+def _discovery_error(address: Address, message: str) -> BlixardError:
     return BlixardError(Code.UNAVAILABLE, f"{address}: {message}", field="endpoint")

@@ -19,9 +19,9 @@ SERVICE = "_blixard._tcp.local."
 CLUSTER = "cluster"
 """The TXT record's key for the cluster's id."""
 ANSWER_SECONDS = 5.0
-_OTHERS_SECONDS = 0.5
+_MORE_NODES_SECONDS = 0.5
 """How long to listen for more nodes after one was found."""
-_GOOD_SECONDS = 60.0
+_TTL_SECONDS = 60.0
 
 
 async def browse(address: Address) -> Found:
@@ -33,12 +33,12 @@ async def browse(address: Address) -> Found:
         async with AsyncZeroconf() as network:
             found = await _listen(network.zeroconf, address.path)
     except (OSError, RuntimeError, Error) as error:
-        raise _nothing(address, f"multicast DNS is not available on this host: {error}") from error
+        raise _discovery_error(address, f"multicast DNS is not available on this host: {error}") from error
     if not found:
-        raise _nothing(
+        raise _discovery_error(
             address, "no matching node is announced on the local network (transport.http.announce)"
         )
-    return Found(tuple(found), _GOOD_SECONDS)
+    return Found(tuple(found), _TTL_SECONDS)
 
 
 async def _listen(network: Zeroconf, cluster: str) -> dict[Address, None]:
@@ -46,7 +46,7 @@ async def _listen(network: Zeroconf, cluster: str) -> dict[Address, None]:
     loop = asyncio.get_running_loop()
     found: dict[Address, None] = {}
 
-    async def ask(name: str) -> None:
+    async def resolve(name: str) -> None:
         try:
             info = AsyncServiceInfo(SERVICE, name)
         except Error:
@@ -54,18 +54,18 @@ async def _listen(network: Zeroconf, cluster: str) -> dict[Address, None]:
         answered = await info.async_request(network, ANSWER_SECONDS * 1000)
         if answered and (nodes := _endpoints(info, cluster)):
             found.update(dict.fromkeys(nodes))
-            until.reschedule(min(until.when() or 0.0, loop.time() + _OTHERS_SECONDS))
+            until.reschedule(min(until.when() or 0.0, loop.time() + _MORE_NODES_SECONDS))
 
     try:
         # Resolve each service in its own task, so that an unresponsive service cannot block the
         # others.
         async with asyncio.timeout(ANSWER_SECONDS) as until, asyncio.TaskGroup() as asking:
 
-            def heard(name: str, state_change: ServiceStateChange, **_: object) -> None:
+            def on_service_change(name: str, state_change: ServiceStateChange, **_: object) -> None:
                 if state_change is ServiceStateChange.Added:
-                    asking.create_task(ask(name))
+                    asking.create_task(resolve(name))
 
-            async with AsyncServiceBrowser(network, SERVICE, handlers=[heard]):
+            async with AsyncServiceBrowser(network, SERVICE, handlers=[on_service_change]):
                 await loop.create_future()  # wait for the timeout
     except TimeoutError:
         pass
@@ -79,5 +79,5 @@ def _endpoints(info: AsyncServiceInfo, cluster: str) -> list[Address]:
     return [Address("https", host=host, port=info.port) for host in info.parsed_addresses()]
 
 
-def _nothing(address: Address, message: str) -> BlixardError:
+def _discovery_error(address: Address, message: str) -> BlixardError:
     return BlixardError(Code.UNAVAILABLE, f"{address}: {message}", field="endpoint")

@@ -8,7 +8,7 @@ from blixard.schema.methods import method
 from blixard.transport.endpoint import Endpoint
 
 ANSWER_SECONDS = 10.0
-_LIST = method("MemberService", "ListMembers")
+_LIST_MEMBERS = method("MemberService", "ListMembers")
 
 
 async def ask_members(address: Address, wire: Endpoint) -> tuple[Address, ...]:
@@ -17,7 +17,7 @@ async def ask_members(address: Address, wire: Endpoint) -> tuple[Address, ...]:
     :param address: a TLS listener, or a host reached through SSH.
     :raises BlixardError: if the call fails.
     """
-    reply = await wire.unary(_LIST, r.ListMembersRequest(), timeout=ANSWER_SECONDS)
+    reply = await wire.unary(_LIST_MEMBERS, r.ListMembersRequest(), timeout=ANSWER_SECONDS)
     assert isinstance(reply, r.ListMembersReply)
     hosts = [member.address.rpartition(":")[0].strip("[]") for member in reply.members]
     return tuple(address._replace(host=host) for host in hosts if host)

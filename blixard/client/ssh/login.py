@@ -19,7 +19,7 @@ import paramiko
 
 from blixard.client.ssh.route import Route
 from blixard.client.ssh.sockets import Transport
-from blixard.images.remote.known_hosts import KnownKeys, fingerprint, known_keys, spelled, usable
+from blixard.images.remote.known_hosts import KnownKeys, fingerprint, known_keys, format_host, usable_algorithms
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
@@ -42,8 +42,8 @@ def log_in(route: Route, sock: socket.socket | paramiko.Channel) -> Transport:
         transport = translated(route, lambda: Transport(sock))
         transport.banner_timeout = transport.handshake_timeout = LOGIN_SECONDS
         transport.auth_timeout = LOGIN_SECONDS
-        _meet(transport, route, _known(route))
-        _enter(transport, route)
+        _verify_host(transport, route, _load_known_hosts(route))
+        _authenticate(transport, route)
         transport.set_keepalive(KEEPALIVE_SECONDS)
     except BaseException:
         (transport or sock).close()
@@ -71,7 +71,7 @@ def broken(where: str, reason: str) -> BlixardError:
     )
 
 
-def _known(route: Route) -> KnownKeys:
+def _load_known_hosts(route: Route) -> KnownKeys:
     texts = []
     for path in route.known_hosts:
         try:
@@ -81,41 +81,41 @@ def _known(route: Route) -> KnownKeys:
     return known_keys("\n".join(texts), *route.known_as)
 
 
-def _meet(transport: Transport, route: Route, known: KnownKeys) -> None:
+def _verify_host(transport: Transport, route: Route, known: KnownKeys) -> None:
     """Perform the SSH handshake, and verify the host key against known_hosts."""
     options = transport.get_security_options()
     # A server presents only one key, so request a key type that known_hosts has.
-    options.key_types = usable(options.key_types, known) or options.key_types
-    name = spelled(*route.known_as)
+    options.key_types = usable_algorithms(options.key_types, known) or options.key_types
+    name = format_host(*route.known_as)
     try:
         translated(route, lambda: transport.start_client(timeout=LOGIN_SECONDS))
         key = transport.get_remote_server_key()
     except paramiko.ssh_exception.IncompatiblePeer as error:
-        raise _refused(
+        raise _auth_error(
             f"{route} and this client have no SSH algorithms in common: {error}"
         ) from error
     shown = f"{key.get_name()} {fingerprint(key.asbytes())}"
     if key.asbytes() in known.revoked:
-        raise _refused(f"the host key of {name}, {shown}, is marked as revoked")
+        raise _auth_error(f"the host key of {name}, {shown}, is marked as revoked")
     if key.asbytes() in known.accepted.get(key.get_name(), frozenset()):
         return
     if known.accepted:
-        raise _refused(
+        raise _auth_error(
             f"the host key of {name} is {shown}, which does not match known_hosts: the connection "
             "may be intercepted, or the host was reinstalled"
         )
-    raise _refused(
+    raise _auth_error(
         f"{name} is not in known_hosts, and its host key is {shown}: connect once with ssh "
         f"{route.user}@{route.host}, verify the key, and accept it"
     )
 
 
-def _enter(transport: Transport, route: Route) -> None:
+def _authenticate(transport: Transport, route: Route) -> None:
     """Authenticate by trying each key until the server accepts one."""
     tried: list[str] = []
     locked: list[str] = []
     with _Agent() as agent:
-        for key in _keys(route, agent.keys, locked):
+        for key in _candidate_keys(route, agent.keys, locked):
             tried.append(f"{key.get_name()} {fingerprint(key.asbytes())}")
             try:
                 more = translated(route, lambda key=key: transport.auth_publickey(route.user, key))  # type: ignore[misc]
@@ -127,12 +127,12 @@ def _enter(transport: Transport, route: Route) -> None:
                 continue
             if not more:
                 return
-            raise _refused(
+            raise _auth_error(
                 f"{route} requires additional authentication besides a key: {', '.join(more)}"
             )
     why = f"the server accepted none of {', '.join(tried)}" if tried else "no SSH key is available"
     hint = f"; {', '.join(locked)} needs a passphrase: run ssh-add {locked[0]}" if locked else ""
-    raise _refused(f"SSH authentication to {route} failed: {why}{hint}")
+    raise _auth_error(f"SSH authentication to {route} failed: {why}{hint}")
 
 
 class _Agent:
@@ -147,20 +147,20 @@ class _Agent:
         self._agent.close()
 
 
-def _keys(
+def _candidate_keys(
     route: Route, agent: tuple[paramiko.PKey, ...], locked: list[str]
 ) -> Iterator[paramiko.PKey]:
     """Yield keys in OpenSSH's order: configured agent keys, other agent keys, then key files.
 
     :param locked: receives the paths of the key files that need a passphrase.
     """
-    named = {blob for path in route.identities if (blob := _public(path))}
+    named = {blob for path in route.identities if (blob := _read_public_key(path))}
     held = {key.asbytes() for key in agent}
     yield from (key for key in agent if key.asbytes() in named)
     if not route.identities_only:
         yield from (key for key in agent if key.asbytes() not in named)
     for path in route.identities:
-        if _public(path) in held or not path.is_file():
+        if _read_public_key(path) in held or not path.is_file():
             continue
         try:
             yield paramiko.PKey.from_path(path)
@@ -170,7 +170,7 @@ def _keys(
             continue
 
 
-def _public(path: Path) -> bytes:
+def _read_public_key(path: Path) -> bytes:
     """Return the public key stored next to a private key, or b'' if there is none."""
     try:
         return base64.b64decode(path.with_name(f"{path.name}.pub").read_text().split()[1])
@@ -178,5 +178,5 @@ def _public(path: Path) -> bytes:
         return b""
 
 
-def _refused(message: str) -> BlixardError:
+def _auth_error(message: str) -> BlixardError:
     return BlixardError(Code.UNAUTHENTICATED, message, field="endpoint")

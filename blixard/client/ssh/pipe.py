@@ -8,34 +8,34 @@ from threading import Thread
 
 import paramiko
 
-_BYTES = 65536
-_GONE = (OSError, EOFError, paramiko.SSHException)
+_BUFFER_BYTES = 65536
+_DISCONNECT_ERRORS = (OSError, EOFError, paramiko.SSHException)
 """The exceptions that a channel or socket raises when its peer has disconnected."""
 
 
 def near_end(channel: paramiko.Channel) -> socket.socket:
     """Return a local socket that is connected to `channel`. Closing it closes the channel."""
     near, far = socket.socketpair()
-    inward = Thread(target=_inward, args=(channel, far), name="ssh-in", daemon=True)
+    inward = Thread(target=_copy_from_channel, args=(channel, far), name="ssh-in", daemon=True)
     inward.start()
-    Thread(target=_outward, args=(channel, far, inward), name="ssh-out", daemon=True).start()
+    Thread(target=_copy_to_channel, args=(channel, far, inward), name="ssh-out", daemon=True).start()
     return near
 
 
-def _inward(channel: paramiko.Channel, far: socket.socket) -> None:
-    with suppress(*_GONE):
-        while data := channel.recv(_BYTES):
-            far.sendall(data)
+def _copy_from_channel(channel: paramiko.Channel, sock: socket.socket) -> None:
+    with suppress(*_DISCONNECT_ERRORS):
+        while data := channel.recv(_BUFFER_BYTES):
+            sock.sendall(data)
     with suppress(OSError):
-        far.shutdown(socket.SHUT_WR)
+        sock.shutdown(socket.SHUT_WR)
 
 
-def _outward(channel: paramiko.Channel, far: socket.socket, inward: Thread) -> None:
-    with far:
-        with suppress(*_GONE):
-            while data := far.recv(_BYTES):
+def _copy_to_channel(channel: paramiko.Channel, sock: socket.socket, reader_thread: Thread) -> None:
+    with sock:
+        with suppress(*_DISCONNECT_ERRORS):
+            while data := sock.recv(_BUFFER_BYTES):
                 channel.sendall(data)
             channel.close()  # the local socket was closed
-        inward.join()  # deliver the remaining data even if the remote side has stopped reading
-        with suppress(*_GONE):
+        reader_thread.join()  # deliver the remaining data even if the remote side has stopped reading
+        with suppress(*_DISCONNECT_ERRORS):
             channel.close()

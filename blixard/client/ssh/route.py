@@ -61,9 +61,9 @@ def route_to(address: Address) -> Route:
     except FileNotFoundError:  # OpenSSH is not installed, so use the defaults
         return parse_route("", address)
     except subprocess.TimeoutExpired as error:
-        raise _wrong(address, "timed out reading the configuration") from error
+        raise _config_error(address, "timed out reading the configuration") from error
     if done.returncode:
-        raise _wrong(address, done.stderr.strip().partition("\n")[0])
+        raise _config_error(address, done.stderr.strip().partition("\n")[0])
     return parse_route(done.stdout, address)
 
 
@@ -99,18 +99,18 @@ def parse_route(text: str, address: Address) -> Route:
             Path(name).expanduser() for name in options.get("identityfile", _IDENTITIES)
         ),
         identities_only=one("identitiesonly", "no") == "yes",
-        jumps=_jumps(one("proxyjump", ""), address),
+        jumps=_parse_jump_hosts(one("proxyjump", ""), address),
         command=command,
     )
 
 
-def _jumps(text: str, address: Address) -> tuple[Address, ...]:
+def _parse_jump_hosts(text: str, address: Address) -> tuple[Address, ...]:
     hops = [hop.removeprefix("ssh://") for hop in text.split(",") if hop]
     try:
         return tuple(read(f"ssh://{hop}") for hop in hops)
     except AddressError as error:
-        raise _wrong(address, f"ProxyJump: {error}") from None
+        raise _config_error(address, f"ProxyJump: {error}") from None
 
 
-def _wrong(address: Address, why: str) -> BlixardError:
-    return invalid("endpoint", f"the SSH configuration for {address.host} is invalid: {why}")
+def _config_error(address: Address, problem: str) -> BlixardError:
+    return invalid("endpoint", f"the SSH configuration for {address.host} is invalid: {problem}")

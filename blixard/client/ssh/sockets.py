@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError, Code
 
 CHANNEL_SECONDS = 30.0
 _STREAMLOCAL = "direct-streamlocal@openssh.com"
-_OPENING = cMSG_CHANNEL_OPEN + len(_STREAMLOCAL).to_bytes(4, "big") + _STREAMLOCAL.encode()
+_CHANNEL_OPEN_PREFIX = cMSG_CHANNEL_OPEN + len(_STREAMLOCAL).to_bytes(4, "big") + _STREAMLOCAL.encode()
 
 
 class Transport(paramiko.Transport):
@@ -23,7 +23,7 @@ class Transport(paramiko.Transport):
 
     def _send_user_message(self, data: paramiko.Message) -> None:
         # paramiko omits the payload for channel types that it does not know, so append it here.
-        if data.asbytes().startswith(_OPENING):
+        if data.asbytes().startswith(_CHANNEL_OPEN_PREFIX):
             data.add_string(self.far_path)
             data.add_string("")
             data.add_int(0)
@@ -37,7 +37,7 @@ class FarSocket:
         self._transport = transport
         self._path = path
         self._host = host
-        self._by_relay = False
+        self._use_relay = False
         transport.far_path = path
 
     def connect(self) -> paramiko.Channel:
@@ -46,16 +46,16 @@ class FarSocket:
         :raises BlixardError: for field ``endpoint``, if the socket cannot be opened.
         :raises paramiko.SSHException: if the connection is broken.
         """
-        if not self._by_relay:
+        if not self._use_relay:
             try:
                 return self._transport.open_channel(_STREAMLOCAL, timeout=CHANNEL_SECONDS)
             except paramiko.ChannelException:
                 pass  # the server gives no reason, but the relay will
-        channel = self._relayed()
-        self._by_relay = True
+        channel = self._connect_via_relay()
+        self._use_relay = True
         return channel
 
-    def _relayed(self) -> paramiko.Channel:
+    def _connect_via_relay(self) -> paramiko.Channel:
         channel = self._transport.open_session(timeout=CHANNEL_SECONDS)
         greeting, number = relay.Greeting(), None
         channel.settimeout(CHANNEL_SECONDS)
@@ -73,14 +73,14 @@ class FarSocket:
             ) from error
         if number:
             channel.close()
-            raise _closed(self._host, self._path, number)
+            raise _socket_error(self._host, self._path, number)
         channel.settimeout(None)
         return channel
 
 
-def _closed(host: str, path: str, number: int) -> BlixardError:
+def _socket_error(host: str, path: str, error_number: int) -> BlixardError:
     """Return the error for the errno with which opening the daemon's socket failed."""
-    if number in {errno.EACCES, errno.EPERM}:
+    if error_number in {errno.EACCES, errno.EPERM}:
         return BlixardError(
             Code.PERMISSION_DENIED,
             f"{host} has no permission to open {path}: add this user to the group blixard on that "
@@ -89,6 +89,6 @@ def _closed(host: str, path: str, number: int) -> BlixardError:
         )
     return BlixardError(
         Code.UNAVAILABLE,
-        f"{host} cannot open {path}: {os.strerror(number)}; is blixardd running there?",
+        f"{host} cannot open {path}: {os.strerror(error_number)}; is blixardd running there?",
         field="endpoint",
     )

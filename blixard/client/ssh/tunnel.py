@@ -8,14 +8,14 @@ import subprocess
 
 import paramiko
 
-from blixard.aiokit.abandonable import abandonable
+from blixard.aiokit.abandonable import run_abandonable
 from blixard.client.grammar import Address
 from blixard.client.ssh.login import broken, log_in, translated
 from blixard.client.ssh.pipe import near_end
 from blixard.client.ssh.route import Route, route_to
 from blixard.client.ssh.sockets import FarSocket, Transport
 from blixard.model.errors import BlixardError, invalid
-from blixard.transport.silence import watch
+from blixard.transport.silence import enable_keepalive
 from blixard.transport.unreachable import unavailable
 
 CONNECT_SECONDS = 10.0
@@ -35,11 +35,11 @@ class Tunnel:
         async with self._lock:
             if self._login is None or not self._login.alive:
                 await self.close()
-                self._login = await abandonable(
+                self._login = await run_abandonable(
                     lambda: _Login(self._address), undo=_Login.close, name="ssh"
                 )
             login = self._login
-        return await abandonable(login.open, undo=socket.socket.close, name="ssh")
+        return await run_abandonable(login.open, undo=socket.socket.close, name="ssh")
 
     def lost(self, reason: str) -> BlixardError:
         """As Dialler.lost."""
@@ -51,7 +51,7 @@ class Tunnel:
         """As Dialler.close."""
         login, self._login = self._login, None
         if login is not None:
-            await abandonable(login.close, undo=bool, name="ssh")
+            await run_abandonable(login.close, undo=bool, name="ssh")
 
 
 class _Login:
@@ -62,10 +62,10 @@ class _Login:
 
     def __init__(self, address: Address) -> None:
         self._transports: list[Transport] = []
-        self._programs: list[subprocess.Popen[bytes]] = []
+        self._proxy_processes: list[subprocess.Popen[bytes]] = []
         self._hops = 0
         try:
-            self._route, transport = self._reach(address, None)
+            self._route, transport = self._log_in(address, None)
         except BaseException:
             self.close()
             raise
@@ -82,11 +82,11 @@ class _Login:
     def close(self) -> None:
         for transport in reversed(self._transports):
             transport.close()
-        for program in self._programs:
+        for program in self._proxy_processes:
             program.terminate()
             program.wait()
 
-    def _reach(
+    def _log_in(
         self, address: Address, jumps: tuple[Address, ...] | None
     ) -> tuple[Route, Transport]:
         """Log in through `jumps`, or through the configured jump hosts if `jumps` is None."""
@@ -94,30 +94,30 @@ class _Login:
         if self._hops > HOPS_MAX:  # probably a loop of jump hosts
             raise invalid("endpoint", f"{address}: more than {HOPS_MAX} jump hosts")
         route = route_to(address)
-        transport = log_in(route, self._connection(route, route.jumps if jumps is None else jumps))
+        transport = log_in(route, self._open_connection(route, route.jumps if jumps is None else jumps))
         self._transports.append(transport)
         return route, transport
 
-    def _connection(
+    def _open_connection(
         self, route: Route, jumps: tuple[Address, ...]
     ) -> socket.socket | paramiko.Channel:
         if jumps:
             # The first jump host may have its own jump hosts. The others are reached through it.
-            _, last = self._reach(jumps[-1], jumps[:-1] or None)
+            _, last = self._log_in(jumps[-1], jumps[:-1] or None)
             target, source = (route.host, route.port), ("127.0.0.1", 0)
             return translated(
                 route,
                 lambda: last.open_channel("direct-tcpip", target, source, timeout=CONNECT_SECONDS),
             )
         if route.command:
-            return self._program(route.command)
+            return self._start_proxy_command(route.command)
         sock = translated(
             route, lambda: socket.create_connection((route.host, route.port), CONNECT_SECONDS)
         )
-        watch(sock)
+        enable_keepalive(sock)
         return sock
 
-    def _program(self, command: str) -> socket.socket:
+    def _start_proxy_command(self, command: str) -> socket.socket:
         """Start a ProxyCommand in a shell, like OpenSSH, and return its stdin and stdout socket."""
         near, far = socket.socketpair()
         with far:
@@ -125,5 +125,5 @@ class _Login:
             program = subprocess.Popen(
                 ["/bin/sh", "-c", f"exec {command}"], stdin=far_fd, stdout=far_fd
             )
-        self._programs.append(program)
+        self._proxy_processes.append(program)
         return near

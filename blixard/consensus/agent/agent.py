@@ -17,31 +17,31 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.aiokit.watermark import Watermark
-from blixard.consensus.agent.copying import Copy
-from blixard.consensus.agent.following import Following, order
-from blixard.consensus.agent.news import News
-from blixard.consensus.agent.outside import Outside
+from blixard.consensus.agent.copying import LocalState
+from blixard.consensus.agent.following import MemberFollower, candidate_order
+from blixard.consensus.agent.news import Update
+from blixard.consensus.agent.outside import AgentMembership
 from blixard.consensus.core.errors import ProposalDropped
-from blixard.consensus.core.messages import NOBODY, Message, ReadState
+from blixard.consensus.core.messages import NO_NODE, Message, ReadState
 from blixard.consensus.ports import StateMachine
-from blixard.consensus.raft.applying import Applying
-from blixard.consensus.raft.arriving import Arrivals
-from blixard.consensus.raft.asked import Asked
-from blixard.consensus.raft.forwarding import Forwarding
-from blixard.consensus.raft.membership import Standing
+from blixard.consensus.raft.applying import Applier
+from blixard.consensus.raft.arriving import InboundSnapshots
+from blixard.consensus.raft.asked import NodeBase
+from blixard.consensus.raft.forwarding import ProposalForwarder
+from blixard.consensus.raft.membership import RaftStatus
 from blixard.consensus.raft.options import Options
-from blixard.consensus.raft.ports import Inbound, Network, Placed
+from blixard.consensus.raft.ports import InboundSnapshot, Network, LogPosition
 from blixard.consensus.raft.proposals import Proposals
-from blixard.consensus.raft.reads import Reads
+from blixard.consensus.raft.reads import PendingReads
 from blixard.consensus.raft.surroundings import Store, Worker
-from blixard.consensus.raft.taking import Taking
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.raft.taking import Snapshotter
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.model.errors import BlixardError, Code
 
 _log = structlog.get_logger(__name__)
 
 
-class Agent(Asked):
+class Agent(NodeBase):
     """The agent's counterpart of `blixard.consensus.raft.member.Member`."""
 
     def __init__(
@@ -52,8 +52,8 @@ class Agent(Asked):
         *,
         options: Options,
         random: Callable[[int], int],
-        log: Worker,
-        beside: Worker,
+        log_worker: Worker,
+        snapshot_worker: Worker,
         applied: Watermark,
         before_snapshot: Callable[[int], None],
         on_failure: Callable[[BaseException], None],
@@ -63,41 +63,41 @@ class Agent(Asked):
         self._random = random
         self._on_failure = on_failure
         self._proposals = Proposals(options)
-        self._reads = Reads(random(2**62))
+        self._reads = PendingReads(random(2**62))
         _, configuration = store.initial_state()
-        self._applying = Applying(
+        self._applier = Applier(
             machine, self._proposals, applied, configuration, options.slice_entries
         )
-        self.taking = Taking(
+        self.snapshotter = Snapshotter(
             store,
             machine,
             options,
-            before=before_snapshot,
-            log=log,
-            beside=beside,
+            before_snapshot=before_snapshot,
+            log_worker=log_worker,
+            snapshot_worker=snapshot_worker,
             wake=self._wake,
             on_failure=on_failure,
         )
-        self._copy = Copy(store, self._applying, log=log, count=self.taking.count)
-        self._arrivals = Arrivals(store, beside, on_failure=on_failure)
-        self._forwarding = Forwarding(
+        self._local_state = LocalState(store, self._applier, log_worker=log_worker, on_applied=self.snapshotter.count_applied)
+        self._inbound_snapshots = InboundSnapshots(store, snapshot_worker, on_failure=on_failure)
+        self._forwarder = ProposalForwarder(
             network, self._proposals, wake=self._wake, on_failure=on_failure
         )
-        self._following = Following(
+        self._follower = MemberFollower(
             network,
-            after=lambda: self._applying.at.index,
-            choose=self._choose,
-            take=self._take,
-            moved=self._moved,
+            applied_index=lambda: self._applier.position.index,
+            candidates=self._candidates,
+            on_update=self._handle_update,
+            on_member_change=self._on_member_change,
         )
         self._changes = Watermark()
-        self.members = Outside(self.standing, self._changes)
-        self._head = News()
-        self._seen = (NOBODY, 0, configuration)
+        self.members = AgentMembership(self.status, self._changes)
+        self._last_update = Update()
+        self._last_status = (NO_NODE, 0, configuration)
         self._now = asyncio.get_running_loop().time
-        self._led = self._now()
-        self._woken = self._halted = False
-        self._quiet = asyncio.Event()
+        self._leader_seen_at = self._now()
+        self._wake_scheduled = self._halted = False
+        self._drained = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -105,26 +105,26 @@ class Agent(Asked):
 
     async def recover(self) -> None:
         """Restore the last local state and start following. The cluster need not be reachable."""
-        await self._copy.recover(self._options.apply_bytes)
-        self._spawn(self._following.run(), "agent")
+        await self._local_state.recover(self._options.apply_bytes)
+        self._spawn(self._follower.run(), "agent")
         self._tick()
-        _log.info("consensus_recovered", applied=self._applying.at.index, agent=True)
+        _log.info("consensus_recovered", applied=self._applier.position.index, agent=True)
 
     async def finish(self) -> None:
         """Wait up to `Options.stall_seconds` for pending requests to finish."""
-        self._quiet.clear()
+        self._drained.clear()
         self._wake()
         with suppress(TimeoutError):
             async with asyncio.timeout(self._options.stall_seconds):
-                await self._quiet.wait()
+                await self._drained.wait()
 
     async def stop(self) -> None:
         """Stop immediately, without finishing pending requests."""
         self.halt()
         if self._tasks:
             await asyncio.wait(set(self._tasks))
-        await self._forwarding.close()
-        await self.taking.drain()
+        await self._forwarder.close()
+        await self.snapshotter.drain()
 
     def halt(self) -> None:
         """Stop writing, sending and responding."""
@@ -134,26 +134,26 @@ class Agent(Asked):
         for task in self._tasks:
             task.cancel()
 
-    def refuse(self, error: BlixardError) -> None:
+    def fail_pending(self, error: BlixardError) -> None:
         """Fail all pending requests and end all membership watches."""
-        super().refuse(error)
+        super().fail_pending(error)
         self._changes.close()
 
     # Status.
 
     @property
-    def trouble(self) -> str:
+    def follow_error(self) -> str:
         """The reason why this node currently receives no updates; '' if it does."""
-        return self._following.trouble
+        return self._follower.follow_error
 
-    def standing(self) -> Standing:
+    def status(self) -> RaftStatus:
         """Return the Raft status as last reported by the followed member."""
-        at = self._applying.at
-        return Standing(
+        at = self._applier.position
+        return RaftStatus(
             node=self._store.identity.node_id,
-            leader=self._head.leader if self._following.member else NOBODY,
-            term=self._head.term,
-            commit=max(self._head.commit, at.index),
+            leader=self._last_update.leader if self._follower.member else NO_NODE,
+            term=self._last_update.term,
+            commit=max(self._last_update.commit, at.index),
             applied=at.index,
             configuration=at.conf_state,
         )
@@ -163,21 +163,21 @@ class Agent(Asked):
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
         """Ignore Raft messages. A leader sends them until it has removed this node as a member."""
 
-    def unreachable(self, node: int) -> None:
+    def report_unreachable(self, node: int) -> None:
         """Do nothing, because an agent sends no Raft messages."""
 
-    async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
+    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
         """See `Inbox.open_snapshot`."""
-        return await self._arrivals.open(offer, lambda: self._install(message))
+        return await self._inbound_snapshots.open(offer, lambda: self._install(message))
 
-    def place(self, payloads: Sequence[bytes]) -> Placed:
-        """See `Inbox.place`."""
+    def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
+        """See `Inbox.append_forwarded`."""
         raise BlixardError(
             Code.UNAVAILABLE, "this node is an agent and cannot be the leader", retry_after=1
         )
 
-    def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """See `Inbox.feed`."""
+    def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
+        """See `Inbox.stream_updates`."""
         raise BlixardError(
             Code.UNAVAILABLE,
             "this node is an agent and cannot serve other agents: follow a Raft member",
@@ -185,52 +185,52 @@ class Agent(Asked):
 
     # Processing.
 
-    def _choose(self, left: int) -> list[int]:
-        return order(self._applying.at.conf_state, self._head.leader, left, self._random)
+    def _candidates(self, previous: int) -> list[int]:
+        return candidate_order(self._applier.position.conf_state, self._last_update.leader, previous, self._random)
 
-    async def _take(self, news: News) -> None:
-        self._head = news if not news.entries else News(news.leader, news.term, news.commit)
-        await self._copy.take(news.entries)
-        self._moved_on()
+    async def _handle_update(self, update: Update) -> None:
+        self._last_update = update if not update.entries else Update(update.leader, update.term, update.commit)
+        await self._local_state.append(update.entries)
+        self._on_progress()
 
     async def _install(self, message: Message) -> None:
-        await self._copy.install(message)
-        self._moved_on()
+        await self._local_state.install(message)
+        self._on_progress()
 
-    def _moved_on(self) -> None:
+    def _on_progress(self) -> None:
         """Handle a newer state or a leader change."""
-        self._reads.applied(self._applying.at.index)
-        current = (self._head.leader, self._head.term, self._applying.at.conf_state)
-        if current != self._seen:
-            self._seen = current
-            self._forwarding.resume()
+        self._reads.mark_applied(self._applier.position.index)
+        current = (self._last_update.leader, self._last_update.term, self._applier.position.conf_state)
+        if current != self._last_status:
+            self._last_status = current
+            self._forwarder.resume()
             self._changes.advance(self._changes.value + 1)
         self._wake()
 
-    def _moved(self) -> None:
+    def _on_member_change(self) -> None:
         """Handle a switch to another member, or the loss of the followed member."""
-        self._reads.repeat()
+        self._reads.retry_round()
         self._changes.advance(self._changes.value + 1)
         self._wake()
 
     def _wake(self) -> None:
         """Schedule processing for the next loop iteration, so that requests are batched."""
-        if not self._woken:
-            self._woken = True
-            asyncio.get_running_loop().call_soon(self._look)
+        if not self._wake_scheduled:
+            self._wake_scheduled = True
+            asyncio.get_running_loop().call_soon(self._process_requests)
 
-    def _look(self) -> None:
-        self._woken = False
+    def _process_requests(self) -> None:
+        self._wake_scheduled = False
         if self._halted:
             return
-        leader = self.standing().leader
-        if leader != NOBODY:
-            self._reads.begin(self._ask)
-            self._forwarding.forward(leader)
-        if self.taking.due and self._applying.at.index:
-            self.taking.begin(self._applying.at)
-        if not (self._proposals.pending or self._reads.pending):
-            self._quiet.set()
+        leader = self.status().leader
+        if leader != NO_NODE:
+            self._reads.start_round(self._request_read_index)
+            self._forwarder.forward(leader)
+        if self.snapshotter.is_due and self._applier.position.index:
+            self.snapshotter.start(self._applier.position)
+        if not (self._proposals.has_pending or self._reads.has_pending):
+            self._drained.set()
 
     def _tick(self) -> None:
         if self._halted:
@@ -238,33 +238,33 @@ class Agent(Asked):
         loop, options = asyncio.get_running_loop(), self._options
         self._timer = loop.call_later(options.tick_seconds, self._tick)
         now = self._now()
-        if self.standing().leader != NOBODY:
-            self._led = now
-        elif now - self._led > options.patience_seconds:
-            self._proposals.expire(now - options.patience_seconds)
-            self._reads.expire_agreed(now - options.patience_seconds)
-        self._reads.expire(now - options.patience_seconds)
-        self._forwarding.resume()
+        if self.status().leader != NO_NODE:
+            self._leader_seen_at = now
+        elif now - self._leader_seen_at > options.leader_wait_seconds:
+            self._proposals.expire(now - options.leader_wait_seconds)
+            self._reads.expire_confirmed(now - options.leader_wait_seconds)
+        self._reads.expire(now - options.leader_wait_seconds)
+        self._forwarder.resume()
         self._wake()
 
     # Reads.
 
-    def _ask(self, context: bytes) -> None:
+    def _request_read_index(self, context: bytes) -> None:
         """Request a read index from the leader through the followed member."""
-        if self._following.member == NOBODY:
+        if self._follower.member == NO_NODE:
             raise ProposalDropped("this agent is not connected to a member")
-        self._spawn(self._read(self._following.member, context), "agent-read")
+        self._spawn(self._fetch_read_index(self._follower.member, context), "agent-read")
 
-    async def _read(self, member: int, context: bytes) -> None:
+    async def _fetch_read_index(self, member: int, context: bytes) -> None:
         try:
             index = await self._network.read_index(member)
         except BlixardError as error:
             _log.debug("read_not_answered", member=member, reason=error.message)
-            if member == self._following.member:
-                self._reads.repeat()  # retried on the next tick
+            if member == self._follower.member:
+                self._reads.retry_round()  # retried on the next tick
             return
-        self._reads.agreed((ReadState(index, context),))
-        self._reads.applied(self._applying.at.index)
+        self._reads.confirm((ReadState(index, context),))
+        self._reads.mark_applied(self._applier.position.index)
 
     def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
         task = spawn(work, name=name, on_failure=self._on_failure)

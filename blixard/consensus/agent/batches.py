@@ -8,14 +8,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from blixard.consensus.agent.news import FRAME_BYTES, News, frames
+from blixard.consensus.agent.news import FRAME_BYTES, Update, encode_frames
 from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.storage import LogStorage
 
 RECENT_BYTES = 8 * 1024 * 1024
 """Size of the cache of recent batches. Agents that lag further are served from the log."""
 
-_READ_MAX = 8
+_OLDER_BATCHES_MAX = 8
 
 
 @dataclass(frozen=True)
@@ -32,33 +32,33 @@ class Batch:
         return sum(map(len, self.frames))
 
 
-class Batches:
+class BatchCache:
     """Caches the most recent batches, and a few older batches read for lagging agents.
 
-    :param head: returns the current leader, term and commit index as `News` without entries.
+    :param head: returns the current leader, term and commit index as `Update` without entries.
     """
 
-    def __init__(self, log: LogStorage, head: Callable[[], News]) -> None:
+    def __init__(self, log: LogStorage, head: Callable[[], Update]) -> None:
         self._log = log
         self._head = head
         self._recent: deque[Batch] = deque()
         self._bytes = 0
-        self._read: dict[int, asyncio.Future[Batch]] = {}
+        self._older_batches: dict[int, asyncio.Future[Batch]] = {}
         self.end = 0
         """The index of the last entry that has been put in a batch."""
 
-    def begin(self, index: int) -> None:
+    def reset(self, index: int) -> None:
         """Clear the cache. The next batch starts after ``index``."""
         self._recent.clear()
-        self._read.clear()
+        self._older_batches.clear()
         self._bytes, self.end = 0, index
 
-    def cut(self, applied: int) -> None:
+    def add_batch(self, applied: int) -> None:
         """Create the next batch, with entries up to ``applied`` at most."""
         try:
-            batch = self._make(self.end + 1, applied, self._head())
+            batch = self._build_batch(self.end + 1, applied, self._head())
         except Compacted:
-            self.begin(applied)  # a snapshot replaced the entries, so agents need it too
+            self.reset(applied)  # a snapshot replaced the entries, so agents need it too
             return
         self._recent.append(batch)
         self._bytes += batch.size
@@ -66,7 +66,7 @@ class Batches:
             self._bytes -= self._recent.popleft().size
         self.end = batch.last
 
-    async def after(self, index: int) -> Batch:
+    async def batch_after(self, index: int) -> Batch:
         """Return the batch that contains the entry after ``index``, which must be below `end`.
 
         The batch may start earlier, which aligns agents on the same batch boundaries. Raises
@@ -77,23 +77,23 @@ class Batches:
                 if index < batch.last:
                     return batch
                 break
-        return await self._older(index + 1)
+        return await self._read_older(index + 1)
 
-    async def _older(self, first: int) -> Batch:
-        reading = self._read.get(first)
+    async def _read_older(self, first: int) -> Batch:
+        reading = self._older_batches.get(first)
         if reading is None:
-            if len(self._read) >= _READ_MAX:
-                del self._read[next(iter(self._read))]
-            read = partial(self._make, first, self.end, self._head())
+            if len(self._older_batches) >= _OLDER_BATCHES_MAX:
+                del self._older_batches[next(iter(self._older_batches))]
+            read = partial(self._build_batch, first, self.end, self._head())
             reading = asyncio.get_running_loop().run_in_executor(None, read)
-            self._read[first] = reading
+            self._older_batches[first] = reading
         try:
             return await asyncio.shield(reading)
         except Exception:
-            self._read.pop(first, None)
+            self._older_batches.pop(first, None)
             raise
 
-    def _make(self, first: int, last: int, head: News) -> Batch:
+    def _build_batch(self, first: int, last: int, head: Update) -> Batch:
         entries = tuple(self._log.entries(first, last + 1, FRAME_BYTES))
-        news = News(head.leader, head.term, head.commit, entries)
-        return Batch(first, entries[-1].index, frames(news))
+        news = Update(head.leader, head.term, head.commit, entries)
+        return Batch(first, entries[-1].index, encode_frames(news))

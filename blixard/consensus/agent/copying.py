@@ -8,47 +8,47 @@ from functools import partial
 
 import structlog
 
-from blixard.consensus.agent.outside import changed
-from blixard.consensus.core.messages import NOBODY, ConfChange, ConfState, Entry, HardState, Message
-from blixard.consensus.raft.applying import Applying
+from blixard.consensus.agent.outside import configuration_after
+from blixard.consensus.core.messages import NO_NODE, ConfChange, ConfState, Entry, HardState, Message
+from blixard.consensus.raft.applying import Applier
 from blixard.consensus.raft.surroundings import Store, Worker
 from blixard.model.errors import BlixardError, Code
 
 _log = structlog.get_logger(__name__)
 
 
-class Copy:
+class LocalState:
     """An agent's copy of the replicated state, stored in the same files that a member uses.
 
-    :param log: the thread that writes ``store``'s log.
-    :param count: called with the number and total bytes of the applied entries.
+    :param log_worker: the thread that writes ``store``'s log.
+    :param on_applied: called with the number and total bytes of the applied entries.
     """
 
     def __init__(
-        self, store: Store, applying: Applying, *, log: Worker, count: Callable[[int, int], None]
+        self, store: Store, applier: Applier, *, log_worker: Worker, on_applied: Callable[[int, int], None]
     ) -> None:
         self._store = store
-        self._applying = applying
-        self._log = log
-        self._count = count
+        self._applier = applier
+        self._log_worker = log_worker
+        self._on_applied = on_applied
         # A snapshot from the previous member may still arrive while the next member sends entries.
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def recover(self, batch_bytes: int) -> None:
         """Restore the state from local files. Raises the same errors as `Consensus.start`."""
-        await self._applying.recover(self._store.newest, self._log)
+        await self._applier.recover(self._store.newest_snapshot, self._log_worker)
         committed = self._store.initial_state()[0].commit
-        while (at := self._applying.at.index) < committed:
+        while (at := self._applier.position.index) < committed:
             read = partial(self._store.entries, at + 1, committed + 1, batch_bytes)
-            await self._apply(await self._log.run(read))
+            await self._apply(await self._log_worker.run(read))
 
-    async def take(self, entries: Sequence[Entry]) -> None:
+    async def append(self, entries: Sequence[Entry]) -> None:
         """Store and apply committed entries, skipping any that are already applied.
 
         :raises BlixardError: UNAVAILABLE if the disk is full. No entry is applied in that case.
         """
-        async with self._turn:
-            at = self._applying.at.index
+        async with self._lock:
+            at = self._applier.position.index
             entries = [entry for entry in entries if entry.index > at]
             if not entries:
                 return
@@ -56,20 +56,20 @@ class Copy:
                 raise BlixardError(
                     Code.INTERNAL, f"received entry {entries[0].index}, but expected entry {at + 1}"
                 )
-            await self._log.run(partial(self._save, entries))
+            await self._log_worker.run(partial(self._save, entries))
             await self._apply(entries)
 
     async def install(self, message: Message) -> None:
         """Install a received snapshot, unless the state has already reached its index."""
         snapshot = message.snapshot
         assert snapshot is not None
-        async with self._turn:
-            if snapshot.meta.index <= self._applying.at.index:
+        async with self._lock:
+            if snapshot.meta.index <= self._applier.position.index:
                 return
             state = self._hard_state(snapshot.meta.term, snapshot.meta.index)
             save = partial(self._store.save, state, (), must_sync=True, snapshot=snapshot)
-            await self._log.run(save)
-            await self._applying.recover(self._store.newest, self._log)
+            await self._log_worker.run(save)
+            await self._applier.recover(self._store.newest_snapshot, self._log_worker)
         _log.info("snapshot_installed", index=snapshot.meta.index)
 
     def _save(self, entries: Sequence[Entry]) -> None:
@@ -84,17 +84,17 @@ class Copy:
             entries[new].index <= last and store.term(entries[new].index) == entries[new].term
         ):
             new += 1
-        store.follow(self._hard_state(entries[-1].term, entries[-1].index), entries[new:])
+        store.save_committed(self._hard_state(entries[-1].term, entries[-1].index), entries[new:])
 
     def _hard_state(self, term: int, commit: int) -> HardState:
         known = self._store.initial_state()[0]
         if term > known.term:
-            return HardState(term, NOBODY, max(commit, known.commit))
+            return HardState(term, NO_NODE, max(commit, known.commit))
         return HardState(known.term, known.vote, max(commit, known.commit))
 
     async def _apply(self, entries: Sequence[Entry]) -> None:
-        await self._applying.apply(entries, self._change, lambda: None)
-        self._count(len(entries), sum([len(entry.data) for entry in entries]))
+        await self._applier.apply(entries, self._apply_conf_change, lambda: None)
+        self._on_applied(len(entries), sum([len(entry.data) for entry in entries]))
 
-    def _change(self, change: ConfChange) -> ConfState:
-        return changed(self._applying.at.conf_state, change)
+    def _apply_conf_change(self, change: ConfChange) -> ConfState:
+        return configuration_after(self._applier.position.conf_state, change)

@@ -15,19 +15,19 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.aiokit.watermark import Watermark
-from blixard.consensus.agent.batches import Batches
-from blixard.consensus.agent.news import News, frames
+from blixard.consensus.agent.batches import BatchCache
+from blixard.consensus.agent.news import Update, encode_frames
 from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.messages import Message, MessageKind
-from blixard.consensus.raft.keeping import Keeping
+from blixard.consensus.raft.keeping import LogRetention
 from blixard.consensus.raft.ports import Network
 from blixard.consensus.raft.surroundings import Store
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.model.errors import BlixardError, Code
 
-BEAT_SECONDS = 1.0
+HEARTBEAT_SECONDS = 1.0
 """Maximum time between two frames to an agent (the heartbeat interval)."""
-STEP_SECONDS = 0.001
+DELAY_PER_AGENT_SECONDS = 0.001
 """Delay between two rounds, per agent. Sending one frame takes about a tenth of this time."""
 SNAPSHOTS_MAX = 4
 """Maximum number of concurrent snapshot transfers to agents. Further transfers wait."""
@@ -35,12 +35,12 @@ SNAPSHOTS_MAX = 4
 _log = structlog.get_logger(__name__)
 
 
-class Feeding:
+class UpdatePublisher:
     """Serves the agents that follow one member.
 
     :param applied: the member's applied index.
     :param changes: advances when the leader changes.
-    :param head: returns the current leader, term and commit index as `News` without entries.
+    :param head: returns the current leader, term and commit index as `Update` without entries.
     """
 
     def __init__(
@@ -50,39 +50,39 @@ class Feeding:
         *,
         applied: Watermark,
         changes: Watermark,
-        head: Callable[[], News],
-        keeping: Keeping,
+        head: Callable[[], Update],
+        retention: LogRetention,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._store = store
         self._network = network
         self._applied, self._changes = applied, changes
         self._head = head
-        self._keeping = keeping
+        self._retention = retention
         self._on_failure = on_failure
-        self._batches = Batches(store, head)
-        self._agents = 0
+        self._batches = BatchCache(store, head)
+        self._agent_count = 0
         self._closed = False
-        self._bell = Watermark()
+        self._wakeup = Watermark()
         self._tasks: list[asyncio.Task[None]] = []
-        self._snapshots = asyncio.Semaphore(SNAPSHOTS_MAX)
+        self._snapshot_slots = asyncio.Semaphore(SNAPSHOTS_MAX)
 
-    async def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """See `Inbox.feed`."""
-        self._enter()
+    async def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
+        """See `Inbox.stream_updates`."""
+        self._add_agent()
         _log.info("agent_follows", agent=agent, after=after)
-        last_sent: News | None = None
+        last_sent: Update | None = None
         try:
             while not self._closed:
-                generation, head = self._bell.value, self._head()
+                generation, head = self._wakeup.value, self._head()
                 if after < self._batches.end:
                     try:
-                        batch = await self._batches.after(after)
+                        batch = await self._batches.batch_after(after)
                     except Compacted:
-                        newest = self._store.newest
+                        newest = self._store.newest_snapshot
                         assert newest is not None, "compacted entries are covered by a snapshot"
-                        self._keeping.begin(agent, newest.meta.index)
-                        async with aclosing(self._bring(agent, newest)) as beats:
+                        self._retention.hold(agent, newest.meta.index)
+                        async with aclosing(self._transfer_snapshot(agent, newest)) as beats:
                             async for frame in beats:
                                 yield frame
                         after = newest.meta.index
@@ -90,87 +90,87 @@ class Feeding:
                     for frame in batch.frames:
                         yield frame
                     after, last_sent = batch.last, None
-                    self._keeping.moved(agent, after)
+                    self._retention.advance(agent, after)
                 elif last_sent is None or (head.leader, head.term) != (
                     last_sent.leader,
                     last_sent.term,
                 ):
                     last_sent = head
-                    for frame in frames(head):
+                    for frame in encode_frames(head):
                         yield frame
                 else:
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(BEAT_SECONDS):
-                            await self._bell.reach(generation + 1)
+                        async with asyncio.timeout(HEARTBEAT_SECONDS):
+                            await self._wakeup.wait_for(generation + 1)
                             continue
                     last_sent = None
             raise BlixardError(Code.UNAVAILABLE, "this member is stopping", retry_after=0.1)
         finally:
-            self._keeping.end(agent)
-            self._leave()
+            self._retention.release(agent)
+            self._remove_agent()
 
     async def close(self) -> None:
         """End all streams, so that the agents switch to other members."""
         self._closed = True
-        self._bell.close()
-        await self._rest()
+        self._wakeup.close()
+        await self._stop_tasks()
 
-    def _enter(self) -> None:
-        self._agents += 1
-        if self._agents == 1:
-            self._batches.begin(self._applied.value)
-            for work in (self._cut(), self._follow_leader()):
+    def _add_agent(self) -> None:
+        self._agent_count += 1
+        if self._agent_count == 1:
+            self._batches.reset(self._applied.value)
+            for work in (self._batch_entries(), self._watch_leader()):
                 self._tasks.append(spawn(work, name="agents", on_failure=self._on_failure))
 
-    def _leave(self) -> None:
-        self._agents -= 1
-        if not self._agents:
+    def _remove_agent(self) -> None:
+        self._agent_count -= 1
+        if not self._agent_count:
             for task in self._tasks:
                 task.cancel()
             self._tasks.clear()
-            self._batches.begin(0)
+            self._batches.reset(0)
 
-    async def _rest(self) -> None:
+    async def _stop_tasks(self) -> None:
         tasks, self._tasks = self._tasks, []
         for task in tasks:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
 
-    async def _cut(self) -> None:
+    async def _batch_entries(self) -> None:
         async for _ in self._applied.watch():
             while self._batches.end < self._applied.value:
-                self._batches.cut(self._applied.value)
-                self._ring()
+                self._batches.add_batch(self._applied.value)
+                self._wake()
                 await asyncio.sleep(0)
-            await asyncio.sleep(self._agents * STEP_SECONDS)
+            await asyncio.sleep(self._agent_count * DELAY_PER_AGENT_SECONDS)
 
-    async def _follow_leader(self) -> None:
+    async def _watch_leader(self) -> None:
         async for _ in self._changes.watch():
-            self._ring()
+            self._wake()
 
-    def _ring(self) -> None:
-        self._bell.advance(self._bell.value + 1)
+    def _wake(self) -> None:
+        self._wakeup.advance(self._wakeup.value + 1)
 
-    async def _bring(self, agent: int, newest: SnapshotFile) -> AsyncGenerator[bytes, None]:
+    async def _transfer_snapshot(self, agent: int, newest: SnapshotFile) -> AsyncGenerator[bytes, None]:
         """Send a snapshot to an agent and yield heartbeat frames during the transfer."""
-        sending = spawn(self._send(agent, newest), name="snapshot to agent", on_failure=_told)
+        sending = spawn(self._send_snapshot(agent, newest), name="snapshot to agent", on_failure=_ignore_error)
         try:
             while not sending.done():
-                for frame in frames(self._head()):
+                for frame in encode_frames(self._head()):
                     yield frame
-                await asyncio.wait({sending}, timeout=BEAT_SECONDS)
+                await asyncio.wait({sending}, timeout=HEARTBEAT_SECONDS)
             sending.result()
         finally:
             sending.cancel()
 
-    async def _send(self, agent: int, newest: SnapshotFile) -> None:
-        own, snapshot = self._store.identity.node_id, newest.described
+    async def _send_snapshot(self, agent: int, newest: SnapshotFile) -> None:
+        own, snapshot = self._store.identity.node_id, newest.descriptor
         message = Message(MessageKind.SNAP, to=agent, sender=own, snapshot=snapshot)
-        async with self._snapshots:
+        async with self._snapshot_slots:
             await self._network.send_snapshot(agent, message, newest)
         _log.info("snapshot_sent_to_agent", agent=agent, index=newest.meta.index)
 
 
-def _told(error: BaseException) -> None:
-    """Ignore the error, because `Feeding._bring` raises it from the task's result."""
+def _ignore_error(error: BaseException) -> None:
+    """Ignore the error, because `UpdatePublisher._transfer_snapshot` raises it from the task's result."""

@@ -8,88 +8,88 @@ from contextlib import aclosing
 
 import structlog
 
-from blixard.consensus.agent.news import Joiner, News
-from blixard.consensus.core.messages import NOBODY, ConfState
+from blixard.consensus.agent.news import UpdateAssembler, Update
+from blixard.consensus.core.messages import NO_NODE, ConfState
 from blixard.consensus.raft.ports import Network
 from blixard.model.errors import BlixardError, Code
 
-SILENCE_SECONDS = 5.0
+LIVENESS_TIMEOUT_SECONDS = 5.0
 """An agent leaves a member that is silent or leaderless for this long (several heartbeats)."""
-PAUSE_MIN_SECONDS = 0.1
-PAUSE_MAX_SECONDS = 2.0
+BACKOFF_MIN_SECONDS = 0.1
+BACKOFF_MAX_SECONDS = 2.0
 
 _log = structlog.get_logger(__name__)
 
 
-def order(
-    configuration: ConfState, leader: int, left: int, random: Callable[[int], int]
+def candidate_order(
+    configuration: ConfState, leader: int, previous: int, random: Callable[[int], int]
 ) -> list[int]:
     """Return the members in the order in which to try them.
 
     Followers come first. The leader is already busy, a learner may be partitioned without noticing,
-    and the member that just failed (``left``) has probably not recovered yet.
+    and the member that just failed (``previous``) has probably not recovered yet.
     """
     members = (*configuration.voters, *configuration.learners)
     place = {
-        member: (member == left, member in configuration.learners, member == leader, random(2**32))
+        member: (member == previous, member in configuration.learners, member == leader, random(2**32))
         for member in members
     }
     return sorted(members, key=place.__getitem__)
 
 
-class Following:
+class MemberFollower:
     """An agent's connection to the members. `member` is the followed member's ID, or 0.
 
-    :param after: returns the agent's applied index.
-    :param choose: given the member that failed last, returns the members to try, best first.
-    :param take: called with each update, in order.
-    :param moved: called when `member` changes.
+    :param applied_index: returns the agent's applied index.
+    :param candidates: given the member that failed last, returns the members to try, best first.
+    :param on_update: called with each update, in order.
+    :param on_member_change: called when `member` changes.
     """
 
     def __init__(
         self,
         network: Network,
         *,
-        after: Callable[[], int],
-        choose: Callable[[int], list[int]],
-        take: Callable[[News], Awaitable[None]],
-        moved: Callable[[], None],
+        applied_index: Callable[[], int],
+        candidates: Callable[[int], list[int]],
+        on_update: Callable[[Update], Awaitable[None]],
+        on_member_change: Callable[[], None],
     ) -> None:
         self._network = network
-        self._after = after
-        self._choose = choose
-        self._take = take
-        self._moved = moved
-        self._left = NOBODY
-        self.member = NOBODY
-        self.trouble = "this agent has not reached a member of the cluster yet"
+        self._applied_index = applied_index
+        self._candidates = candidates
+        self._on_update = on_update
+        self._on_member_change = on_member_change
+        self._previous = NO_NODE
+        self.member = NO_NODE
+        self.follow_error = "this agent has not reached a member of the cluster yet"
         """The reason why no member is being followed; '' while a member is followed."""
 
     async def run(self) -> None:
         """Follow members until cancelled."""
-        pause = PAUSE_MIN_SECONDS
+        pause = BACKOFF_MIN_SECONDS
         while True:
-            if await self._round():
-                pause = PAUSE_MIN_SECONDS
+            if await self._try_members():
+                pause = BACKOFF_MIN_SECONDS
             await asyncio.sleep(pause)
-            pause = min(2 * pause, PAUSE_MAX_SECONDS)
+            pause = min(2 * pause, BACKOFF_MAX_SECONDS)
 
-    async def _round(self) -> bool:
+    async def _try_members(self) -> bool:
         """Try each member. Return True once an established stream ends, False if all tries fail."""
         why = "no members are known, so this host must join again"
-        for member in self._choose(self._left):
+        for member in self._candidates(self._previous):
             try:
                 await self._follow(member)
             except BlixardError as error:
-                self._left, why = member, error.message
-            if self.member != NOBODY:
+                self._previous, why = member, error.message
+            if self.member != NO_NODE:
                 _log.warning("lost_member", member=member, reason=why)
-                self.member = NOBODY
-                self._moved()
+                self.member = NO_NODE
+                self._on_member_change()
                 return True
-        if why not in self.trouble:
+        if why not in self.follow_error:
             _log.warning("no_member_reached", reason=why)
-        self.trouble = f"this node is not receiving updates from the cluster: {why}"
+        self.follow_error = f"this node is not receiving updates from the cluster: {why}"
         return False
 
     async def _follow(self, member: int) -> None:
@@ -97,27 +97,27 @@ class Following:
 
         :raises BlixardError: with the reason for the failure.
         """
-        joiner, now = Joiner(), asyncio.get_running_loop().time
+        joiner, now = UpdateAssembler(), asyncio.get_running_loop().time
         led = now()
-        async with aclosing(self._network.follow(member, self._after())) as frames:
+        async with aclosing(self._network.follow(member, self._applied_index())) as frames:
             while True:
                 try:
-                    async with asyncio.timeout(SILENCE_SECONDS):
+                    async with asyncio.timeout(LIVENESS_TIMEOUT_SECONDS):
                         news = joiner.add(await anext(frames))
                 except (TimeoutError, StopAsyncIteration):
-                    raise _gone(f"member {member} stopped responding") from None
+                    raise _member_lost_error(f"member {member} stopped responding") from None
                 if news is None:
                     continue
                 if self.member != member:
-                    self.member, self.trouble = member, ""
-                    _log.info("follows_member", member=member, after=self._after())
-                    self._moved()
-                await self._take(news)
-                if news.leader != NOBODY:
+                    self.member, self.follow_error = member, ""
+                    _log.info("follows_member", member=member, after=self._applied_index())
+                    self._on_member_change()
+                await self._on_update(news)
+                if news.leader != NO_NODE:
                     led = now()
-                elif now() - led > SILENCE_SECONDS:
-                    raise _gone(f"member {member} has no leader")
+                elif now() - led > LIVENESS_TIMEOUT_SECONDS:
+                    raise _member_lost_error(f"member {member} has no leader")
 
 
-def _gone(why: str) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, why, retry_after=PAUSE_MIN_SECONDS)
+def _member_lost_error(reason: str) -> BlixardError:
+    return BlixardError(Code.UNAVAILABLE, reason, retry_after=BACKOFF_MIN_SECONDS)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from blixard.consensus.core.messages import NOBODY, Entry
+from blixard.consensus.core.messages import NO_NODE, Entry
 from blixard.model.errors import BlixardError, Code
 
 FRAME_BYTES = 256 * 1024
@@ -16,33 +16,33 @@ FRAME_BYTES = 256 * 1024
 _LAST, _MORE = b"\0", b"\1"
 
 
-class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class Update(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An update: the leader, term and commit index known to a member, and committed entries."""
 
-    leader: int = NOBODY
+    leader: int = NO_NODE
     term: int = 0
     commit: int = 0
     entries: tuple[Entry, ...] = ()
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(News)
+_decoder = msgspec.msgpack.Decoder(Update)
 
 
-def frames(news: News) -> tuple[bytes, ...]:
+def encode_frames(update: Update) -> tuple[bytes, ...]:
     """Encode an update as a sequence of frames."""
-    content = _encoder.encode(news)
+    content = _encoder.encode(update)
     pieces = [content[at : at + FRAME_BYTES] for at in range(0, len(content), FRAME_BYTES)]
     return (*(_MORE + piece for piece in pieces[:-1]), _LAST + pieces[-1])
 
 
-class Joiner:
+class UpdateAssembler:
     """Reassembles updates from the frames of one member."""
 
     def __init__(self) -> None:
         self._pieces: list[bytes] = []
 
-    def add(self, frame: bytes) -> News | None:
+    def add(self, frame: bytes) -> Update | None:
         """Add a frame. Return the update if the frame completes it, else None.
 
         :raises BlixardError: INVALID_ARGUMENT if the data cannot be decoded.

@@ -8,49 +8,49 @@ from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core import confchange
 from blixard.consensus.core.messages import ConfChange, ConfState
 from blixard.consensus.core.tracker import Tracker
-from blixard.consensus.raft.membership import Following, Standing
+from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.errors import BlixardError, Code
 
 
-class Outside:
+class AgentMembership:
     """Implements `blixard.consensus.raft.membership.Membership` for an agent.
 
     :param changes: advances on each change of leader, term or configuration.
     """
 
-    def __init__(self, standing: Callable[[], Standing], changes: Watermark) -> None:
-        self.standing = standing
+    def __init__(self, status: Callable[[], RaftStatus], changes: Watermark) -> None:
+        self.status = status
         self._changes = changes
 
-    async def standings(self) -> AsyncIterator[Standing]:
+    async def watch_status(self) -> AsyncIterator[RaftStatus]:
         """See `Membership`."""
         async for _ in self._changes.watch():
-            yield self.standing()
+            yield self.status()
 
-    def following(self) -> Mapping[int, Following]:
+    def member_progress(self) -> Mapping[int, MemberProgress]:
         """See `Membership`."""
         return {}
 
-    async def change(self, change: ConfChange) -> ConfState:
+    async def change_configuration(self, change: ConfChange) -> ConfState:
         """See `Membership`."""
-        raise _leads_not()
+        raise _not_leader_error()
 
-    async def transfer(self, to: int) -> None:
+    async def transfer_leadership(self, to: int) -> None:
         """See `Membership`."""
-        raise _leads_not()
+        raise _not_leader_error()
 
 
-def changed(configuration: ConfState, change: ConfChange) -> ConfState:
+def configuration_after(configuration: ConfState, change: ConfChange) -> ConfState:
     """Return the configuration that the members compute from a committed change.
 
-    Raises `ConfChangeRefused` if the members reject the change.
+    Raises `ConfChangeRejected` if the members reject the change.
     """
     tracker = Tracker(0, 1, 0)
-    tracker.install(*confchange.restored(tracker, configuration, 0))
+    tracker.install(*confchange.restore(tracker, configuration, 0))
     return confchange.apply_change(tracker, change, 0).conf_state
 
 
-def _leads_not() -> BlixardError:
+def _not_leader_error() -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         "only the leader can change the membership, and this node is an agent",

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from blixard.consensus.core.errors import ConfChangeRefused
+from blixard.consensus.core.errors import ConfChangeRejected
 from blixard.consensus.core.messages import (
-    NOBODY,
+    NO_NODE,
     ConfChange,
     ConfChangeOp,
     ConfChangeSingle,
@@ -21,57 +21,57 @@ from blixard.consensus.core.progress import Progress
 from blixard.consensus.core.tracker import Tracker
 
 
-class Changed(NamedTuple):
+class ChangeResult(NamedTuple):
     """A configuration and the replication progress of each of its nodes."""
 
     conf_state: ConfState
     progress: dict[int, Progress]
 
 
-def apply_change(tracker: Tracker, change: ConfChange, last_index: int) -> Changed:
+def apply_change(tracker: Tracker, change: ConfChange, last_index: int) -> ChangeResult:
     """Return the configuration after ``change``. New nodes are probed at ``last_index``.
 
-    Raises `ConfChangeRefused` if the change is invalid.
+    Raises `ConfChangeRejected` if the change is invalid.
     """
     if change.leaves_joint:
         return leave_joint(tracker)
     if change.enters_joint:
         return enter_joint(tracker, change.changes, last_index, auto_leave=change.auto_leave)
-    return simple(tracker, change.changes, last_index)
+    return apply_simple_change(tracker, change.changes, last_index)
 
 
-def simple(tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: int) -> Changed:
+def apply_simple_change(tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: int) -> ChangeResult:
     """Apply a change of at most one voter and any number of learners, without joint consensus."""
     if tracker.joint:
-        raise ConfChangeRefused("can't apply simple config change in joint config")
+        raise ConfChangeRejected("can't apply simple config change in joint config")
     draft = _Draft(tracker, last_index)
     before = set(draft.voters)
-    draft.change(changes)
+    draft.apply(changes)
     # Majorities are only guaranteed to overlap if the sets differ by one voter (thesis, 4.1).
     if len(before ^ draft.voters) > 1:
-        raise ConfChangeRefused("more than one voter changed without entering joint config")
-    return draft.done()
+        raise ConfChangeRejected("more than one voter changed without entering joint config")
+    return draft.result()
 
 
 def enter_joint(
     tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: int, *, auto_leave: bool
-) -> Changed:
+) -> ChangeResult:
     """Enter a joint configuration in which the current voters form the outgoing half."""
     if tracker.joint:
-        raise ConfChangeRefused("config is already joint")
+        raise ConfChangeRejected("config is already joint")
     draft = _Draft(tracker, last_index)
     if not draft.voters:
-        raise ConfChangeRefused("can't make a zero-voter config joint")
+        raise ConfChangeRejected("can't make a zero-voter config joint")
     draft.outgoing = set(draft.voters)
-    draft.change(changes)
+    draft.apply(changes)
     draft.auto_leave = auto_leave
-    return draft.done()
+    return draft.result()
 
 
-def leave_joint(tracker: Tracker) -> Changed:
+def leave_joint(tracker: Tracker) -> ChangeResult:
     """Leave the joint configuration, removing the nodes that are only in the outgoing half."""
     if not tracker.joint:
-        raise ConfChangeRefused("can't leave a non-joint config")
+        raise ConfChangeRejected("can't leave a non-joint config")
     draft = _Draft(tracker, 0)
     for node in draft.learners_next:
         draft.learners.add(node)
@@ -79,10 +79,10 @@ def leave_joint(tracker: Tracker) -> Changed:
     for node in draft.outgoing - draft.voters - draft.learners:
         del draft.progress[node]
     draft.learners_next, draft.outgoing, draft.auto_leave = set(), set(), False
-    return draft.done()
+    return draft.result()
 
 
-def restored(tracker: Tracker, conf_state: ConfState, last_index: int) -> Changed:
+def restore(tracker: Tracker, conf_state: ConfState, last_index: int) -> ChangeResult:
     """Return a configuration from a snapshot or storage, with fresh progress for every node."""
     progress = {
         node: tracker.new_progress(max(last_index, 1), learner=node in conf_state.learners)
@@ -93,7 +93,7 @@ def restored(tracker: Tracker, conf_state: ConfState, last_index: int) -> Change
             *conf_state.learners_next,
         )
     }
-    return Changed(conf_state, progress)
+    return ChangeResult(conf_state, progress)
 
 
 class _Draft:
@@ -107,10 +107,10 @@ class _Draft:
         self.progress = {node: progress.copy() for node, progress in tracker.progress.items()}
         self._tracker, self._last_index = tracker, last_index
 
-    def change(self, changes: Iterable[ConfChangeSingle]) -> None:
+    def apply(self, changes: Iterable[ConfChangeSingle]) -> None:
         """Apply the individual changes in order."""
         for change in changes:
-            if change.node == NOBODY:
+            if change.node == NO_NODE:
                 continue
             if change.op is ConfChangeOp.ADD_VOTER:
                 self._add_voter(change.node)
@@ -119,9 +119,9 @@ class _Draft:
             elif change.op is ConfChangeOp.REMOVE:
                 self._remove(change.node)
         if not self.voters:
-            raise ConfChangeRefused("removed all voters")
+            raise ConfChangeRejected("removed all voters")
 
-    def done(self) -> Changed:
+    def result(self) -> ChangeResult:
         """Return the resulting configuration."""
         state = ConfState(
             voters=tuple(sorted(self.voters)),
@@ -130,7 +130,7 @@ class _Draft:
             learners_next=tuple(sorted(self.learners_next)),
             auto_leave=self.auto_leave,
         )
-        return Changed(state, self.progress)
+        return ChangeResult(state, self.progress)
 
     def _add_voter(self, node: int) -> None:
         if node not in self.progress:

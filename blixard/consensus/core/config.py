@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from blixard.consensus.core.messages import NOBODY
+from blixard.consensus.core.messages import NO_NODE
 from blixard.consensus.core.storage import NO_LIMIT
 from blixard.model.errors import invalid
 
@@ -53,7 +53,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
 
     def check(self) -> None:
         """Raise INVALID_ARGUMENT for settings that contradict each other."""
-        if self.id == NOBODY:
+        if self.id == NO_NODE:
             raise invalid("id", "0 is reserved; a node ID must be a positive integer")
         if not 0 < self.heartbeat_tick < self.election_tick:
             raise invalid(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from blixard.consensus.core import sending
-from blixard.consensus.core.messages import NOBODY, Message, MessageKind, Role
+from blixard.consensus.core.messages import NO_NODE, Message, MessageKind, Role
 from blixard.consensus.core.quorum import VoteResult
 
 if TYPE_CHECKING:
@@ -16,43 +16,43 @@ _PRE_VOTE, _PRE_VOTE_RESP = MessageKind.PRE_VOTE, MessageKind.PRE_VOTE_RESP
 
 # Context of a VOTE for an election that the leader requested. Recent contact with that leader is
 # then no reason to reject the vote.
-HANDED_OVER = b"handed over"
+TRANSFER_CONTEXT = b"handed over"
 
 
-def stand(raft: Raft, *, handed_over: bool = False) -> None:
+def campaign(raft: Raft, *, is_transfer: bool = False) -> None:
     """Start an election if this node is eligible to become leader."""
     if raft.role is Role.LEADER or not raft.promotable or raft.log.has_unapplied_conf_change():
         # With a committed but unapplied change, votes would be counted in a stale configuration.
         return
-    if raft.config.pre_vote and not handed_over:
-        _ask_whether_it_could_win(raft)
+    if raft.config.pre_vote and not is_transfer:
+        _start_pre_vote(raft)
     else:
-        _ask_for_votes(raft, HANDED_OVER if handed_over else b"")
+        _start_election(raft, TRANSFER_CONTEXT if is_transfer else b"")
 
 
-def _ask_whether_it_could_win(raft: Raft) -> None:
+def _start_pre_vote(raft: Raft) -> None:
     raft.become_pre_candidate()
-    _ask(raft, _PRE_VOTE, _PRE_VOTE_RESP, raft.term + 1, b"")
+    _request_votes(raft, _PRE_VOTE, _PRE_VOTE_RESP, raft.term + 1, b"")
 
 
-def _ask_for_votes(raft: Raft, context: bytes) -> None:
+def _start_election(raft: Raft, context: bytes) -> None:
     raft.become_candidate()
-    _ask(raft, _VOTE, _VOTE_RESP, raft.term, context)
+    _request_votes(raft, _VOTE, _VOTE_RESP, raft.term, context)
 
 
-def _ask(raft: Raft, kind: MessageKind, answer: MessageKind, term: int, context: bytes) -> None:
+def _request_votes(raft: Raft, kind: MessageKind, response_kind: MessageKind, term: int, context: bytes) -> None:
     last_index, last_term = raft.log.last_index(), raft.log.last_term()
     for voter in raft.tracker.voter_ids:
         if voter == raft.id:
             # Like any other vote, the node's own vote counts only once it is durable.
-            raft.own_votes.append(Message(answer, voter, voter, term))
+            raft.own_votes.append(Message(response_kind, voter, voter, term))
         else:
             raft.messages.append(
                 Message(kind, voter, raft.id, term, last_term, last_index, context=context)
             )
 
 
-def take_vote(raft: Raft, message: Message) -> None:
+def handle_vote_response(raft: Raft, message: Message) -> None:
     """Handle a VOTE_RESP on a candidate or a PRE_VOTE_RESP on a pre-candidate."""
     if message.reject_commit > raft.log.committed:
         _learn_commit(raft, message)
@@ -63,11 +63,11 @@ def take_vote(raft: Raft, message: Message) -> None:
         return
     # Only the first response from each voter counts.
     raft.tracker.votes.setdefault(message.sender, not message.reject)
-    result = raft.tracker.result()
+    result = raft.tracker.vote_result()
     if result is VoteResult.LOST:
-        raft.become_follower(raft.term, NOBODY)
+        raft.become_follower(raft.term, NO_NODE)
     elif result is VoteResult.WON and pre:
-        _ask_for_votes(raft, b"")
+        _start_election(raft, b"")
     elif result is VoteResult.WON:
         raft.become_leader()
         sending.broadcast_append(raft)
@@ -85,10 +85,10 @@ def _learn_commit(raft: Raft, message: Message) -> None:
         log.commit_to(message.reject_commit)
         if log.has_unapplied_conf_change():
             # This election counts votes in a configuration that has been replaced.
-            raft.become_follower(raft.term, NOBODY)
+            raft.become_follower(raft.term, NO_NODE)
 
 
-def vote(raft: Raft, message: Message) -> None:
+def handle_vote_request(raft: Raft, message: Message) -> None:
     """Handle a VOTE or PRE_VOTE for the current term, or a PRE_VOTE for a future term.
 
     A learner votes too, because it may have been promoted to voter without knowing it yet.
@@ -97,24 +97,24 @@ def vote(raft: Raft, message: Message) -> None:
     answer = _PRE_VOTE_RESP if pre else _VOTE_RESP
     can_vote = (
         raft.vote == message.sender
-        or (raft.vote == NOBODY and raft.leader == NOBODY)
+        or (raft.vote == NO_NODE and raft.leader == NO_NODE)
         or (pre and message.term > raft.term)
     )
-    if not can_vote or not raft.log.up_to_date(message.index, message.log_term):
-        _refuse(raft, answer, message.sender)
+    if not can_vote or not raft.log.is_up_to_date(message.index, message.log_term):
+        _reject_vote(raft, answer, message.sender)
         return
     # Respond with the requested term, which for a PRE_VOTE is not this node's term.
-    raft.answer(answer, message.sender, term=message.term)
+    raft.respond(answer, message.sender, term=message.term)
     if not pre:
         raft.election_elapsed = 0
         raft.vote = message.sender
 
 
-def _refuse(raft: Raft, answer: MessageKind, candidate: int) -> None:
+def _reject_vote(raft: Raft, response_kind: MessageKind, candidate: int) -> None:
     committed = raft.log.committed
-    raft.answers.append(
+    raft.responses.append(
         Message(
-            answer,
+            response_kind,
             candidate,
             raft.id,
             raft.term,
@@ -125,12 +125,12 @@ def _refuse(raft: Raft, answer: MessageKind, candidate: int) -> None:
     )
 
 
-def take_timeout_now(raft: Raft, message: Message) -> None:
+def handle_timeout_now(raft: Raft, message: Message) -> None:
     """Handle a TIMEOUT_NOW on a follower: start an election to take over leadership."""
-    stand(raft, handed_over=True)
+    campaign(raft, is_transfer=True)
 
 
-def take_transfer(raft: Raft, message: Message) -> None:
+def handle_transfer(raft: Raft, message: Message) -> None:
     """Handle a TRANSFER_LEADER on the leader: transfer leadership to ``message.sender``."""
     transferee = message.sender
     progress = raft.tracker.progress.get(transferee)
@@ -148,7 +148,7 @@ def take_transfer(raft: Raft, message: Message) -> None:
 
 def forward_transfer(raft: Raft, message: Message) -> None:
     """Forward a TRANSFER_LEADER from a follower to the leader."""
-    if raft.leader != NOBODY:
+    if raft.leader != NO_NODE:
         raft.messages.append(
             Message(MessageKind.TRANSFER_LEADER, raft.leader, message.sender, raft.term)
         )
@@ -156,7 +156,7 @@ def forward_transfer(raft: Raft, message: Message) -> None:
 
 def check_quorum(raft: Raft) -> None:
     """Step down unless a quorum has responded within the last election timeout (thesis, 6.2)."""
-    if not raft.tracker.quorum_active():
-        raft.become_follower(raft.term, NOBODY)
+    if not raft.tracker.is_quorum_active():
+        raft.become_follower(raft.term, NO_NODE)
     for _, progress in raft.tracker.others:
-        progress.active_before, progress.recent_active = progress.recent_active, False
+        progress.previously_active, progress.recent_active = progress.recent_active, False

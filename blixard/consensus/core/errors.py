@@ -45,7 +45,7 @@ class LogLost(BlixardError):
         )
 
 
-class ConfChangeRefused(BlixardError):
+class ConfChangeRejected(BlixardError):
     """A change is invalid for the current configuration.
 
     If `apply_conf_change` raises this error, it does so on every member, and the configuration is

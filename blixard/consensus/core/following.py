@@ -12,27 +12,27 @@ if TYPE_CHECKING:
 _APP_RESP = MessageKind.APP_RESP
 
 
-def take_append(raft: Raft, message: Message) -> None:
+def handle_append(raft: Raft, message: Message) -> None:
     """Handle an APP on a follower. Raises `LogLost`."""
     raft.election_elapsed = 0
     raft.leader = message.sender
     log = raft.log
     if message.index < log.committed:
         # A stale message. Committed entries match the log of every leader.
-        raft.answer(_APP_RESP, message.sender, log.committed)
+        raft.respond(_APP_RESP, message.sender, log.committed)
     elif log.try_append(message.index, message.log_term, message.entries):
         last = message.index + len(message.entries)
         # Local entries beyond this message may differ from the leader's committed entries.
         log.commit_to(min(message.commit, last))
-        raft.answer(_APP_RESP, message.sender, last)
+        raft.respond(_APP_RESP, message.sender, last)
     else:
-        _refuse(raft, message)
+        _reject_append(raft, message)
 
 
-def _refuse(raft: Raft, message: Message) -> None:
+def _reject_append(raft: Raft, message: Message) -> None:
     log = raft.log
-    hint, term = log.agreement_hint(min(message.index, log.last_index()), message.log_term)
-    raft.answers.append(
+    hint, term = log.find_conflict_by_term(min(message.index, log.last_index()), message.log_term)
+    raft.responses.append(
         Message(
             _APP_RESP,
             message.sender,
@@ -46,7 +46,7 @@ def _refuse(raft: Raft, message: Message) -> None:
     )
 
 
-def take_heartbeat(raft: Raft, message: Message) -> None:
+def handle_heartbeat(raft: Raft, message: Message) -> None:
     """Handle a HEARTBEAT on a follower. Raises `LogLost`."""
     raft.election_elapsed = 0
     raft.leader = message.sender
@@ -62,14 +62,14 @@ def take_heartbeat(raft: Raft, message: Message) -> None:
     )
 
 
-def take_snapshot(raft: Raft, message: Message) -> None:
+def handle_snapshot(raft: Raft, message: Message) -> None:
     """Handle a SNAP on a follower."""
     raft.election_elapsed = 0
     raft.leader = message.sender
     snapshot = message.snapshot
     assert snapshot is not None
     restored = _restore(raft, snapshot)
-    raft.answer(
+    raft.respond(
         _APP_RESP, message.sender, raft.log.last_index() if restored else raft.log.committed
     )
 
@@ -90,14 +90,14 @@ def _restore(raft: Raft, snapshot: Snapshot) -> bool:
     return True
 
 
-def follow(raft: Raft, message: Message) -> None:
+def concede_election(raft: Raft, message: Message) -> None:
     """Handle an APP, HEARTBEAT or SNAP on a candidate: another node has won this term."""
     raft.become_follower(message.term, message.sender)
-    _AS_FOLLOWER[message.kind](raft, message)
+    _FOLLOWER_HANDLERS[message.kind](raft, message)
 
 
-_AS_FOLLOWER = {
-    MessageKind.APP: take_append,
-    MessageKind.HEARTBEAT: take_heartbeat,
-    MessageKind.SNAP: take_snapshot,
+_FOLLOWER_HANDLERS = {
+    MessageKind.APP: handle_append,
+    MessageKind.HEARTBEAT: handle_heartbeat,
+    MessageKind.SNAP: handle_snapshot,
 }

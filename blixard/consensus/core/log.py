@@ -17,7 +17,7 @@ from blixard.consensus.core.storage import (
     ENTRY_OVERHEAD_BYTES,
     NO_LIMIT,
     LogStorage,
-    entries_within,
+    count_fitting,
 )
 
 
@@ -83,7 +83,7 @@ class RaftLog:
         except (Compacted, Unavailable):
             return False
 
-    def up_to_date(self, index: int, term: int) -> bool:
+    def is_up_to_date(self, index: int, term: int) -> bool:
         """Return whether a log ending at (index, term) is at least as up to date (paper, 5.4.1)."""
         own = self.last_term()
         return term > own or (term == own and index >= self.last_index())
@@ -120,14 +120,14 @@ class RaftLog:
             if max_bytes < NO_LIMIT:
                 max_bytes -= sum(len(e.data) + ENTRY_OVERHEAD_BYTES for e in stored)
         more = self.unstable[max(lo - offset, 0) : hi - offset]
-        count = entries_within(more, max_bytes)
+        count = count_fitting(more, max_bytes)
         if found:
             # The stored entries already include the one entry that may exceed the limit.
             fits = len(more[0].data) + ENTRY_OVERHEAD_BYTES <= max_bytes
             return found + tuple(more[:count]) if fits else found
         return tuple(more[:count]) if count < len(more) else tuple(more)
 
-    def agreement_hint(self, index: int, term: int) -> tuple[int, int]:
+    def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
         """Return the last index up to ``index`` with a term of at most ``term``, and its term.
 
         Terms never decrease along a log, so no later entry up to ``index`` can match a log whose
@@ -174,12 +174,12 @@ class RaftLog:
         if not self.matches(index, term):
             return False
         if entries:
-            known = self._known(index, entries)
+            known = self._count_existing(index, entries)
             if known < len(entries):
                 self.append(entries[known:] if known else entries)
         return True
 
-    def _known(self, index: int, entries: Sequence[Entry]) -> int:
+    def _count_existing(self, index: int, entries: Sequence[Entry]) -> int:
         """Return how many of ``entries``, which follow ``index``, are already in the log."""
         if index == self.last_index():
             return 0
@@ -195,7 +195,7 @@ class RaftLog:
                 hi = middle
         return lo
 
-    def withdraw(self) -> list[Entry]:
+    def withdraw_unstable(self) -> list[Entry]:
         """Remove and return the unstable entries. No other node may have received them."""
         withdrawn, self.unstable = self.unstable, []
         self._shared_from = 0
@@ -218,17 +218,17 @@ class RaftLog:
 
     # Applying and persisting.
 
-    def has_applicable(self) -> bool:
+    def has_entries_to_apply(self) -> bool:
         """Return whether there are committed entries to apply."""
         return self.committed > self.applied and self.pending_snapshot is None
 
-    def applicable(self, max_bytes: int) -> tuple[Entry, ...]:
+    def entries_to_apply(self, max_bytes: int) -> tuple[Entry, ...]:
         """Return the next committed entries to apply, within ``max_bytes`` but at least one."""
-        if not self.has_applicable():
+        if not self.has_entries_to_apply():
             return ()
         return self.slice(self.applied + 1, self.committed + 1, max_bytes)
 
-    def durable(self, lo: int, max_bytes: int) -> tuple[Entry, ...]:
+    def durable_entries(self, lo: int, max_bytes: int) -> tuple[Entry, ...]:
         """Return committed, stored entries from ``lo``, within ``max_bytes`` but at least one."""
         if self.pending_snapshot is not None:
             return ()
@@ -240,7 +240,7 @@ class RaftLog:
         lo = max(self.applied + 1, self.first_index())
         return any(self._conf_changes(lo, self.committed + 1))
 
-    def last_followed_conf_change(self) -> int:
+    def second_last_conf_change(self) -> int:
         """Return the index of the second-to-last uncommitted configuration change, or 0."""
         followed = last = 0
         for index in self._conf_changes(self.committed + 1, self.last_index() + 1):

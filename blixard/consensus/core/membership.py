@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from blixard.consensus.core import confchange, proposing, reading, sending
 from blixard.consensus.core.errors import ProposalDropped
 from blixard.consensus.core.messages import (
-    NOBODY,
+    NO_NODE,
     ConfChange,
     ConfState,
     EntryKind,
@@ -23,20 +23,20 @@ if TYPE_CHECKING:
 
 
 def apply_change(raft: Raft, change: ConfChange) -> ConfState:
-    """Apply a committed configuration change. Raises `ConfChangeRefused`."""
+    """Apply a committed configuration change. Raises `ConfChangeRejected`."""
     changed = confchange.apply_change(raft.tracker, change, raft.log.last_index())
     raft.tracker.install(*changed)
     if raft.role is Role.LEADER:
-        _go_on_leading(raft)
+        _update_leader(raft)
     return raft.tracker.conf_state
 
 
-def _go_on_leading(raft: Raft) -> None:
+def _update_leader(raft: Raft) -> None:
     own = raft.tracker.own
     if own is None or own.learner:
         # Until it steps down, the leader manages a cluster that excludes it (thesis, 4.2.2).
         if raft.config.step_down_on_removal:
-            raft.become_follower(raft.term, NOBODY)
+            raft.become_follower(raft.term, NO_NODE)
         return
     if raft.maybe_commit():
         # A smaller quorum can commit entries that the larger quorum could not.
@@ -44,9 +44,9 @@ def _go_on_leading(raft: Raft) -> None:
     else:
         sending.broadcast_entries(raft)
     # The new quorum may also have confirmed pending reads already.
-    reading.release_agreed(raft)
+    reading.release_confirmed(raft)
     if raft.lead_transferee not in raft.tracker.voter_ids:
-        raft.lead_transferee = NOBODY
+        raft.lead_transferee = NO_NODE
 
 
 def leave_joint_when_due(raft: Raft) -> None:
@@ -61,6 +61,6 @@ def leave_joint_when_due(raft: Raft) -> None:
         and raft.log.applied >= raft.pending_conf_index
     ):
         try:
-            proposing.propose_kinds(raft, [(EntryKind.CONF_CHANGE_V2, b"")])
+            proposing.propose_entries(raft, [(EntryKind.CONF_CHANGE_V2, b"")])
         except ProposalDropped:
             return

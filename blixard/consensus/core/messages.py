@@ -13,7 +13,7 @@ import msgspec
 
 from blixard.model.errors import invalid
 
-NOBODY = 0
+NO_NODE = 0
 
 
 class EntryKind(IntEnum):
@@ -37,7 +37,7 @@ class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The state that must survive a crash. Only the commit index may be stale afterwards."""
 
     term: int = 0
-    vote: int = NOBODY
+    vote: int = NO_NODE
     commit: int = 0
 
 
@@ -53,7 +53,7 @@ class Role(IntEnum):
 class SoftState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The volatile state of a node: the known leader and the node's own role."""
 
-    leader: int = NOBODY
+    leader: int = NO_NODE
     role: Role = Role.FOLLOWER
 
 
@@ -128,8 +128,8 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """
 
     kind: MessageKind
-    to: int = NOBODY
-    sender: int = NOBODY
+    to: int = NO_NODE
+    sender: int = NO_NODE
     term: int = 0
     log_term: int = 0
     index: int = 0

@@ -28,14 +28,14 @@ from blixard.consensus.core.messages import (
     encode_conf_change,
 )
 from blixard.consensus.core.raft import Raft
-from blixard.consensus.core.ready import LEAVES_BEFORE_SYNC, Ready
+from blixard.consensus.core.ready import CAN_SEND_BEFORE_SYNC, Ready
 from blixard.consensus.core.status import BasicStatus, Status, basic_status_of, status_of
 from blixard.consensus.core.storage import LogStorage
 
 _Kind = MessageKind
 _NORMAL = EntryKind.NORMAL
 _LEADER = Role.LEADER
-_IS_ANSWER = tuple(
+_IS_RESPONSE = tuple(
     kind
     in (
         _Kind.APP_RESP,
@@ -52,7 +52,7 @@ class RawNode:
     """One Raft member. Not thread-safe. Calls block only if the `LogStorage` blocks."""
 
     __slots__ = (
-        "_handed_out",
+        "_current_ready",
         "_hard_state",
         "_leader",
         "_max_applied_size",
@@ -71,7 +71,7 @@ class RawNode:
         # The values in the last Ready, kept to detect changes.
         self._leader, self._role = self._raft.leader, self._raft.role
         self._hard_state = self._raft.hard_state
-        self._handed_out: Ready | None = None
+        self._current_ready: Ready | None = None
         self._own_votes: list[Message] = []
         self._max_applied_size = config.max_committed_size_per_ready
         # (term, index) that the leader acknowledges to itself once the current Ready is stored.
@@ -83,7 +83,7 @@ class RawNode:
 
     def campaign(self) -> None:
         """Start an election now. Does nothing if the node is the leader or is not eligible."""
-        election.stand(self._raft)
+        election.campaign(self._raft)
 
     def propose(self, data: bytes) -> int:
         """Propose one command; see `propose_many`."""
@@ -124,7 +124,7 @@ class RawNode:
         """
         data = encode_conf_change(change)
         if self._raft.role is _LEADER:
-            return proposing.propose_kinds(self._raft, [(kind, data)])
+            return proposing.propose_entries(self._raft, [(kind, data)])
         stepping.step(self._raft, Message(_Kind.PROP, entries=(Entry(0, 0, kind, data),)))
         return 0
 
@@ -132,7 +132,7 @@ class RawNode:
         """Apply a committed configuration change and return the new configuration.
 
         Must be called for each change in `Ready.committed_entries`, before `advance`. If the change
-        is invalid, raises `ConfChangeRefused` and leaves the configuration unchanged.
+        is invalid, raises `ConfChangeRejected` and leaves the configuration unchanged.
         """
         return membership.apply_change(self._raft, change)
 
@@ -142,8 +142,8 @@ class RawNode:
         Raises `UnknownPeer`, `InvalidMessage`, `LogLost`, or `ProposalDropped` for a forwarded
         proposal, whose sender is not notified.
         """
-        if not _IS_ANSWER[message.kind] or not message.term:
-            stepping.check(message)
+        if not _IS_RESPONSE[message.kind] or not message.term:
+            stepping.validate_message(message)
         elif message.sender not in self._raft.tracker.progress:
             raise UnknownPeer(message.sender)
         raft = self._raft
@@ -177,12 +177,12 @@ class RawNode:
         """Return whether `ready` would return any work."""
         raft, reported = self._raft, self._hard_state
         log = raft.log
-        if self._handed_out is not None:
+        if self._current_ready is not None:
             return False
         # Called after every message and tick, so this is one expression without function calls.
         return bool(
             raft.messages
-            or raft.answers
+            or raft.responses
             or log.unstable
             or log.committed > log.applied
             or log.committed != reported.commit
@@ -197,7 +197,7 @@ class RawNode:
 
     def ready(self) -> Ready:
         """Return the accumulated work. `advance` must be called before the next `ready`."""
-        assert self._handed_out is None, "advance() must be called before the next ready()"
+        assert self._current_ready is None, "advance() must be called before the next ready()"
         raft = self._raft
         log = raft.log
         soft_state = hard_state = None
@@ -222,13 +222,13 @@ class RawNode:
             read_states,
             tuple(log.unstable),
             log.pending_snapshot,
-            log.applicable(self._max_applied_size) if log.committed > log.applied else (),
-            tuple(raft.messages + raft.answers),
+            log.entries_to_apply(self._max_applied_size) if log.committed > log.applied else (),
+            tuple(raft.messages + raft.responses),
             must_sync,
         )
-        raft.messages, raft.answers = [], []
+        raft.messages, raft.responses = [], []
         self._own_votes, raft.own_votes = raft.own_votes, []
-        self._handed_out = ready
+        self._current_ready = ready
         return ready
 
     def early_messages(self) -> list[Message]:
@@ -237,10 +237,10 @@ class RawNode:
         Sending them before `advance` keeps a slow disk or a long apply from causing an election.
         """
         raft = self._raft
-        early = [message for message in raft.messages if LEAVES_BEFORE_SYNC[message.kind]]
+        early = [message for message in raft.messages if CAN_SEND_BEFORE_SYNC[message.kind]]
         if early:
             raft.messages = [
-                message for message in raft.messages if not LEAVES_BEFORE_SYNC[message.kind]
+                message for message in raft.messages if not CAN_SEND_BEFORE_SYNC[message.kind]
             ]
         return early
 
@@ -256,7 +256,7 @@ class RawNode:
         must then call `applied_early`. The result stops before the first configuration change,
         which must be delivered in a Ready.
         """
-        handed_out, log = self._handed_out, self._raft.log
+        handed_out, log = self._current_ready, self._raft.log
         assert handed_out is not None, (
             "early entries are available only while a Ready is in progress"
         )
@@ -265,7 +265,7 @@ class RawNode:
         first = log.applied + 1
         if handed_out.committed_entries:
             first = max(first, handed_out.committed_entries[-1].index + 1)
-        entries = log.durable(first, self._max_applied_size)
+        entries = log.durable_entries(first, self._max_applied_size)
         for count, entry in enumerate(entries):
             if entry.kind is not _NORMAL:
                 return entries[:count]
@@ -274,7 +274,7 @@ class RawNode:
     def applied_early(self, entries: Sequence[Entry]) -> None:
         """Record that the state machine has applied the result of `early_entries`."""
         self._raft.log.applied_to(entries[-1].index)
-        proposing.release(self._raft, entries)
+        proposing.release_uncommitted(self._raft, entries)
 
     def withdraw(self, ready: Ready) -> Ready | None:
         """Withdraw the entries of a Ready that cannot be stored, and return the remaining work.
@@ -282,20 +282,20 @@ class RawNode:
         Returns None if other nodes may have the entries or if they include a new leader's first
         entry. The caller must then store them as soon as that is possible.
         """
-        assert self._handed_out is ready, "not the Ready that is in progress"
+        assert self._current_ready is ready, "not the Ready that is in progress"
         if not proposing.withdraw(self._raft):
             return None
-        self._handed_out = msgspec.structs.replace(ready, entries=(), must_sync=False)
-        return self._handed_out
+        self._current_ready = msgspec.structs.replace(ready, entries=(), must_sync=False)
+        return self._current_ready
 
     def advance(self, ready: Ready) -> None:
         """Record that ``ready`` has been stored, synced if required, sent and applied."""
-        assert self._handed_out is ready, "not the Ready that is in progress"
-        self._handed_out = None
+        assert self._current_ready is ready, "not the Ready that is in progress"
+        self._current_ready = None
         raft = self._raft
         log = raft.log
         if ready.entries or self._own_votes:
-            self._take_own_answers(ready)
+            self._step_own_responses(ready)
         if ready.entries:
             log.stable_to(ready.entries[-1].index, ready.entries[-1].term)
         if ready.snapshot is not None:
@@ -304,18 +304,18 @@ class RawNode:
             log.applied_to(index)
         if ready.committed_entries:
             log.applied_to(ready.committed_entries[-1].index)
-            proposing.release(raft, ready.committed_entries)
+            proposing.release_uncommitted(raft, ready.committed_entries)
         if ready.snapshot is not None or ready.committed_entries:
             membership.leave_joint_when_due(raft)
 
-    def _take_own_answers(self, ready: Ready) -> None:
+    def _step_own_responses(self, ready: Ready) -> None:
         raft = self._raft
         for vote in self._own_votes:
             stepping.step(raft, vote)
         term, index = self._own_append
         own = raft.tracker.own
         if ready.entries and term == raft.term and raft.role is _LEADER and own is not None:
-            replication.acknowledged(raft, raft.id, own, index)
+            replication.record_ack(raft, raft.id, own, index)
 
     @property
     def term(self) -> int:
@@ -333,7 +333,7 @@ class RawNode:
         return self._raft.leader
 
     @property
-    def silent_ticks(self) -> int:
+    def ticks_since_leader_contact(self) -> int:
         """Ticks since the last message from the leader. Meaningful only on a non-leader.
 
         A node that cannot campaign keeps its last known leader however long that leader is silent.

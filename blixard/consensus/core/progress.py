@@ -31,7 +31,7 @@ class Inflights:
         return len(self._sent)
 
     @property
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         """Whether the limit is reached, so that an acknowledgement must arrive first."""
         return len(self._sent) >= self._max_messages or self._bytes >= self._max_bytes
 
@@ -63,12 +63,12 @@ class Progress:
 
     The logs are known to match up to ``match``. ``next`` is the next index to send and is always
     greater than ``match``. ``sent_commit`` is the highest commit index sent. ``recent_active``
-    means that the node has responded since the leader's last quorum check, and ``active_before``
+    means that the node has responded since the leader's last quorum check, and ``previously_active``
     that it responded in the election timeout before that check.
     """
 
     __slots__ = (
-        "active_before",
+        "previously_active",
         "flow_paused",
         "inflights",
         "learner",
@@ -85,7 +85,7 @@ class Progress:
         self.learner = learner
         # A new node has had no chance to respond yet, so it counts as active.
         self.recent_active = True
-        self.active_before = False
+        self.previously_active = False
         self.match = 0
         self.next = next_index
         self.sent_commit = 0
@@ -103,34 +103,34 @@ class Progress:
 
     def reset(self, match: int, next_index: int) -> None:
         """Reset the progress to its state at the start of a term."""
-        self._enter(_PROBE)
+        self._set_state(_PROBE)
         self.match, self.next, self.sent_commit = match, next_index, 0
-        self.recent_active = self.active_before = False
+        self.recent_active = self.previously_active = False
 
     @property
-    def paused(self) -> bool:
+    def is_paused(self) -> bool:
         """Whether no APP may be sent."""
         return self.flow_paused or self.state is _SNAPSHOT
 
     def become_probe(self) -> None:
         """Switch to probing, starting after the last entry that the node is known to have."""
         after_snapshot = self.pending_snapshot if self.state is _SNAPSHOT else 0
-        self._enter(_PROBE)
+        self._set_state(_PROBE)
         self._regress(max(self.match, after_snapshot) + 1)
 
     def become_replicate(self) -> None:
         """Switch to pipelined replication of the entries after ``match``."""
-        self._enter(_REPLICATE)
+        self._set_state(_REPLICATE)
         self.next = self.match + 1
 
     def become_snapshot(self, index: int) -> None:
         """Record that a snapshot up to ``index`` is being sent."""
-        self._enter(_SNAPSHOT)
+        self._set_state(_SNAPSHOT)
         self.pending_snapshot = index
         self.next = index + 1
         self.sent_commit = index
 
-    def _enter(self, state: ProgressState) -> None:
+    def _set_state(self, state: ProgressState) -> None:
         self.flow_paused = False
         self.pending_snapshot = 0
         self.state = state
@@ -141,14 +141,14 @@ class Progress:
         # Messages from that index on may be lost, and with them the commit index they carried.
         self.sent_commit = min(self.sent_commit, next_index - 1)
 
-    def sent(self, count: int, size: int) -> None:
+    def record_sent(self, count: int, size: int) -> None:
         """Record that an APP with ``count`` entries totalling ``size`` bytes was sent."""
         if self.state is _REPLICATE:
             if count:
                 self.next += count
                 self.inflights.add(self.next - 1, size)
             # At the in-flight limit, pause until a response or a heartbeat, as when probing.
-            self.flow_paused = self.inflights.full
+            self.flow_paused = self.inflights.is_full
         elif count:
             self.flow_paused = True
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from blixard.consensus.core import sending
 from blixard.consensus.core.errors import ProposalDropped
 from blixard.consensus.core.messages import (
-    NOBODY,
+    NO_NODE,
     Entry,
     EntryKind,
     Message,
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _NORMAL = EntryKind.NORMAL
 
 
-def take_proposal(raft: Raft, message: Message) -> None:
+def handle_proposal(raft: Raft, message: Message) -> None:
     """Handle a PROP on the leader.
 
     Raises `ProposalDropped`, or INVALID_ARGUMENT for a malformed configuration change.
@@ -33,13 +33,13 @@ def take_proposal(raft: Raft, message: Message) -> None:
     if all(kind is _NORMAL for kind, _ in offered):
         propose(raft, [data for _, data in offered])
     else:
-        propose_kinds(raft, offered)
+        propose_entries(raft, offered)
 
 
 def propose(raft: Raft, commands: Sequence[bytes]) -> int:
     """Append commands on the leader, broadcast them together and return the first index."""
-    _check_may_propose(raft)
-    _reserve(raft, sum(map(len, commands)))
+    _check_can_propose(raft)
+    _reserve_uncommitted(raft, sum(map(len, commands)))
     first, term = raft.log.last_index() + 1, raft.term
     raft.log.append(
         [Entry(term, index, _NORMAL, data) for index, data in enumerate(commands, first)]
@@ -48,28 +48,28 @@ def propose(raft: Raft, commands: Sequence[bytes]) -> int:
     return first
 
 
-def propose_kinds(raft: Raft, offered: Sequence[tuple[EntryKind, bytes]]) -> int:
+def propose_entries(raft: Raft, proposals: Sequence[tuple[EntryKind, bytes]]) -> int:
     """Append entries like `propose`, but allow configuration changes among them."""
-    _check_may_propose(raft)
+    _check_can_propose(raft)
     first, term = raft.log.last_index() + 1, raft.term
     pending = raft.pending_conf_index
     entries: list[Entry] = []
-    for index, (kind, data) in enumerate(offered, first):
+    for index, (kind, data) in enumerate(proposals, first):
         if kind is _NORMAL:
             entries.append(Entry(term, index, _NORMAL, data))
-        elif why_not(raft, pending, kind, data):
+        elif conf_change_blocker(raft, pending, kind, data):
             entries.append(Entry(term, index, _NORMAL, b""))
         else:
             entries.append(Entry(term, index, kind, data))
             pending = index
-    _reserve(raft, sum(len(entry.data) for entry in entries))
+    _reserve_uncommitted(raft, sum(len(entry.data) for entry in entries))
     raft.pending_conf_index = pending
     raft.log.append(entries)
     sending.broadcast_append(raft)
     return first
 
 
-def why_not(raft: Raft, pending_index: int, kind: EntryKind, data: bytes) -> str:
+def conf_change_blocker(raft: Raft, pending_index: int, kind: EntryKind, data: bytes) -> str:
     """Return the reason why a change cannot be proposed now, or '' if it can.
 
     Raises INVALID_ARGUMENT if the data is not a valid change.
@@ -88,16 +88,16 @@ def why_not(raft: Raft, pending_index: int, kind: EntryKind, data: bytes) -> str
     return ""
 
 
-def _check_may_propose(raft: Raft) -> None:
+def _check_can_propose(raft: Raft) -> None:
     if raft.tracker.own is None:
         raise ProposalDropped(
             f"node {raft.id} is the leader but was removed from the configuration"
         )
-    if raft.lead_transferee != NOBODY:
+    if raft.lead_transferee != NO_NODE:
         raise ProposalDropped(f"leadership is being transferred to node {raft.lead_transferee}")
 
 
-def _reserve(raft: Raft, size: int) -> None:
+def _reserve_uncommitted(raft: Raft, size: int) -> None:
     # Accept any size if nothing is uncommitted; otherwise a large proposal could never succeed.
     # Always accept empty entries: a leader's first entry, and leaving a joint configuration.
     limit = raft.config.max_uncommitted_size
@@ -110,7 +110,7 @@ def _reserve(raft: Raft, size: int) -> None:
     raft.uncommitted_size += size
 
 
-def release(raft: Raft, entries: Sequence[Entry]) -> None:
+def release_uncommitted(raft: Raft, entries: Sequence[Entry]) -> None:
     """Subtract applied entries from the size of the uncommitted log."""
     if raft.uncommitted_size:
         size = sum([len(entry.data) for entry in entries])
@@ -120,22 +120,22 @@ def release(raft: Raft, entries: Sequence[Entry]) -> None:
 
 def withdraw(raft: Raft) -> bool:
     """Withdraw the unstored entries if no other node can have them. Return whether it did."""
-    if raft.role is not Role.LEADER or raft.tracker.others or not raft.committed_in_own_term():
+    if raft.role is not Role.LEADER or raft.tracker.others or not raft.has_committed_in_term():
         return False
-    release(raft, raft.log.withdraw())
+    release_uncommitted(raft, raft.log.withdraw_unstable())
     raft.pending_conf_index = min(raft.pending_conf_index, raft.log.last_index())
     return True
 
 
 def forward_proposal(raft: Raft, message: Message) -> None:
     """Forward a PROP from a follower. Raises `ProposalDropped` if there is no leader."""
-    if raft.leader == NOBODY:
+    if raft.leader == NO_NODE:
         raise ProposalDropped(f"no leader is known in term {raft.term}")
     raft.messages.append(
         Message(MessageKind.PROP, raft.leader, message.sender or raft.id, entries=message.entries)
     )
 
 
-def refuse_proposal(raft: Raft, message: Message) -> None:
+def reject_proposal(raft: Raft, message: Message) -> None:
     """Reject a PROP on a candidate by raising `ProposalDropped`."""
     raise ProposalDropped(f"an election is in progress in term {raft.term}")

@@ -17,11 +17,11 @@ class VoteResult(Enum):
     WON = "won"
 
 
-def majority_index(reached: Sequence[int]) -> int:
+def majority_index(indexes: Sequence[int]) -> int:
     """Return the highest index reached by a majority, given each voter's index (0 if unknown)."""
-    if not reached:
+    if not indexes:
         return UNBOUNDED
-    return sorted(reached)[(len(reached) - 1) // 2]
+    return sorted(indexes)[(len(indexes) - 1) // 2]
 
 
 def joint_index(incoming: Sequence[int], outgoing: Sequence[int]) -> int:

@@ -12,7 +12,7 @@ from blixard.consensus.core.config import Config
 from blixard.consensus.core.errors import Compacted, Unavailable
 from blixard.consensus.core.log import RaftLog
 from blixard.consensus.core.messages import (
-    NOBODY,
+    NO_NODE,
     ConfState,
     Entry,
     EntryKind,
@@ -34,12 +34,12 @@ class Raft:
     """The state of one node.
 
     ``messages`` are outgoing messages; `Ready` decides by kind whether they may precede a sync.
-    ``answers`` are responses that vouch for this node's state and must wait until it is durable.
+    ``responses`` are responses that vouch for this node's state and must wait until it is durable.
     ``own_votes`` are the node's votes for itself, which must also wait.
     """
 
     __slots__ = (
-        "answers",
+        "responses",
         "config",
         "election_elapsed",
         "election_timeout",
@@ -70,21 +70,21 @@ class Raft:
         self.tracker = Tracker(config.id, config.max_inflight_messages, config.max_inflight_bytes)
         self.log = RaftLog(storage)
         self.term, self.vote = hard_state.term, hard_state.vote
-        self.role, self.leader = _FOLLOWER, NOBODY
+        self.role, self.leader = _FOLLOWER, NO_NODE
         self.election_elapsed = self.heartbeat_elapsed = 0
         self.randomized_election_timeout = 0
-        self.lead_transferee = NOBODY
+        self.lead_transferee = NO_NODE
         # No configuration change may be proposed until this index has been applied.
         self.pending_conf_index = 0
         self.uncommitted_size = 0
         self.reads = ReadQueue()
         self.read_states: list[ReadState] = []
         self.messages: list[Message] = []
-        self.answers: list[Message] = []
+        self.responses: list[Message] = []
         self.own_votes: list[Message] = []
         self._recover(hard_state, config.applied)
         self.use_configuration(conf_state)
-        self.become_follower(self.term, NOBODY)
+        self.become_follower(self.term, NO_NODE)
 
     def _recover(self, hard_state: HardState, applied: int) -> None:
         log = self.log
@@ -103,11 +103,11 @@ class Raft:
             # followed by another is therefore committed, even if a torn write lost the commit index
             # that came with the later change. Otherwise this node could campaign in a configuration
             # two changes old, whose majorities need not overlap with the current ones.
-            log.commit_to(log.last_followed_conf_change())
+            log.commit_to(log.second_last_conf_change())
 
     def use_configuration(self, conf_state: ConfState) -> None:
         """Install a complete configuration from storage or from a snapshot."""
-        changed = confchange.restored(self.tracker, conf_state, self.log.last_index())
+        changed = confchange.restore(self.tracker, conf_state, self.log.last_index())
         self.tracker.install(*changed)
 
     @property
@@ -132,7 +132,7 @@ class Raft:
         """Become a pre-candidate, leaving the term and the vote unchanged (thesis, 9.6)."""
         assert self.role is not _LEADER
         self.tracker.votes = {}
-        self.role, self.leader = _PRE_CANDIDATE, NOBODY
+        self.role, self.leader = _PRE_CANDIDATE, NO_NODE
 
     def become_candidate(self) -> None:
         """Become a candidate in a new term and vote for this node."""
@@ -160,11 +160,11 @@ class Raft:
 
     def _reset(self, term: int) -> None:
         if self.term != term:
-            self.term, self.vote = term, NOBODY
-        self.leader = NOBODY
+            self.term, self.vote = term, NO_NODE
+        self.leader = NO_NODE
         self.election_elapsed = self.heartbeat_elapsed = 0
-        self.draw_election_timeout()
-        self.lead_transferee = NOBODY
+        self.randomize_election_timeout()
+        self.lead_transferee = NO_NODE
         self.tracker.votes = {}
         last_index = self.log.last_index()
         for node, progress in self.tracker.progress.items():
@@ -173,19 +173,19 @@ class Raft:
         self.uncommitted_size = 0
         self.reads = ReadQueue()
 
-    def draw_election_timeout(self) -> None:
+    def randomize_election_timeout(self) -> None:
         """Pick a random timeout of one to two election timeouts, to avoid split votes."""
         timeout = self.election_timeout
         self.randomized_election_timeout = timeout + self.config.random(timeout)
 
     # Helpers shared by several roles.
 
-    def answer(
+    def respond(
         self, kind: MessageKind, to: int, index: int = 0, *, term: int = -1, reject: bool = False
     ) -> None:
         """Queue a response to be sent once the state that it vouches for is durable."""
         term = self.term if term < 0 else term
-        self.answers.append(Message(kind, to, self.id, term, 0, index, reject=reject))
+        self.responses.append(Message(kind, to, self.id, term, 0, index, reject=reject))
 
     def maybe_commit(self) -> bool:
         """Advance the commit index to a quorum's match index. Return whether it advanced.
@@ -195,19 +195,19 @@ class Raft:
         """
         log = self.log
         index = self.tracker.committed()
-        if index <= log.committed or not self._is_of_this_term(index):
+        if index <= log.committed or not self._is_current_term(index):
             return False
         log.commit_to(index)
         return True
 
-    def committed_in_own_term(self) -> bool:
+    def has_committed_in_term(self) -> bool:
         """Return whether an entry of the current term is committed.
 
         Only then is the leader's commit index known to be the cluster's latest (thesis, 6.4).
         """
-        return self._is_of_this_term(self.log.committed)
+        return self._is_current_term(self.log.committed)
 
-    def _is_of_this_term(self, index: int) -> bool:
+    def _is_current_term(self, index: int) -> bool:
         try:
             return self.log.term(index) == self.term
         except (Compacted, Unavailable):

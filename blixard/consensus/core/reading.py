@@ -6,62 +6,62 @@ from typing import TYPE_CHECKING
 
 from blixard.consensus.core import sending
 from blixard.consensus.core.errors import ProposalDropped
-from blixard.consensus.core.messages import NOBODY, Message, MessageKind, ReadState
+from blixard.consensus.core.messages import NO_NODE, Message, MessageKind, ReadState
 
 if TYPE_CHECKING:
     from blixard.consensus.core.raft import Raft
 
 
-def take_request(raft: Raft, message: Message) -> None:
+def handle_request(raft: Raft, message: Message) -> None:
     """Handle a READ_INDEX on the leader."""
-    if not raft.committed_in_own_term():
+    if not raft.has_committed_in_term():
         # The commit index may not yet include all entries committed by earlier leaders.
-        raft.reads.before_commit.append((message.sender, message.context))
+        raft.reads.deferred.append((message.sender, message.context))
         return
-    _begin(raft, message.sender, message.context)
+    _start_read(raft, message.sender, message.context)
 
 
-def release_early(raft: Raft) -> None:
+def start_deferred(raft: Raft) -> None:
     """Start the reads that arrived before this leader had committed an entry of its own term."""
-    early = raft.reads.before_commit
-    if early and raft.committed_in_own_term():
-        raft.reads.before_commit = []
+    early = raft.reads.deferred
+    if early and raft.has_committed_in_term():
+        raft.reads.deferred = []
         for requester, context in early:
-            _begin(raft, requester, context)
+            _start_read(raft, requester, context)
 
 
-def _begin(raft: Raft, requester: int, context: bytes) -> None:
+def _start_read(raft: Raft, requester: int, context: bytes) -> None:
     index = raft.log.committed
-    if raft.tracker.alone:
-        _pass(raft, index, requester, context)
+    if raft.tracker.is_sole_voter:
+        _grant_read(raft, index, requester, context)
         return
     reads = raft.reads
     reads.add(index, requester, context)
     # The leader's own acknowledgement suffices if it is the only voter in both halves of a joint
     # configuration. It is not counted if the leader is not a voter.
-    _take_answer_of(raft, raft.id, reads.round)
-    if reads.waiting:
+    _record_ack(raft, raft.id, reads.round)
+    if reads.has_pending:
         sending.broadcast_heartbeat(raft)
 
 
-def take_answer(raft: Raft, message: Message) -> None:
+def handle_ack(raft: Raft, message: Message) -> None:
     """Handle a heartbeat response that acknowledges a read round."""
-    _take_answer_of(raft, message.sender, int.from_bytes(message.context, "big"))
+    _record_ack(raft, message.sender, int.from_bytes(message.context, "big"))
 
 
-def release_agreed(raft: Raft) -> None:
+def release_confirmed(raft: Raft) -> None:
     """Release the reads that a quorum of the new configuration has already acknowledged."""
-    if raft.reads.waiting:
-        _take_answer_of(raft, raft.id, raft.reads.round)
+    if raft.reads.has_pending:
+        _record_ack(raft, raft.id, raft.reads.round)
 
 
-def _take_answer_of(raft: Raft, node: int, number: int) -> None:
-    for read in raft.reads.answered(node, number, raft.tracker):
-        _pass(raft, read.read_at, read.requester, read.context)
+def _record_ack(raft: Raft, node: int, number: int) -> None:
+    for read in raft.reads.record_ack(node, number, raft.tracker):
+        _grant_read(raft, read.read_at, read.requester, read.context)
 
 
-def _pass(raft: Raft, index: int, requester: int, context: bytes) -> None:
-    if requester in (NOBODY, raft.id):
+def _grant_read(raft: Raft, index: int, requester: int, context: bytes) -> None:
+    if requester in (NO_NODE, raft.id):
         raft.read_states.append(ReadState(index, context))
         return
     kind = MessageKind.READ_INDEX_RESP
@@ -70,7 +70,7 @@ def _pass(raft: Raft, index: int, requester: int, context: bytes) -> None:
 
 def forward_request(raft: Raft, message: Message) -> None:
     """Forward a READ_INDEX from a follower. Raises `ProposalDropped` if there is no leader."""
-    if raft.leader == NOBODY:
+    if raft.leader == NO_NODE:
         raise ProposalDropped("cannot get a read index: no leader is known")
     # The message has no term, so the leader of any term may answer it.
     raft.messages.append(
@@ -83,11 +83,11 @@ def forward_request(raft: Raft, message: Message) -> None:
     )
 
 
-def refuse_request(raft: Raft, message: Message) -> None:
+def reject_request(raft: Raft, message: Message) -> None:
     """Reject a READ_INDEX on a candidate by raising `ProposalDropped`."""
     raise ProposalDropped("cannot get a read index: an election is in progress")
 
 
-def take_index(raft: Raft, message: Message) -> None:
+def handle_response(raft: Raft, message: Message) -> None:
     """Handle a READ_INDEX_RESP from the leader."""
     raft.read_states.append(ReadState(message.index, message.context))

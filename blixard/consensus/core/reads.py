@@ -8,7 +8,7 @@ from typing import NamedTuple
 from blixard.consensus.core.tracker import Tracker
 
 
-class WaitingRead(NamedTuple):
+class PendingRead(NamedTuple):
     """A read that is granted index ``read_at`` once a quorum acknowledges round ``number``."""
 
     number: int
@@ -26,36 +26,36 @@ class ReadQueue:
     earlier leadership have an earlier term.
     """
 
-    __slots__ = ("_answered", "_waiting", "before_commit", "round")
+    __slots__ = ("_acked_rounds", "_pending", "deferred", "round")
 
     def __init__(self) -> None:
         self.round = 0
-        self._answered: dict[int, int] = {}
-        self._waiting: deque[WaitingRead] = deque()
+        self._acked_rounds: dict[int, int] = {}
+        self._pending: deque[PendingRead] = deque()
         # (requester, context) of reads that arrived before the leader committed in its own term.
-        self.before_commit: list[tuple[int, bytes]] = []
+        self.deferred: list[tuple[int, bytes]] = []
 
     def add(self, index: int, requester: int, context: bytes) -> None:
         """Queue a read that arrived at commit index ``index``, and start a new round."""
         self.round += 1
-        self._waiting.append(WaitingRead(self.round, index, requester, context))
+        self._pending.append(PendingRead(self.round, index, requester, context))
 
     @property
     def heartbeat_context(self) -> bytes:
         """The latest pending round, which a heartbeat carries and its response echoes."""
-        return self.round.to_bytes(8, "big") if self._waiting else b""
+        return self.round.to_bytes(8, "big") if self._pending else b""
 
-    def answered(self, node: int, number: int, tracker: Tracker) -> list[WaitingRead]:
+    def record_ack(self, node: int, number: int, tracker: Tracker) -> list[PendingRead]:
         """Record that ``node`` acknowledged a round, and return the confirmed reads in order."""
-        if number > self._answered.get(node, 0):
-            self._answered[node] = number
-        agreed = tracker.agreed(self._answered)
-        passed: list[WaitingRead] = []
-        while self._waiting and self._waiting[0].number <= agreed:
-            passed.append(self._waiting.popleft())
+        if number > self._acked_rounds.get(node, 0):
+            self._acked_rounds[node] = number
+        agreed = tracker.quorum_value(self._acked_rounds)
+        passed: list[PendingRead] = []
+        while self._pending and self._pending[0].number <= agreed:
+            passed.append(self._pending.popleft())
         return passed
 
     @property
-    def waiting(self) -> bool:
+    def has_pending(self) -> bool:
         """Whether a round is in progress."""
-        return bool(self._waiting)
+        return bool(self._pending)

@@ -18,7 +18,7 @@ from blixard.consensus.core.messages import (
 # vote is cast, or a vote request for a log and term that must survive a crash. The kinds listed
 # here make no claim about unsynced local data. In particular, the leader counts itself as having
 # its entries only after they are synced (in `advance`).
-_MAY_LEAVE_BEFORE_SYNC = frozenset(
+_KINDS_SENT_BEFORE_SYNC = frozenset(
     kind.value
     for kind in (
         MessageKind.APP,
@@ -33,7 +33,7 @@ _MAY_LEAVE_BEFORE_SYNC = frozenset(
     )
 )
 # Indexed by message kind.
-LEAVES_BEFORE_SYNC = tuple(kind.value in _MAY_LEAVE_BEFORE_SYNC for kind in MessageKind)
+CAN_SEND_BEFORE_SYNC = tuple(kind.value in _KINDS_SENT_BEFORE_SYNC for kind in MessageKind)
 
 
 class Ready(msgspec.Struct, frozen=True, gc=False):
@@ -72,9 +72,9 @@ class Ready(msgspec.Struct, frozen=True, gc=False):
     @property
     def messages_before_sync(self) -> list[Message]:
         """The messages that do not depend on this Ready being durable, in order."""
-        return [message for message in self.messages if LEAVES_BEFORE_SYNC[message.kind]]
+        return [message for message in self.messages if CAN_SEND_BEFORE_SYNC[message.kind]]
 
     @property
     def messages_after_sync(self) -> list[Message]:
         """The messages that may be sent only once this Ready is durable, in order."""
-        return [message for message in self.messages if not LEAVES_BEFORE_SYNC[message.kind]]
+        return [message for message in self.messages if not CAN_SEND_BEFORE_SYNC[message.kind]]

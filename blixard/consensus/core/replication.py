@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 _PROBE, _REPLICATE, _SNAPSHOT = ProgressState
 
 
-def take_append_answer(raft: Raft, message: Message) -> None:
+def handle_append_response(raft: Raft, message: Message) -> None:
     """Handle an APP_RESP on the leader. Raises `InvalidMessage`."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None:
@@ -29,23 +29,23 @@ def take_append_answer(raft: Raft, message: Message) -> None:
         )
     progress.recent_active = True
     if message.reject:
-        _take_refusal(raft, message, progress)
+        _handle_rejection(raft, message, progress)
     else:
-        acknowledged(raft, message.sender, progress, message.index)
+        record_ack(raft, message.sender, progress, message.index)
 
 
-def _take_refusal(raft: Raft, message: Message, progress: Progress) -> None:
+def _handle_rejection(raft: Raft, message: Message, progress: Progress) -> None:
     hint = message.reject_hint
     if message.log_term:
         # Skip all terms that the node cannot have in a single step (paper, end of 5.3).
-        hint, _ = raft.log.agreement_hint(hint, message.log_term)
+        hint, _ = raft.log.find_conflict_by_term(hint, message.log_term)
     if progress.decrease_to(message.index, hint):
         if progress.state is _REPLICATE:
             progress.become_probe()
         sending.send_append(raft, message.sender, progress)
 
 
-def acknowledged(raft: Raft, node: int, progress: Progress, index: int) -> None:
+def record_ack(raft: Raft, node: int, progress: Progress, index: int) -> None:
     """Record that ``node``, possibly the leader itself, has stored the log up to ``index``."""
     state = progress.state
     if not progress.update(index) and not (state is _PROBE and progress.match == index):
@@ -60,19 +60,19 @@ def acknowledged(raft: Raft, node: int, progress: Progress, index: int) -> None:
         progress.become_replicate()
     # Acknowledgements of committed entries cannot advance the commit index.
     if index > raft.log.committed and raft.maybe_commit():
-        reading.release_early(raft)
+        reading.start_deferred(raft)
         sending.broadcast_append(raft)
     elif node != raft.id and progress.sent_commit < min(raft.log.committed, progress.next - 1):
         sending.send_append(raft, node, progress)
     if node == raft.id:
         return
-    while sending.send_append(raft, node, progress, if_empty=False):
+    while sending.send_append(raft, node, progress, send_if_empty=False):
         pass
     if node == raft.lead_transferee and progress.match == raft.log.last_index():
         sending.send_timeout_now(raft, node)
 
 
-def take_heartbeat_answer(raft: Raft, message: Message) -> None:
+def handle_heartbeat_response(raft: Raft, message: Message) -> None:
     """Handle a HEARTBEAT_RESP on the leader."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None:
@@ -83,10 +83,10 @@ def take_heartbeat_answer(raft: Raft, message: Message) -> None:
     if progress.match < raft.log.last_index() or progress.state is _PROBE:
         sending.send_append(raft, message.sender, progress)
     if message.context:
-        reading.take_answer(raft, message)
+        reading.handle_ack(raft, message)
 
 
-def take_snapshot_status(raft: Raft, message: Message) -> None:
+def handle_snapshot_status(raft: Raft, message: Message) -> None:
     """Handle a SNAP_STATUS, which reports the end of a snapshot transfer."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None or progress.state is not _SNAPSHOT:
@@ -98,7 +98,7 @@ def take_snapshot_status(raft: Raft, message: Message) -> None:
     progress.flow_paused = True
 
 
-def take_unreachable(raft: Raft, message: Message) -> None:
+def handle_unreachable(raft: Raft, message: Message) -> None:
     """Handle an UNREACHABLE: switch to probing, because in-flight messages are probably lost."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is not None and progress.state is _REPLICATE:

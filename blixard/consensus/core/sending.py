@@ -26,10 +26,10 @@ def broadcast_append(raft: Raft) -> None:
 def broadcast_entries(raft: Raft) -> None:
     """Send each node its missing entries, if any."""
     for node, progress in raft.tracker.others:
-        send_append(raft, node, progress, if_empty=False)
+        send_append(raft, node, progress, send_if_empty=False)
 
 
-def send_append(raft: Raft, node: int, progress: Progress, *, if_empty: bool = True) -> bool:
+def send_append(raft: Raft, node: int, progress: Progress, *, send_if_empty: bool = True) -> bool:
     """Send one APP, or a snapshot if the entries are compacted. Return whether it was sent."""
     if progress.flow_paused or progress.state is _SNAPSHOT:
         return False
@@ -38,11 +38,11 @@ def send_append(raft: Raft, node: int, progress: Progress, *, if_empty: bool = T
     entries: tuple[Entry, ...] = ()
     try:
         previous_term = log.term(previous)
-        if progress.state is not _REPLICATE or not progress.inflights.full:
+        if progress.state is not _REPLICATE or not progress.inflights.is_full:
             entries = log.entries_from(progress.next, config.max_size_per_message)
     except Compacted:
         return _send_snapshot(raft, node, progress)
-    if not entries and not if_empty:
+    if not entries and not send_if_empty:
         return False
     commit = log.committed
     raft.messages.append(
@@ -51,7 +51,7 @@ def send_append(raft: Raft, node: int, progress: Progress, *, if_empty: bool = T
     size = 0
     if config.max_inflight_bytes < NO_LIMIT:
         size = sum([len(entry.data) for entry in entries])
-    progress.sent(len(entries), size)
+    progress.record_sent(len(entries), size)
     progress.sent_commit = commit
     return True
 

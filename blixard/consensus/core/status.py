@@ -12,7 +12,7 @@ from blixard.consensus.core.raft import Raft
 class ProgressStatus(msgspec.Struct, frozen=True):
     """The leader's view of one node's log. ``state`` is probe, replicate or snapshot.
 
-    ``answers`` is true if the node has responded within the last two election timeouts.
+    ``responsive`` is true if the node has responded within the last two election timeouts.
     """
 
     state: str
@@ -22,7 +22,7 @@ class ProgressStatus(msgspec.Struct, frozen=True):
     paused: bool
     pending_snapshot: int
     recent_active: bool
-    answers: bool
+    responsive: bool
     inflight: int
     inflight_full: bool
 
@@ -74,10 +74,10 @@ def _progress_status(progress: Progress) -> ProgressStatus:
         match=progress.match,
         next=progress.next,
         learner=progress.learner,
-        paused=progress.paused,
+        paused=progress.is_paused,
         pending_snapshot=progress.pending_snapshot,
         recent_active=progress.recent_active,
-        answers=progress.recent_active or progress.active_before,
+        responsive=progress.recent_active or progress.previously_active,
         inflight=len(progress.inflights),
-        inflight_full=progress.inflights.full,
+        inflight_full=progress.inflights.is_full,
     )

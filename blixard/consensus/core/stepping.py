@@ -14,7 +14,7 @@ from blixard.consensus.core import (
     sending,
 )
 from blixard.consensus.core.errors import InvalidMessage
-from blixard.consensus.core.messages import NOBODY, Message, MessageKind, Role
+from blixard.consensus.core.messages import NO_NODE, Message, MessageKind, Role
 from blixard.consensus.core.raft import Raft
 
 Handler = Callable[[Raft, Message], None]
@@ -29,58 +29,58 @@ def _ignore(raft: Raft, message: Message) -> None:
     """Ignore a message that has no meaning in this role."""
 
 
-def _table(handlers: Mapping[MessageKind, Handler]) -> tuple[Handler, ...]:
+def _handler_table(handlers: Mapping[MessageKind, Handler]) -> tuple[Handler, ...]:
     return tuple(handlers.get(kind, _ignore) for kind in _Kind)
 
 
-_ANY_ROLE: Mapping[MessageKind, Handler] = {
-    _Kind.VOTE: election.vote,
-    _Kind.PRE_VOTE: election.vote,
+_COMMON_HANDLERS: Mapping[MessageKind, Handler] = {
+    _Kind.VOTE: election.handle_vote_request,
+    _Kind.PRE_VOTE: election.handle_vote_request,
 }
-_CANDIDATE = _table(
+_CANDIDATE_HANDLERS = _handler_table(
     {
-        **_ANY_ROLE,
-        _Kind.PROP: proposing.refuse_proposal,
-        _Kind.APP: following.follow,
-        _Kind.HEARTBEAT: following.follow,
-        _Kind.SNAP: following.follow,
-        _Kind.VOTE_RESP: election.take_vote,
-        _Kind.PRE_VOTE_RESP: election.take_vote,
-        _Kind.READ_INDEX: reading.refuse_request,
+        **_COMMON_HANDLERS,
+        _Kind.PROP: proposing.reject_proposal,
+        _Kind.APP: following.concede_election,
+        _Kind.HEARTBEAT: following.concede_election,
+        _Kind.SNAP: following.concede_election,
+        _Kind.VOTE_RESP: election.handle_vote_response,
+        _Kind.PRE_VOTE_RESP: election.handle_vote_response,
+        _Kind.READ_INDEX: reading.reject_request,
     }
 )
-_BY_ROLE = {
-    Role.FOLLOWER: _table(
+_HANDLERS_BY_ROLE = {
+    Role.FOLLOWER: _handler_table(
         {
-            **_ANY_ROLE,
+            **_COMMON_HANDLERS,
             _Kind.PROP: proposing.forward_proposal,
-            _Kind.APP: following.take_append,
-            _Kind.HEARTBEAT: following.take_heartbeat,
-            _Kind.SNAP: following.take_snapshot,
+            _Kind.APP: following.handle_append,
+            _Kind.HEARTBEAT: following.handle_heartbeat,
+            _Kind.SNAP: following.handle_snapshot,
             _Kind.TRANSFER_LEADER: election.forward_transfer,
-            _Kind.TIMEOUT_NOW: election.take_timeout_now,
+            _Kind.TIMEOUT_NOW: election.handle_timeout_now,
             _Kind.READ_INDEX: reading.forward_request,
-            _Kind.READ_INDEX_RESP: reading.take_index,
+            _Kind.READ_INDEX_RESP: reading.handle_response,
         }
     ),
-    Role.CANDIDATE: _CANDIDATE,
-    Role.PRE_CANDIDATE: _CANDIDATE,
-    Role.LEADER: _table(
+    Role.CANDIDATE: _CANDIDATE_HANDLERS,
+    Role.PRE_CANDIDATE: _CANDIDATE_HANDLERS,
+    Role.LEADER: _handler_table(
         {
-            **_ANY_ROLE,
-            _Kind.PROP: proposing.take_proposal,
-            _Kind.APP_RESP: replication.take_append_answer,
-            _Kind.HEARTBEAT_RESP: replication.take_heartbeat_answer,
-            _Kind.SNAP_STATUS: replication.take_snapshot_status,
-            _Kind.UNREACHABLE: replication.take_unreachable,
-            _Kind.TRANSFER_LEADER: election.take_transfer,
-            _Kind.READ_INDEX: reading.take_request,
+            **_COMMON_HANDLERS,
+            _Kind.PROP: proposing.handle_proposal,
+            _Kind.APP_RESP: replication.handle_append_response,
+            _Kind.HEARTBEAT_RESP: replication.handle_heartbeat_response,
+            _Kind.SNAP_STATUS: replication.handle_snapshot_status,
+            _Kind.UNREACHABLE: replication.handle_unreachable,
+            _Kind.TRANSFER_LEADER: election.handle_transfer,
+            _Kind.READ_INDEX: reading.handle_request,
         }
     ),
 }
 
 # Indexed by role and then by message kind, both of which are integers.
-HANDLERS = [_BY_ROLE[role] for role in Role]
+HANDLERS = [_HANDLERS_BY_ROLE[role] for role in Role]
 
 
 def step(raft: Raft, message: Message) -> None:
@@ -89,19 +89,19 @@ def step(raft: Raft, message: Message) -> None:
     if term == raft.term or not term:
         HANDLERS[raft.role][message.kind](raft, message)
     elif term > raft.term:
-        if _may_raise_term(raft, message):
+        if _accept_higher_term(raft, message):
             HANDLERS[raft.role][message.kind](raft, message)
     else:
-        _refuse_old(raft, message)
+        _reject_stale(raft, message)
 
 
-def _may_raise_term(raft: Raft, message: Message) -> bool:
+def _accept_higher_term(raft: Raft, message: Message) -> bool:
     """Adopt a message's higher term if appropriate. Return False to ignore the message."""
     kind = message.kind
     if (kind is _VOTE or kind is _PRE_VOTE) and (
-        message.context != election.HANDED_OVER
+        message.context != election.TRANSFER_CONTEXT
         and raft.config.check_quorum
-        and raft.leader != NOBODY
+        and raft.leader != NO_NODE
         and raft.election_elapsed < raft.election_timeout
     ):
         # A node in contact with a leader does not help to replace that leader (thesis, 4.2.3).
@@ -109,28 +109,28 @@ def _may_raise_term(raft: Raft, message: Message) -> bool:
     # A pre-vote carries a hypothetical future term, but a rejection carries a real term.
     if kind is _PRE_VOTE or (kind is _PRE_VOTE_RESP and not message.reject):
         return True
-    raft.become_follower(message.term, message.sender if _FROM_LEADER[kind] else NOBODY)
+    raft.become_follower(message.term, message.sender if _FROM_LEADER[kind] else NO_NODE)
     return True
 
 
-def _refuse_old(raft: Raft, message: Message) -> None:
+def _reject_stale(raft: Raft, message: Message) -> None:
     config = raft.config
     if message.kind in (_Kind.HEARTBEAT, _Kind.APP) and (config.check_quorum or config.pre_vote):
         # A node that returns from a partition with a higher term can neither win an election nor
         # follow the leader. Responding with the higher term forces that leader into a new election.
-        raft.answer(_Kind.APP_RESP, message.sender)
+        raft.respond(_Kind.APP_RESP, message.sender)
     elif message.kind is _PRE_VOTE:
-        raft.answer(_PRE_VOTE_RESP, message.sender, reject=True)
+        raft.respond(_PRE_VOTE_RESP, message.sender, reject=True)
 
 
-_LOCAL = tuple(kind in (_Kind.SNAP_STATUS, _Kind.UNREACHABLE) for kind in _Kind)
+_IS_LOCAL = tuple(kind in (_Kind.SNAP_STATUS, _Kind.UNREACHABLE) for kind in _Kind)
 _WITHOUT_TERM = tuple(kind in (_Kind.PROP, _Kind.READ_INDEX) for kind in _Kind)
 
 
-def check(message: Message) -> None:
+def validate_message(message: Message) -> None:
     """Raise `InvalidMessage` for a message that a correct node never sends to another node."""
     kind = message.kind
-    if _LOCAL[kind]:
+    if _IS_LOCAL[kind]:
         raise InvalidMessage(
             "message.kind", f"{kind.name} is a local message and must not be sent to another node"
         )
@@ -160,7 +160,7 @@ def tick(raft: Raft) -> None:
         _tick_leader(raft)
     elif raft.election_elapsed >= raft.randomized_election_timeout and raft.promotable:
         raft.election_elapsed = 0
-        election.stand(raft)
+        election.campaign(raft)
 
 
 def _tick_leader(raft: Raft) -> None:
@@ -171,9 +171,9 @@ def _tick_leader(raft: Raft) -> None:
             election.check_quorum(raft)
             if raft.role is not _LEADER:
                 return
-        if raft.lead_transferee != NOBODY:
+        if raft.lead_transferee != NO_NODE:
             # The leadership transfer has timed out. Abort it and continue as leader.
-            raft.lead_transferee = NOBODY
+            raft.lead_transferee = NO_NODE
             membership.leave_joint_when_due(raft)
     if raft.heartbeat_elapsed >= raft.config.heartbeat_tick:
         raft.heartbeat_elapsed = 0

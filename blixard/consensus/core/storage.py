@@ -18,7 +18,7 @@ NO_LIMIT = 2**63 - 1
 ENTRY_OVERHEAD_BYTES = 16
 
 
-def entries_within(entries: Sequence[Entry], max_bytes: int) -> int:
+def count_fitting(entries: Sequence[Entry], max_bytes: int) -> int:
     """Return how many of ``entries`` fit in ``max_bytes``, but at least one if there are any."""
     if max_bytes >= NO_LIMIT:
         return len(entries)

@@ -59,7 +59,7 @@ class Tracker:
         return bool(self.conf_state.voters_outgoing)
 
     @property
-    def alone(self) -> bool:
+    def is_sole_voter(self) -> bool:
         """Whether this node is the only voter and therefore forms a quorum."""
         return self.conf_state.voters == (self.own_id,) and not self.joint
 
@@ -70,23 +70,23 @@ class Tracker:
             [progress.match for progress in self._outgoing_progress],
         )
 
-    def agreed(self, numbers: dict[int, int]) -> int:
+    def quorum_value(self, values: dict[int, int]) -> int:
         """Return the highest number reached by a quorum, given an increasing number per node."""
         return joint_index(
-            [numbers.get(voter, 0) for voter in self.conf_state.voters],
-            [numbers.get(voter, 0) for voter in self.conf_state.voters_outgoing],
+            [values.get(voter, 0) for voter in self.conf_state.voters],
+            [values.get(voter, 0) for voter in self.conf_state.voters_outgoing],
         )
 
-    def result(self) -> VoteResult:
+    def vote_result(self) -> VoteResult:
         """Return the current result of the election."""
-        return self._vote(self.votes)
+        return self._tally(self.votes)
 
-    def quorum_active(self) -> bool:
+    def is_quorum_active(self) -> bool:
         """Return whether a quorum has responded since the last quorum check."""
-        return self._vote(self._heard(self.voter_ids)) is VoteResult.WON
+        return self._tally(self._activity(self.voter_ids)) is VoteResult.WON
 
-    def _heard(self, nodes: Iterable[int]) -> dict[int, bool]:
+    def _activity(self, nodes: Iterable[int]) -> dict[int, bool]:
         return {node: self.progress[node].recent_active for node in nodes}
 
-    def _vote(self, votes: dict[int, bool]) -> VoteResult:
+    def _tally(self, votes: dict[int, bool]) -> VoteResult:
         return joint_vote(self.conf_state.voters, self.conf_state.voters_outgoing, votes)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Access:
+class ClientConfig:
     """The endpoint URLs and credentials of an etcd.
 
     The certificate files apply to https endpoints. Files are read on demand so that they can be

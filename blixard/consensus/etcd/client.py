@@ -11,21 +11,21 @@ from typing import Any, TypeVar
 import structlog
 
 from blixard.consensus.etcd import messages as m
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.etcd.connection import Connection
 from blixard.consensus.etcd.errors import (
     Compacted,
     EtcdError,
-    Full,
+    DatabaseFull,
     LeaseLost,
-    Refused,
-    Uncertain,
+    RequestRejected,
+    UncertainOutcome,
 )
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
 
-_PAUSE_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0)
+_BACKOFF_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0)
 
 _log = structlog.get_logger(__name__)
 
@@ -33,65 +33,65 @@ _log = structlog.get_logger(__name__)
 class EtcdClient:
     """An etcd client. Must be used from a single event loop.
 
-    While `patience` is not None, `persist` gives up after that many seconds without a response, or
+    While `retry_timeout` is not None, `retry_forever` gives up after that many seconds without a response, or
     as soon as etcd rejects a call.
     """
 
-    def __init__(self, access: Access, *, outage_seconds: float) -> None:
-        self.patience: float | None = None
+    def __init__(self, config: ClientConfig, *, outage_seconds: float) -> None:
+        self.retry_timeout: float | None = None
         self._outage_seconds = outage_seconds
-        self._connection = Connection(access)
+        self._connection = Connection(config)
         self._failures = 0
         self._failing_since = 0.0
-        self._complaint = ""
+        self._last_error = ""
 
     @property
-    def away(self) -> str:
+    def outage(self) -> str:
         """A description of an outage longer than `outage_seconds`, or '' if there is none."""
-        if self.silent_seconds <= self._outage_seconds:
+        if self.failing_seconds <= self._outage_seconds:
             return ""
-        return f"etcd has not responded for {self.silent_seconds:.0f} s: {self._complaint}"
+        return f"etcd has not responded for {self.failing_seconds:.0f} s: {self._last_error}"
 
-    def unavailable(self) -> BlixardError:
-        """Return `away` as the error for a caller whose command is definitely not in the log."""
-        return BlixardError(Code.UNAVAILABLE, self.away, retry_after=1.0)
+    def outage_error(self) -> BlixardError:
+        """Return `outage` as the error for a caller whose command is definitely not in the log."""
+        return BlixardError(Code.UNAVAILABLE, self.outage, retry_after=1.0)
 
     @property
-    def silent_seconds(self) -> float:
+    def failing_seconds(self) -> float:
         """The number of seconds for which every call has failed."""
         return time.monotonic() - self._failing_since if self._failures else 0.0
 
-    async def get(self, key: bytes, end: bytes = b"", *, limit: int = 0, at: int = 0) -> m.Found:
-        """Read a key or a range, at the current revision or at revision `at`."""
-        request = m.RangeRequest(key=key, range_end=end, limit=limit, revision=at)
-        return m.found(await self._call("KV/Range", request))
+    async def get(self, key: bytes, end: bytes = b"", *, limit: int = 0, revision: int = 0) -> m.RangeResult:
+        """Read a key or a range, at the current revision or at revision `revision`."""
+        request = m.RangeRequest(key=key, range_end=end, limit=limit, revision=revision)
+        return m.to_range_result(await self._call("KV/Range", request))
 
     async def commit(
         self, conditions: Iterable[Any], then: Iterable[Any], otherwise: Iterable[Any] = ()
-    ) -> m.Outcome:
+    ) -> m.TxnResult:
         """Execute one transaction."""
         request = m.transaction(conditions, then, otherwise)
-        return m.outcome(await self._call("KV/Txn", request))
+        return m.to_txn_result(await self._call("KV/Txn", request))
 
-    async def grant(self, seconds: int) -> int:
+    async def grant_lease(self, seconds: int) -> int:
         """Create a lease and return its ID."""
         reply = await self._call("Lease/LeaseGrant", m.LeaseGrantRequest(ttl=seconds))
         return int(reply.id)
 
-    async def renew(self, lease: int) -> None:
+    async def renew_lease(self, lease: int) -> None:
         """Renew a lease.
 
         :raises LeaseLost: if the lease has already expired.
         """
         request = m.LeaseKeepAliveRequest(id=lease)
-        replies = self._connection.converse("Lease/LeaseKeepAlive", request, seconds=5.0)
+        replies = self._connection.stream("Lease/LeaseKeepAlive", request, timeout_seconds=5.0)
         with self._track_outage():
             async with aclosing(replies):
                 reply = await anext(replies)
         if reply.ttl <= 0:
             raise LeaseLost("the lease has expired")
 
-    async def revoke(self, lease: int) -> None:
+    async def revoke_lease(self, lease: int) -> None:
         """Revoke a lease, which deletes all keys attached to it."""
         with suppress(LeaseLost):
             await self._call("Lease/LeaseRevoke", m.LeaseRevokeRequest(id=lease))
@@ -112,15 +112,15 @@ class EtcdClient:
                 "filters": filters,
             }
         )
-        async with aclosing(self._connection.converse("Watch/Watch", request)) as replies:
+        async with aclosing(self._connection.stream("Watch/Watch", request)) as replies:
             async for reply in replies:
-                self._answered()
+                self._record_success()
                 if reply.canceled:
-                    raise _cancelled(reply)
+                    raise _watch_cancel_error(reply)
                 if reply.events:
-                    yield tuple((m.item(event.kv), event.type == 0) for event in reply.events)
+                    yield tuple((m.to_item(event.kv), event.type == 0) for event in reply.events)
 
-    async def views(self, prefix: bytes) -> AsyncGenerator[Mapping[bytes, m.Item], None]:
+    async def watch_prefix(self, prefix: bytes) -> AsyncGenerator[Mapping[bytes, m.Item], None]:
         """Yield the keys under a prefix, now and after each change. Retries through outages."""
         end = m.prefix_end(prefix)
         while True:
@@ -138,9 +138,9 @@ class EtcdClient:
                                 view.pop(item.key, None)
                         yield dict(view)
             except EtcdError as error:
-                await self.pause(error)
+                await self.back_off(error)
 
-    async def ask(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def retry(self, call: Callable[[], Awaitable[T]]) -> T:
         """Return the result of an idempotent call, retrying for up to `outage_seconds`.
 
         :raises EtcdError: if etcd rejects the call or does not respond in time.
@@ -148,16 +148,16 @@ class EtcdClient:
         while True:
             try:
                 return await call()
-            except Uncertain as error:
-                if self.silent_seconds > self._outage_seconds:
+            except UncertainOutcome as error:
+                if self.failing_seconds > self._outage_seconds:
                     raise
-                await self.pause(error)
+                await self.back_off(error)
 
-    async def persist(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def retry_forever(self, call: Callable[[], Awaitable[T]]) -> T:
         """Return the result of an idempotent call, retrying indefinitely.
 
         :raises LeaseLost, Compacted: if the call raises them.
-        :raises BlixardError: instead of retrying further, while `patience` is set during startup.
+        :raises BlixardError: instead of retrying further, while `retry_timeout` is set during startup.
         """
         while True:
             try:
@@ -165,20 +165,20 @@ class EtcdClient:
             except (LeaseLost, Compacted):
                 raise
             except EtcdError as error:
-                await self.pause(error)
+                await self.back_off(error)
 
-    async def pause(self, error: EtcdError) -> None:
+    async def back_off(self, error: EtcdError) -> None:
         """Wait before the next attempt.
 
-        :raises BlixardError: see `persist`.
+        :raises BlixardError: see `retry_forever`.
         """
-        if self.patience is not None:
-            self._judge(error, self.patience)
-        if isinstance(error, Refused) and not isinstance(error, Compacted):
-            self._complain(error)
-            await asyncio.sleep(_PAUSE_SECONDS[-1])  # an operator has to fix the cause first
+        if self.retry_timeout is not None:
+            self._raise_unless_retryable(error, self.retry_timeout)
+        if isinstance(error, RequestRejected) and not isinstance(error, Compacted):
+            self._log_rejection(error)
+            await asyncio.sleep(_BACKOFF_SECONDS[-1])  # an operator has to fix the cause first
         else:
-            await asyncio.sleep(_PAUSE_SECONDS[min(self._failures, len(_PAUSE_SECONDS) - 1)])
+            await asyncio.sleep(_BACKOFF_SECONDS[min(self._failures, len(_BACKOFF_SECONDS) - 1)])
 
     async def close(self) -> None:
         """Close the connection. No call may be in progress."""
@@ -190,41 +190,41 @@ class EtcdClient:
 
     @contextmanager
     def _track_outage(self) -> Iterator[None]:
-        """Count a call without a response toward `silent_seconds`; a response ends the outage."""
+        """Count a call without a response toward `failing_seconds`; a response ends the outage."""
         try:
             yield
-        except Uncertain as error:
-            self._failed(error)
+        except UncertainOutcome as error:
+            self._record_failure(error)
             raise
-        self._answered()
+        self._record_success()
 
-    def _failed(self, error: EtcdError) -> None:
+    def _record_failure(self, error: EtcdError) -> None:
         if not self._failures:
             self._failing_since = time.monotonic()
             _log.warning("etcd is not responding", reason=str(error))
         self._failures += 1
-        self._complaint = str(error)
+        self._last_error = str(error)
 
-    def _complain(self, error: Refused) -> None:
+    def _log_rejection(self, error: RequestRejected) -> None:
         """Log a rejection once instead of on every attempt."""
-        if str(error) != self._complaint:
+        if str(error) != self._last_error:
             _log.error("etcd rejected a request", reason=str(error))
-        self._complaint = str(error)
+        self._last_error = str(error)
 
-    def _judge(self, error: EtcdError, patience: float) -> None:
-        if isinstance(error, Full) or self.silent_seconds > patience:
+    def _raise_unless_retryable(self, error: EtcdError, timeout_seconds: float) -> None:
+        if isinstance(error, DatabaseFull) or self.failing_seconds > timeout_seconds:
             raise BlixardError(Code.UNAVAILABLE, str(error)) from error
-        if isinstance(error, Refused) and not isinstance(error, Compacted):
+        if isinstance(error, RequestRejected) and not isinstance(error, Compacted):
             raise BlixardError(Code.FAILED_PRECONDITION, str(error)) from error
 
-    def _answered(self) -> None:
+    def _record_success(self) -> None:
         if self._failures:
-            _log.info("etcd is responding again", after_seconds=round(self.silent_seconds, 1))
+            _log.info("etcd is responding again", after_seconds=round(self.failing_seconds, 1))
         self._failures = 0
 
 
-def _cancelled(reply: Any) -> EtcdError:
+def _watch_cancel_error(reply: Any) -> EtcdError:
     if reply.compact_revision:
         return Compacted(f"etcd has compacted its history up to revision {reply.compact_revision}")
     text = f"etcd ended the watch: {reply.cancel_reason or 'no reason given'}"
-    return Refused(text) if "permission denied" in text else Uncertain(text)
+    return RequestRejected(text) if "permission denied" in text else UncertainOutcome(text)

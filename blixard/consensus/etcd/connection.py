@@ -14,8 +14,8 @@ from urllib.parse import urlsplit
 
 import grpc
 
-from blixard.consensus.etcd.access import Access
-from blixard.consensus.etcd.errors import Compacted, EtcdError, Full, LeaseLost, Refused, Uncertain
+from blixard.consensus.etcd.access import ClientConfig
+from blixard.consensus.etcd.errors import Compacted, EtcdError, DatabaseFull, LeaseLost, RequestRejected, UncertainOutcome
 from blixard.consensus.etcd.messages import REPLIES, AuthenticateRequest
 from blixard.model.saved_text import NotText, decode
 
@@ -38,7 +38,7 @@ _OPTIONS = (
     ("grpc.enable_http_proxy", 0),
 )
 _CALL_SECONDS = 5.0
-_SIGNED_OUT = ("invalid auth token", "auth store is old", "user name is empty")
+_EXPIRED_TOKEN_MESSAGES = ("invalid auth token", "auth store is old", "user name is empty")
 
 
 class _Channel:
@@ -58,24 +58,24 @@ class _Channel:
 class Connection:
     """A connection to etcd for a single event loop. Every failed call raises an `EtcdError`."""
 
-    def __init__(self, access: Access) -> None:
-        self._access = access
-        self._at = 0
+    def __init__(self, config: ClientConfig) -> None:
+        self._config = config
+        self._endpoint_index = 0
         self._channels: dict[int, _Channel] = {}
         self._retired: list[_Channel] = []
         self._token = ""
-        self._signing_in = asyncio.Lock()
+        self._auth_lock = asyncio.Lock()
 
     @property
     def endpoint(self) -> str:
         """The endpoint currently in use."""
-        return self._access.endpoints[self._at]
+        return self._config.endpoints[self._endpoint_index]
 
     async def call(self, method: str, request: Any) -> Any:
         """Make one unary call. If the endpoint does not respond, the next call uses another."""
         while True:
-            token = await self._signed_in()
-            at = self._at
+            token = await self._auth_token()
+            at = self._endpoint_index
             stub = self._channel().grpc.unary_unary(
                 f"/etcdserverpb.{method}",
                 request_serializer=type(request).SerializeToString,
@@ -84,34 +84,34 @@ class Connection:
             try:
                 return await stub(request, timeout=_CALL_SECONDS, metadata=_metadata(token))
             except grpc.aio.AioRpcError as error:
-                if not self._signed_out(error, token):
-                    raise self._failure(error, at) from error
+                if not self._is_token_expired(error, token):
+                    raise self._handle_failure(error, at) from error
 
-    async def converse(
-        self, method: str, request: Any, *, seconds: float | None = None
+    async def stream(
+        self, method: str, request: Any, *, timeout_seconds: float | None = None
     ) -> AsyncGenerator[Any, None]:
         """Open a stream with one request and yield the responses until the stream fails."""
-        token = await self._signed_in()
-        at = self._at
+        token = await self._auth_token()
+        at = self._endpoint_index
         stub = self._channel().grpc.stream_stream(
             f"/etcdserverpb.{method}",
             request_serializer=type(request).SerializeToString,
             response_deserializer=REPLIES[method].FromString,
         )
         # Without hasleader, a partitioned etcd member would keep the stream open but silent.
-        call = stub(timeout=seconds, metadata=(*_metadata(token), ("hasleader", "true")))
+        call = stub(timeout=timeout_seconds, metadata=(*_metadata(token), ("hasleader", "true")))
         try:
             await call.write(request)
             while (reply := await call.read()) is not grpc.aio.EOF:
                 yield reply
-            raise Uncertain(f"etcd at {self.endpoint} ended the stream")
+            raise UncertainOutcome(f"etcd at {self.endpoint} ended the stream")
         except grpc.aio.AioRpcError as error:
-            self._signed_out(error, token)
-            raise self._failure(error, at) from error
+            self._is_token_expired(error, token)
+            raise self._handle_failure(error, at) from error
         # the stream ended before the request was written
         except asyncio.InvalidStateError as error:
-            self._leave(at)
-            raise Uncertain(f"etcd at {self.endpoint} refused the stream") from error
+            self._switch_endpoint(at)
+            raise UncertainOutcome(f"etcd at {self.endpoint} refused the stream") from error
         finally:
             call.cancel()
 
@@ -123,49 +123,49 @@ class Connection:
 
     def _channel(self) -> _Channel:
         """Return the current endpoint's channel, creating it from the current files if needed."""
-        channel = self._channels.get(self._at)
+        channel = self._channels.get(self._endpoint_index)
         if channel is None:
-            channel = self._channels[self._at] = _Channel(self.endpoint, self._files())
+            channel = self._channels[self._endpoint_index] = _Channel(self.endpoint, self._read_tls_files())
         return channel
 
-    def _files(self) -> tuple[bytes | None, ...]:
-        access = self._access
-        return tuple(_read(path) for path in (access.ca_file, access.cert_file, access.key_file))
+    def _read_tls_files(self) -> tuple[bytes | None, ...]:
+        access = self._config
+        return tuple(_read_file(path) for path in (access.ca_file, access.cert_file, access.key_file))
 
-    def _leave(self, at: int) -> None:
-        """Switch from the failed endpoint `at` to the next, unless another call already did."""
-        if at != self._at:
+    def _switch_endpoint(self, failed_index: int) -> None:
+        """Switch from the failed endpoint `failed_index` to the next, unless another call already did."""
+        if failed_index != self._endpoint_index:
             return
-        if at in self._channels and self._files_changed(self._channels[at]):
+        if failed_index in self._channels and self._have_files_changed(self._channels[failed_index]):
             # Do not close the channel yet, because that would cancel calls that still use it.
-            self._retired.append(self._channels.pop(at))
-        self._at = (at + 1) % len(self._access.endpoints)
+            self._retired.append(self._channels.pop(failed_index))
+        self._endpoint_index = (failed_index + 1) % len(self._config.endpoints)
 
-    def _files_changed(self, channel: _Channel) -> bool:
+    def _have_files_changed(self, channel: _Channel) -> bool:
         try:
-            return channel.files != self._files()
-        except Refused:  # a file is being replaced
+            return channel.files != self._read_tls_files()
+        except RequestRejected:  # a file is being replaced
             return False
 
-    def _failure(self, error: Any, at: int) -> EtcdError:
-        failure = _translate(error, self._access.endpoints[at])
-        if isinstance(failure, Uncertain):
-            self._leave(at)
+    def _handle_failure(self, error: Any, endpoint_index: int) -> EtcdError:
+        failure = _translate_error(error, self._config.endpoints[endpoint_index])
+        if isinstance(failure, UncertainOutcome):
+            self._switch_endpoint(endpoint_index)
         return failure
 
-    async def _signed_in(self) -> str:
+    async def _auth_token(self) -> str:
         """Return the auth token, which is cached because password checks are slow."""
-        if not self._access.user:
+        if not self._config.user:
             return ""
-        async with self._signing_in:
+        async with self._auth_lock:
             if not self._token:
                 self._token = await self._authenticate()
             return self._token
 
     async def _authenticate(self) -> str:
-        method, at = "Auth/Authenticate", self._at
-        password = _password(self._access.password_file)
-        request = AuthenticateRequest(name=self._access.user, password=password)
+        method, at = "Auth/Authenticate", self._endpoint_index
+        password = _read_password(self._config.password_file)
+        request = AuthenticateRequest(name=self._config.user, password=password)
         stub = self._channel().grpc.unary_unary(
             f"/etcdserverpb.{method}",
             request_serializer=AuthenticateRequest.SerializeToString,
@@ -174,12 +174,12 @@ class Connection:
         try:
             reply = await stub(request, timeout=_CALL_SECONDS)
         except grpc.aio.AioRpcError as error:
-            raise self._failure(error, at) from error
+            raise self._handle_failure(error, at) from error
         return str(reply.token)
 
-    def _signed_out(self, error: Any, token: str) -> bool:
+    def _is_token_expired(self, error: Any, token: str) -> bool:
         """Return whether the auth token has expired. If so, the next call requests a new token."""
-        if not token or not any(words in str(error.details()) for words in _SIGNED_OUT):
+        if not token or not any(words in str(error.details()) for words in _EXPIRED_TOKEN_MESSAGES):
             return False
         if self._token == token:
             self._token = ""
@@ -190,18 +190,18 @@ def _metadata(token: str) -> tuple[tuple[str, str], ...]:
     return (("token", token),) if token else ()
 
 
-def _password(path: Path | None) -> str:
+def _read_password(path: Path | None) -> str:
     """Return the password in the file.
 
     :raises Refused: if the file cannot be read.
     """
     try:
-        return decode(_read(path) or b"").rstrip("\r\n")
+        return decode(_read_file(path) or b"").rstrip("\r\n")
     except NotText as error:
-        raise Refused(f"cannot read the etcd client file {path}: {error}") from None
+        raise RequestRejected(f"cannot read the etcd client file {path}: {error}") from None
 
 
-def _read(path: Path | None) -> bytes | None:
+def _read_file(path: Path | None) -> bytes | None:
     """Return the content of a small local file.
 
     :raises Refused: if the file cannot be read.
@@ -211,10 +211,10 @@ def _read(path: Path | None) -> bytes | None:
     try:
         return path.read_bytes()
     except OSError as error:
-        raise Refused(f"cannot read the etcd client file {path}: {error.strerror}") from error
+        raise RequestRejected(f"cannot read the etcd client file {path}: {error.strerror}") from error
 
 
-def _translate(error: Any, endpoint: str) -> EtcdError:
+def _translate_error(error: Any, endpoint: str) -> EtcdError:
     """Convert a gRPC error to an `EtcdError`. Some cases differ only in the `details` text."""
     status, details = error.code(), str(error.details()).removeprefix("etcdserver: ")
     text = f"etcd at {endpoint}: {details}"
@@ -223,12 +223,12 @@ def _translate(error: Any, endpoint: str) -> EtcdError:
     if status is _Status.OUT_OF_RANGE and "compacted" in details:
         return Compacted(text)
     if status is _Status.RESOURCE_EXHAUSTED and "space exceeded" in details:
-        return Full(
+        return DatabaseFull(
             f"{text}: its database has reached --quota-backend-bytes. Compact its history, "
             "defragment each member, then disarm the alarm (etcdctl compact, defrag, alarm disarm)"
         )
     if status is _Status.INVALID_ARGUMENT and "too large" in details:
-        return Refused(f"{text}: run etcd with --max-request-bytes at or above its default")
+        return RequestRejected(f"{text}: run etcd with --max-request-bytes at or above its default")
     if status in (
         _Status.PERMISSION_DENIED,
         _Status.UNAUTHENTICATED,
@@ -236,5 +236,5 @@ def _translate(error: Any, endpoint: str) -> EtcdError:
         _Status.FAILED_PRECONDITION,  # a user is configured, but etcd has authentication disabled
         _Status.UNIMPLEMENTED,
     ):
-        return Refused(text)
-    return Uncertain(text)
+        return RequestRejected(text)
+    return UncertainOutcome(text)

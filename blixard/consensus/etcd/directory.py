@@ -6,7 +6,7 @@ from pathlib import Path
 
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.raft.identity import Identity, read_identity, write_identity
-from blixard.consensus.storage.raft.layout import unusable
+from blixard.consensus.storage.raft.layout import translate_directory_errors
 from blixard.consensus.storage.syncing import make_directory
 
 _NO_LOG = 0  # placeholder log ID: there are no local log files to match
@@ -15,20 +15,20 @@ _NO_LOG = 0  # placeholder log ID: there are no local log files to match
 def create(directory: Path, identity: Identity) -> None:
     """Write the node's identity to the directory. Blocking.
 
-    :raises BlixardError: as for `hold`.
+    :raises BlixardError: as for `lock_directory`.
     """
-    with unusable(directory):
+    with translate_directory_errors(directory):
         make_directory(directory)
         write_identity(directory, identity, _NO_LOG)
 
 
-def hold(directory: Path) -> tuple[DirectoryLock, Identity | None]:
+def lock_directory(directory: Path) -> tuple[DirectoryLock, Identity | None]:
     """Lock the directory, creating it if needed, and return the lock and identity. Blocking.
 
     :raises BlixardError: FAILED_PRECONDITION if the directory is in use or unusable, INTERNAL if
         the identity file is corrupt.
     """
-    with unusable(directory):
+    with translate_directory_errors(directory):
         make_directory(directory)
         lock = DirectoryLock.acquire(directory)
         try:

@@ -10,24 +10,24 @@ from pathlib import Path
 import structlog
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.watermark import Minded, Watermark
+from blixard.aiokit.watermark import WatchedValues, Watermark
 from blixard.consensus.core.messages import ConfChange, ConfState, Message
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.etcd.client import EtcdClient
-from blixard.consensus.etcd.directory import hold
-from blixard.consensus.etcd.founding import find_log
+from blixard.consensus.etcd.directory import lock_directory
+from blixard.consensus.etcd.founding import find_or_create_log
 from blixard.consensus.etcd.layout import Layout
 from blixard.consensus.etcd.member import Member
-from blixard.consensus.etcd.membership import unsupported
+from blixard.consensus.etcd.membership import unsupported_error
 from blixard.consensus.etcd.options import Options
 from blixard.consensus.fatal import OnFatal, exit_process
-from blixard.consensus.phase import Phase, not_serving
+from blixard.consensus.phase import Phase, not_serving_error
 from blixard.consensus.ports import StateMachine
-from blixard.consensus.raft.membership import Following, Standing
-from blixard.consensus.raft.ports import Inbound, Placed
+from blixard.consensus.raft.membership import MemberProgress, RaftStatus
+from blixard.consensus.raft.ports import InboundSnapshot, LogPosition
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.raft.identity import Identity
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.model.errors import BlixardError, Code
 
 _DEFAULTS = Options()
@@ -35,7 +35,7 @@ _DEFAULTS = Options()
 _log = structlog.get_logger(__name__)
 
 
-def _alone(number: int) -> ConfState:
+def _sole_voter_configuration(number: int) -> ConfState:
     return ConfState(voters=(number,))
 
 
@@ -51,10 +51,10 @@ class EtcdEngine:
         machine: StateMachine,
         *,
         member: str,
-        access: Access,
+        client_config: ClientConfig,
         prefix: str,
-        founder: Callable[[], Identity],
-        configuration: Callable[[int], ConfState] = _alone,
+        bootstrap_identity: Callable[[], Identity],
+        configuration: Callable[[int], ConfState] = _sole_voter_configuration,
         name_of: Callable[[int], str] = str,
         options: Options = _DEFAULTS,
         on_fatal: OnFatal = exit_process,
@@ -66,7 +66,7 @@ class EtcdEngine:
         :param machine: an empty state machine, which `start` fills.
         :param member: the unique name of this node.
         :param prefix: the key prefix of the log in etcd. Nodes with the same prefix form a cluster.
-        :param founder: generates this node's identity when it starts a new log. Blocking. Raises a
+        :param bootstrap_identity: generates this node's identity when it starts a new log. Blocking. Raises a
             BlixardError if the node must not start a new log.
         :param configuration: given this node's ID, returns the cluster's members according to the
             applied state. Only its voters can become the leader.
@@ -78,7 +78,7 @@ class EtcdEngine:
             If it raises OSError, the log is not compacted.
         """
         self._directory = directory
-        self._founder = founder
+        self._bootstrap_identity = bootstrap_identity
         self._name_of = name_of
         self._options = options
         self._on_fatal = on_fatal
@@ -88,7 +88,7 @@ class EtcdEngine:
         self._member: Member | None = None
         self._applied = Watermark()
         self._layout = Layout(prefix)
-        self._client = EtcdClient(access, outage_seconds=options.outage_seconds)
+        self._client = EtcdClient(client_config, outage_seconds=options.outage_seconds)
         self._make_member = partial(
             Member,
             self._client,
@@ -109,24 +109,24 @@ class EtcdEngine:
         this node or holds the log of another cluster.
         """
         if self._phase is not Phase.NEW:
-            raise self._not_serving(Code.FAILED_PRECONDITION)
+            raise self._not_serving_error(Code.FAILED_PRECONDITION)
         self._phase = Phase.STARTING
-        self._client.patience = self._options.start_seconds
+        self._client.retry_timeout = self._options.start_seconds
         try:
-            held = await in_thread(partial(hold, self._directory), undo=_let_go)
+            held = await in_thread(partial(lock_directory, self._directory), undo=_release_lock)
             self._lock, known = held
-            identity = await find_log(
-                self._client, self._layout, self._directory, known, self._founder
+            identity = await find_or_create_log(
+                self._client, self._layout, self._directory, known, self._bootstrap_identity
             )
             self._member = self._make_member(identity=identity)
             await self._member.recover()
         except BaseException:
-            await self._end()
+            await self._shut_down()
             raise
-        self._client.patience = None
+        self._client.retry_timeout = None
         self._phase = Phase.SERVING
         _log.info("consensus_recovered", applied_index=self._applied.value)
-        self._member.begin()
+        self._member.start()
 
     async def stop(self) -> None:
         """See `Consensus.stop`. May be called again, including after a cancelled call."""
@@ -134,12 +134,12 @@ class EtcdEngine:
             self._phase = Phase.STOPPING
         if self._phase is Phase.STOPPING and self._member is not None:
             await self._member.finish()
-        await self._end()
+        await self._shut_down()
 
-    async def _end(self) -> None:
+    async def _shut_down(self) -> None:
         if self._member is not None:
-            await self._member.end()
-            self._member.refuse(self._not_serving)
+            await self._member.stop()
+            self._member.fail_pending(self._not_serving_error)
         self._applied.close()
         await self._client.close()
         if self._lock is not None:
@@ -162,19 +162,19 @@ class EtcdEngine:
             self._on_fatal(f"etcd consensus engine: {self._failure}")
         if self._member is not None:
             self._member.halt()
-            self._member.refuse(self._not_serving)
+            self._member.fail_pending(self._not_serving_error)
         self._applied.close()
 
     async def propose(self, payload: bytes) -> object:
         """See `Consensus.propose`."""
-        member = self._serving()
-        if self._client.away:
-            raise self._client.unavailable()
+        member = self._require_serving()
+        if self._client.outage:
+            raise self._client.outage_error()
         return await member.outbox.put(payload)
 
     async def read_index(self) -> int:
         """See `Consensus.read_index`."""
-        index = await self._serving().head.index()
+        index = await self._require_serving().head.index()
         await self.wait_applied(index)
         return index
 
@@ -185,82 +185,82 @@ class EtcdEngine:
 
     async def wait_applied(self, index: int) -> None:
         """See `Consensus.wait_applied`."""
-        if not await self._applied.reach(index):
-            raise self._not_serving()
+        if not await self._applied.wait_for(index):
+            raise self._not_serving_error()
 
-    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
+    def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """See `Consensus.watch`."""
-        return self._applied.watch(minded)
+        return self._applied.watch(watched)
 
     async def snapshot(self) -> None:
         """See `Consensus.snapshot`."""
-        member = self._serving()
+        member = self._require_serving()
         if self._applied.value:
-            await asyncio.shield(member.snapshots.begin())
+            await asyncio.shield(member.snapshots.start())
 
     def members(self) -> tuple[str, ...]:
         """See `Consensus.members`."""
-        configuration = self.standing().configuration
+        configuration = self.status().configuration
         return tuple(sorted(map(self._name_of, (*configuration.voters, *configuration.learners))))
 
     @property
     def identity(self) -> Identity:
         """The cluster ID and node ID of this node. Available once the engine has started."""
-        return self._serving().identity
+        return self._require_serving().identity
 
     # `Membership` and `Inbox`, see `EtcdMembership`.
 
-    def standing(self) -> Standing:
+    def status(self) -> RaftStatus:
         """See `Membership`."""
-        return self._serving().membership.standing()
+        return self._require_serving().membership.status()
 
-    def standings(self) -> AsyncIterator[Standing]:
+    def watch_status(self) -> AsyncIterator[RaftStatus]:
         """See `Membership`."""
-        return self._serving().membership.standings()
+        return self._require_serving().membership.watch_status()
 
-    def following(self) -> Mapping[int, Following]:
+    def member_progress(self) -> Mapping[int, MemberProgress]:
         """See `Membership`."""
-        return self._serving().membership.following()
+        return self._require_serving().membership.member_progress()
 
-    async def change(self, change: ConfChange) -> ConfState:
+    async def change_configuration(self, change: ConfChange) -> ConfState:
         """Raise UNSUPPORTED, because etcd's operator manages the members of etcd."""
-        raise unsupported("membership changes are not supported")
+        raise unsupported_error("membership changes are not supported")
 
-    async def transfer(self, to: int) -> None:
+    async def transfer_leadership(self, to: int) -> None:
         """Raise UNSUPPORTED, because etcd's operator manages the leadership of etcd."""
-        raise unsupported("leadership transfer is not supported")
+        raise unsupported_error("leadership transfer is not supported")
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
         """Ignore Raft messages, which can only come from a node configured for another engine."""
 
-    def unreachable(self, node: int) -> None:
+    def report_unreachable(self, node: int) -> None:
         """Do nothing, because this engine sends no Raft messages."""
 
-    async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
+    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
         """Raise UNSUPPORTED, because nodes get snapshots from etcd."""
-        raise unsupported("snapshots from other members are not accepted")
+        raise unsupported_error("snapshots from other members are not accepted")
 
-    async def place(self, payloads: Sequence[bytes]) -> Placed:
+    async def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
         """Raise UNSUPPORTED, because nodes submit their commands through etcd."""
-        raise unsupported("commands forwarded by other members are not accepted")
+        raise unsupported_error("commands forwarded by other members are not accepted")
 
-    def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
+    def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
         """Raise UNSUPPORTED, because every node reads the log from etcd."""
-        raise unsupported("agents are not supported")
+        raise unsupported_error("agents are not supported")
 
     @property
-    def trouble(self) -> str:
-        """Always '', because this engine has no agents. See `RaftEngine.trouble`."""
+    def follow_error(self) -> str:
+        """Always '', because this engine has no agents. See `RaftEngine.follow_error`."""
         return ""
 
-    def _serving(self) -> Member:
+    def _require_serving(self) -> Member:
         if self._member is None or self._phase is not Phase.SERVING:
-            raise self._not_serving()
+            raise self._not_serving_error()
         return self._member
 
-    def _not_serving(self, code: Code = Code.UNAVAILABLE) -> BlixardError:
-        return not_serving(self._phase, self._failure, code)
+    def _not_serving_error(self, code: Code = Code.UNAVAILABLE) -> BlixardError:
+        return not_serving_error(self._phase, self._failure, code)
 
 
-def _let_go(held: tuple[DirectoryLock, Identity | None]) -> None:
-    held[0].release()
+def _release_lock(locked: tuple[DirectoryLock, Identity | None]) -> None:
+    locked[0].release()

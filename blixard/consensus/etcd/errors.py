@@ -7,23 +7,23 @@ class EtcdError(Exception):
     """A call to etcd failed. The message is human-readable."""
 
 
-class Uncertain(EtcdError):
+class UncertainOutcome(EtcdError):
     """There was no response, or none that shows whether the call took effect. Retry the call."""
 
 
-class Refused(EtcdError):
+class RequestRejected(EtcdError):
     """etcd rejected the call and will reject it again until the cause is fixed."""
 
 
-class LeaseLost(Refused):
+class LeaseLost(RequestRejected):
     """The lease has expired, and all keys attached to it have been deleted."""
 
 
-class Compacted(Refused):
+class Compacted(RequestRejected):
     """etcd has compacted the requested revision. The current state can still be read."""
 
 
-class Full(Refused):
+class DatabaseFull(RequestRejected):
     """etcd's database has reached its quota.
 
     The write that reached the quota may still have taken effect: etcd checks the quota again when

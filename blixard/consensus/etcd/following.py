@@ -15,7 +15,7 @@ from blixard.aiokit.watermark import Watermark
 from blixard.consensus.etcd import messages as m
 from blixard.consensus.etcd.client import EtcdClient
 from blixard.consensus.etcd.errors import Compacted, EtcdError
-from blixard.consensus.etcd.layout import Layout, Parcel, Pointer, read, unpack
+from blixard.consensus.etcd.layout import Layout, CommandBatch, SnapshotPointer, decode_json, unpack
 from blixard.consensus.etcd.outbox import Outbox
 from blixard.consensus.ports import StateMachine
 from blixard.model.errors import BlixardError, Code
@@ -50,7 +50,7 @@ class Follower:
         self._client = client
         self._layout = layout
         self._machine = machine
-        self._own = layout.offer(name)
+        self._offer_key = layout.offer_key(name)
         self._outbox = outbox
         self._on_applied = on_applied
         self._applied = applied
@@ -77,46 +77,46 @@ class Follower:
                 async with aclosing(changes):
                     async for events in changes:
                         for item, _ in events:
-                            self._take(item)
+                            self._apply_item(item)
             except Compacted:
                 await self.load()
             except EtcdError as error:
-                await self._client.pause(error)
+                await self._client.back_off(error)
 
     async def _check_history(self) -> None:
         """Fail if etcd was restored to an earlier revision, which a watch would not report."""
         now = (await self._client.get(self._layout.head)).revision
         if now < self._revision:
-            raise _other_log(f"its revision decreased from {self._revision} to {now}")
+            raise _diverged_log_error(f"its revision decreased from {self._revision} to {now}")
 
     async def _load(self) -> None:
-        found = await self._client.persist(
+        found = await self._client.retry_forever(
             lambda: self._client.commit(
                 [],
-                [m.get(self._layout.head), m.get(self._layout.snapshot), m.get(self._own)],
+                [m.get(self._layout.head), m.get(self._layout.snapshot), m.get(self._offer_key)],
             )
         )
         now = found.revision
         head, pointers, mark = (result.items for result in found.reads)
-        last = read(head[0], int) if head else 0
+        last = decode_json(head[0], int) if head else 0
         if last < self._applied.value:
-            raise _other_log(
+            raise _diverged_log_error(
                 f"it ends at entry {last}, but this node has applied entry {self._applied.value}"
             )
         if pointers:
-            await self._restore(read(pointers[0], Pointer), now)
+            await self._restore(decode_json(pointers[0], SnapshotPointer), now)
         await self._replay(last, now)
         self._revision = now
-        self._outbox.passed(now)
-        self._outbox.learn(mark)
+        self._outbox.mark_applied(now)
+        self._outbox.sync_offer(mark)
 
-    async def _restore(self, pointer: Pointer, at: int) -> None:
+    async def _restore(self, pointer: SnapshotPointer, revision: int) -> None:
         if pointer.index <= self._applied.value:
             return
         pieces = []
         for number in range(pointer.pieces):
-            key = self._layout.piece(pointer.id, number)
-            found = await self._client.persist(partial(self._client.get, key, at=at))
+            key = self._layout.piece_key(pointer.id, number)
+            found = await self._client.retry_forever(partial(self._client.get, key, revision=revision))
             pieces += [item.value for item in found.items]
         data = b"".join(pieces)
         if await in_thread(lambda: hashlib.sha256(data).hexdigest()) != pointer.sha256:
@@ -137,13 +137,13 @@ class Follower:
         self._applied.advance(pointer.index)
         _log.info("restored a snapshot", index=pointer.index, bytes=len(data))
 
-    async def _replay(self, last: int, at: int) -> None:
+    async def _replay(self, last: int, revision: int) -> None:
         """Apply the entries after the applied index, up to the entry `last`."""
         end = m.prefix_end(self._layout.log)
         while self._applied.value < last:
-            start = self._layout.entries(self._applied.value + 1)
-            page = partial(self._client.get, start, end, limit=_PAGE_KEYS, at=at)
-            found = await self._client.persist(page)
+            start = self._layout.entries_key(self._applied.value + 1)
+            page = partial(self._client.get, start, end, limit=_PAGE_KEYS, revision=revision)
+            found = await self._client.retry_forever(page)
             if not found.items:
                 raise BlixardError(
                     Code.INTERNAL,
@@ -151,12 +151,12 @@ class Follower:
                     "restore etcd from a backup",
                 )
             for item in found.items:
-                self._take(item)
+                self._apply_item(item)
                 await asyncio.sleep(0)  # let other tasks run
 
-    def _take(self, item: m.Item) -> None:
+    def _apply_item(self, item: m.Item) -> None:
         """Apply the entries of one append."""
-        parcels = unpack(item, tuple[Parcel, ...])
+        parcels = unpack(item, tuple[CommandBatch, ...])
         last = self._layout.last_index(item.key)
         index = last - sum(len(parcel.payloads) for parcel in parcels)
         if last > self._applied.value:
@@ -170,11 +170,11 @@ class Follower:
             size = sum(len(payload) for parcel in parcels for payload in parcel.payloads)
             self._on_applied(last - index, size)
         self._revision = item.revision
-        self._outbox.passed(item.revision)
+        self._outbox.mark_applied(item.revision)
 
-    def _apply(self, parcels: tuple[Parcel, ...], index: int, revision: int) -> None:
+    def _apply(self, batches: tuple[CommandBatch, ...], index: int, revision: int) -> None:
         answers = []
-        for parcel in parcels:
+        for parcel in batches:
             results = []
             for payload in parcel.payloads:
                 index += 1
@@ -190,12 +190,12 @@ class Follower:
                 answers.append((parcel.number, results))
         self._applied.advance(index)
         for number, results in answers:
-            self._outbox.answer(number, results, revision)
+            self._outbox.resolve(number, results, revision)
 
 
-def _other_log(what: str) -> BlixardError:
+def _diverged_log_error(detail: str) -> BlixardError:
     return BlixardError(
         Code.INTERNAL,
-        f"the log in etcd has diverged from the log that this node applied: {what}. etcd was "
+        f"the log in etcd has diverged from the log that this node applied: {detail}. etcd was "
         "restored to an earlier state, and this node must start over from that state",
     )

@@ -39,28 +39,28 @@ class Layout:
         self.snapshot = root + b"snapshot"
         self.pieces = root + b"snapshot/"
 
-    def entries(self, last: int) -> bytes:
+    def entries_key(self, last: int) -> bytes:
         """Return the key of the batch that ends with entry `last`. The keys sort by index."""
         return self.log + b"%020d" % last
 
     def last_index(self, key: bytes) -> int:
-        """Return the index encoded in a key from `entries`."""
+        """Return the index encoded in a key from `entries_key`."""
         return int(key.removeprefix(self.log))
 
-    def node(self, name: str) -> bytes:
+    def node_key(self, name: str) -> bytes:
         """Return the key that registers a running node."""
         return self.nodes + name.encode()
 
-    def offer(self, name: str) -> bytes:
+    def offer_key(self, name: str) -> bytes:
         """Return the key through which a node passes its commands to the appender."""
         return self.offers + name.encode()
 
-    def piece(self, snapshot: str, number: int) -> bytes:
+    def piece_key(self, snapshot: str, number: int) -> bytes:
         """Return the key of one piece of a snapshot."""
         return b"%s%s/%08d" % (self.pieces, snapshot.encode(), number)
 
 
-class Parcel(msgspec.Struct, frozen=True, array_like=True):
+class CommandBatch(msgspec.Struct, frozen=True, array_like=True):
     """A batch of commands from one node that are appended to the log together.
 
     `origin` identifies one run of the node's daemon, and `number` counts the parcels of that run. A
@@ -72,7 +72,7 @@ class Parcel(msgspec.Struct, frozen=True, array_like=True):
     payloads: tuple[bytes, ...] = ()
 
 
-class Presence(msgspec.Struct, frozen=True):
+class Registration(msgspec.Struct, frozen=True):
     """Identifies the process registered under a node name: its node ID, host and PID."""
 
     number: int
@@ -80,7 +80,7 @@ class Presence(msgspec.Struct, frozen=True):
     pid: int
 
 
-class Pointer(msgspec.Struct, frozen=True):
+class SnapshotPointer(msgspec.Struct, frozen=True):
     """Identifies the current snapshot, which holds the state after the entry `index`."""
 
     id: str
@@ -89,7 +89,7 @@ class Pointer(msgspec.Struct, frozen=True):
     sha256: str
 
 
-def pack(record: Parcel | tuple[Parcel, ...]) -> bytes:
+def pack(record: CommandBatch | tuple[CommandBatch, ...]) -> bytes:
     """Encode one or more parcels as an etcd value."""
     return msgspec.msgpack.encode(record)
 
@@ -102,26 +102,26 @@ def unpack(item: Item, kind: type[T]) -> T:
     try:
         return msgspec.msgpack.decode(item.value, type=kind)
     except msgspec.MsgspecError as error:
-        raise _unreadable(item, error) from error
+        raise _decode_error(item, error) from error
 
 
-def write(record: Presence | Pointer | int | str) -> bytes:
+def encode_json(record: Registration | SnapshotPointer | int | str) -> bytes:
     """Encode a value as JSON, so that operators can read it with etcdctl."""
     return msgspec.json.encode(record)
 
 
-def read(item: Item, kind: type[T]) -> T:
-    """Decode a value written by `write`.
+def decode_json(item: Item, kind: type[T]) -> T:
+    """Decode a value written by `encode_json`.
 
     :raises BlixardError: INTERNAL if the value is malformed.
     """
     try:
         return msgspec.json.decode(item.value, type=kind)
     except msgspec.MsgspecError as error:
-        raise _unreadable(item, error) from error
+        raise _decode_error(item, error) from error
 
 
-def _unreadable(item: Item, error: Exception) -> BlixardError:
+def _decode_error(item: Item, error: Exception) -> BlixardError:
     return BlixardError(
         Code.INTERNAL,
         f"cannot decode the etcd key {item.key.decode(errors='replace')} ({error}): it may have "

@@ -25,14 +25,14 @@ from blixard.consensus.core.messages import ConfState
 from blixard.consensus.etcd.client import EtcdClient
 from blixard.consensus.etcd.errors import EtcdError
 from blixard.consensus.etcd.following import Follower
-from blixard.consensus.etcd.layout import Layout, Presence
+from blixard.consensus.etcd.layout import Layout, Registration
 from blixard.consensus.etcd.membership import EtcdMembership
 from blixard.consensus.etcd.options import Options
 from blixard.consensus.etcd.outbox import Outbox
-from blixard.consensus.etcd.presence import Attendance
-from blixard.consensus.etcd.reading import Head
+from blixard.consensus.etcd.presence import LeaseSession
+from blixard.consensus.etcd.reading import HeadReader
 from blixard.consensus.etcd.sending import Sender
-from blixard.consensus.etcd.snapshots import Snapshots
+from blixard.consensus.etcd.snapshots import Snapshotter
 from blixard.consensus.ports import OutcomeUnknown, StateMachine
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.model.errors import BlixardError, Code
@@ -41,7 +41,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Member:
-    """A running node. Call `recover`, `begin`, `finish` and `end` in this order.
+    """A running node. Call `recover`, `start`, `finish` and `stop` in this order.
 
     See `EtcdEngine` for the parameters.
     """
@@ -67,26 +67,26 @@ class Member:
         self._work = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         configured = partial(configuration, identity.node_id)
-        self.head = Head(client, layout)
+        self.head = HeadReader(client, layout)
         self.outbox = Outbox(f"{name}/{secrets.token_hex(8)}", options, self._work.set)
         self._sender = Sender(client, layout, self.outbox, name=name, options=options)
-        self._attendance = Attendance(
+        self._session = LeaseSession(
             client,
             layout,
             name=name,
-            presence=Presence(identity.node_id, socket.gethostname(), os.getpid()),
+            registration=Registration(identity.node_id, socket.gethostname(), os.getpid()),
             lease_seconds=options.lease_seconds,
-            may_lead=lambda: identity.node_id in configured().voters,
+            can_lead=lambda: identity.node_id in configured().voters,
             on_change=self._work.set,
         )
-        self.membership = EtcdMembership(self._attendance, applied, configured)
-        self.snapshots = Snapshots(
+        self.membership = EtcdMembership(self._session, applied, configured)
+        self.snapshots = Snapshotter(
             client,
             layout,
             machine,
             applied=applied,
             options=options,
-            before=before_snapshot,
+            before_snapshot=before_snapshot,
             on_failure=on_failure,
         )
         self._follower = Follower(
@@ -96,20 +96,20 @@ class Member:
             name=name,
             outbox=self.outbox,
             applied=applied,
-            on_applied=self._applied_some,
+            on_applied=self._on_applied,
         )
 
     async def recover(self) -> None:
         """Register this node's name and catch up with the end of the log."""
-        await self._attendance.register()
+        await self._session.register()
         await self._follower.load()
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start the background tasks."""
         works = {
-            "presence": self._attendance.run(),
+            "presence": self._session.run(),
             "following": self._follower.run(),
-            "sending": self._send(),
+            "sending": self._send_loop(),
         }
         self._tasks = [
             spawn(work, name=f"etcd-{name}", on_failure=self._on_failure)
@@ -125,40 +125,40 @@ class Member:
             _log.error("timed out waiting for etcd to confirm the outcome of the last commands")
 
     def halt(self) -> None:
-        """Cancel the background tasks. `end` must still be called."""
+        """Cancel the background tasks. `stop` must still be called."""
         for task in self._tasks:
             task.cancel()
 
-    async def end(self) -> None:
+    async def stop(self) -> None:
         """Stop the tasks, and release this node's name and the appender role."""
         self.halt()
         if self._tasks:
             await asyncio.wait(self._tasks)
-        await self.snapshots.end()
-        await self._attendance.leave()
+        await self.snapshots.stop()
+        await self._session.deregister()
 
-    def refuse(self, error: Callable[[], BlixardError]) -> None:
+    def fail_pending(self, error: Callable[[], BlixardError]) -> None:
         """Fail all pending proposals."""
-        self.outbox.refuse_queued(error)
+        self.outbox.fail_queued(error)
         halted = error().code is Code.INTERNAL
         why = "the engine stopped before etcd confirmed the outcome of the command"
-        self.outbox.refuse_sent(error if halted else lambda: OutcomeUnknown(why))
+        self.outbox.fail_sent(error if halted else lambda: OutcomeUnknown(why))
 
-    async def _send(self) -> None:
+    async def _send_loop(self) -> None:
         """Send queued proposals to the log, one step at a time."""
         while True:
             # Clear before checking for work, so that work arriving meanwhile sets the event again.
             self._work.clear()
             try:
-                if not await self._sender.step(self._attendance.office):
+                if not await self._sender.step(self._session.term):
                     await self._work.wait()
             except EtcdError as error:
-                if self._client.away:
-                    self.outbox.refuse_queued(self._client.unavailable)
-                await self._client.pause(error)
+                if self._client.outage:
+                    self.outbox.fail_queued(self._client.outage_error)
+                await self._client.back_off(error)
 
-    def _applied_some(self, entries: int, size: int) -> None:
-        self._attendance.touch()
-        self.snapshots.count(entries, size)
-        if self.snapshots.due and self._attendance.office is not None:
-            self.snapshots.begin()
+    def _on_applied(self, entries: int, size: int) -> None:
+        self._session.notify_change()
+        self.snapshots.count_applied(entries, size)
+        if self.snapshots.is_due and self._session.term is not None:
+            self.snapshots.start()

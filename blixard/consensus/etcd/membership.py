@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator, Callable, Mapping
 
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfState
-from blixard.consensus.etcd.presence import Attendance
-from blixard.consensus.raft.membership import Following, Standing
+from blixard.consensus.etcd.presence import LeaseSession
+from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.errors import BlixardError, Code
 
 
@@ -22,51 +22,51 @@ class EtcdMembership:
     """
 
     def __init__(
-        self, attendance: Attendance, applied: Watermark, configuration: Callable[[], ConfState]
+        self, session: LeaseSession, applied: Watermark, configuration: Callable[[], ConfState]
     ) -> None:
-        self._attendance = attendance
+        self._session = session
         self._applied = applied
         self._configuration = configuration
 
-    def standing(self) -> Standing:
+    def status(self) -> RaftStatus:
         """See `Membership`. The commit index is reported as this node's applied index."""
-        return Standing(
-            node=self._attendance.number,
-            leader=self._attendance.leader,
-            term=self._attendance.elected,
+        return RaftStatus(
+            node=self._session.node_id,
+            leader=self._session.leader,
+            term=self._session.elected,
             commit=self._applied.value,
             applied=self._applied.value,
             configuration=self._configuration(),
         )
 
-    async def standings(self) -> AsyncIterator[Standing]:
+    async def watch_status(self) -> AsyncIterator[RaftStatus]:
         """See `Membership`."""
         previous = None
-        async for _ in self._attendance.moments.watch():
-            standing = self.standing()
-            if previous is None or _told(standing) != _told(previous):
+        async for _ in self._session.changes.watch():
+            standing = self.status()
+            if previous is None or _change_key(standing) != _change_key(previous):
                 previous = standing
                 yield standing
 
-    def following(self) -> Mapping[int, Following]:
+    def member_progress(self) -> Mapping[int, MemberProgress]:
         """See `Membership`. etcd does not track progress, so every node counts as caught up."""
-        if self._attendance.office is None:
+        if self._session.term is None:
             return {}
-        configuration, registered = self._configuration(), self._attendance.numbers
+        configuration, registered = self._configuration(), self._session.node_ids
         return {
-            number: Following(matched=self._applied.value, active=number in registered)
+            number: MemberProgress(matched=self._applied.value, active=number in registered)
             for number in (*configuration.voters, *configuration.learners)
         }
 
 
-def _told(standing: Standing) -> tuple[object, ...]:
-    return standing.leader, standing.term, standing.configuration
+def _change_key(status: RaftStatus) -> tuple[object, ...]:
+    return status.leader, status.term, status.configuration
 
 
-def unsupported(what: str) -> BlixardError:
+def unsupported_error(limitation: str) -> BlixardError:
     """Return the UNSUPPORTED error for a call that only applies to the Raft engine."""
     return BlixardError(
         Code.UNSUPPORTED,
-        f"this cluster stores its log in etcd, so {what}: etcd's operator manages its members and "
+        f"this cluster stores its log in etcd, so {limitation}: etcd's operator manages its members and "
         "its leader with etcdctl member and etcdctl move-leader",
     )

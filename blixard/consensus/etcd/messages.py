@@ -26,30 +26,30 @@ def _read_pool() -> descriptor_pool.DescriptorPool:
 _POOL = _read_pool()
 
 
-def _message(name: str) -> Any:
+def _message_class(name: str) -> Any:
     return message_factory.GetMessageClass(_POOL.FindMessageTypeByName(f"{_PACKAGE}.{name}"))
 
 
-RangeRequest = _message("RangeRequest")
-TxnRequest = _message("TxnRequest")
-WatchRequest = _message("WatchRequest")
-LeaseGrantRequest = _message("LeaseGrantRequest")
-LeaseRevokeRequest = _message("LeaseRevokeRequest")
-LeaseKeepAliveRequest = _message("LeaseKeepAliveRequest")
-AuthenticateRequest = _message("AuthenticateRequest")
+RangeRequest = _message_class("RangeRequest")
+TxnRequest = _message_class("TxnRequest")
+WatchRequest = _message_class("WatchRequest")
+LeaseGrantRequest = _message_class("LeaseGrantRequest")
+LeaseRevokeRequest = _message_class("LeaseRevokeRequest")
+LeaseKeepAliveRequest = _message_class("LeaseKeepAliveRequest")
+AuthenticateRequest = _message_class("AuthenticateRequest")
 
 REPLIES = {
-    "KV/Range": _message("RangeResponse"),
-    "KV/Txn": _message("TxnResponse"),
-    "Watch/Watch": _message("WatchResponse"),
-    "Lease/LeaseGrant": _message("LeaseGrantResponse"),
-    "Lease/LeaseRevoke": _message("LeaseRevokeResponse"),
-    "Lease/LeaseKeepAlive": _message("LeaseKeepAliveResponse"),
-    "Auth/Authenticate": _message("AuthenticateResponse"),
+    "KV/Range": _message_class("RangeResponse"),
+    "KV/Txn": _message_class("TxnResponse"),
+    "Watch/Watch": _message_class("WatchResponse"),
+    "Lease/LeaseGrant": _message_class("LeaseGrantResponse"),
+    "Lease/LeaseRevoke": _message_class("LeaseRevokeResponse"),
+    "Lease/LeaseKeepAlive": _message_class("LeaseKeepAliveResponse"),
+    "Auth/Authenticate": _message_class("AuthenticateResponse"),
 }
 """The response class of each method, keyed by ``Service/Method``."""
 
-_RequestOp, _Compare = _message("RequestOp"), _message("Compare")
+_RequestOp, _Compare = _message_class("RequestOp"), _message_class("Compare")
 
 
 class Item(NamedTuple):
@@ -62,7 +62,7 @@ class Item(NamedTuple):
     lease: int
 
 
-class Found(NamedTuple):
+class RangeResult(NamedTuple):
     """The result of a read at the store revision `revision`."""
 
     items: tuple[Item, ...]
@@ -70,12 +70,12 @@ class Found(NamedTuple):
     more: bool = False
 
 
-class Outcome(NamedTuple):
+class TxnResult(NamedTuple):
     """The result of a transaction: whether its conditions held, and the results of its reads."""
 
-    held: bool
+    succeeded: bool
     revision: int
-    reads: tuple[Found, ...]
+    reads: tuple[RangeResult, ...]
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -98,12 +98,12 @@ def delete(key: bytes, end: bytes) -> Any:
     return _RequestOp(request_delete_range={"key": key, "range_end": end})
 
 
-def unchanged(key: bytes, revision: int) -> Any:
+def modified_at(key: bytes, revision: int) -> Any:
     """Return the condition that a key was last modified at `revision` (0: the key is absent)."""
     return _Compare(target="MOD", key=key, mod_revision=revision)
 
 
-def still(key: bytes, created: int) -> Any:
+def created_at(key: bytes, created: int) -> Any:
     """Return the condition that a key was created at revision `created`."""
     return _Compare(target="CREATE", key=key, create_revision=created)
 
@@ -115,19 +115,19 @@ def transaction(
     return TxnRequest(compare=conditions, success=then, failure=otherwise)
 
 
-def item(kv: Any) -> Item:
+def to_item(kv: Any) -> Item:
     """Convert a KeyValue to an `Item`."""
     return Item(kv.key, kv.value, kv.mod_revision, kv.create_revision, kv.lease)
 
 
-def found(reply: Any, revision: int = 0) -> Found:
-    """Convert a RangeResponse to a `Found`."""
-    items = tuple(item(kv) for kv in reply.kvs)
-    return Found(items, revision or reply.header.revision, reply.more)
+def to_range_result(reply: Any, revision: int = 0) -> RangeResult:
+    """Convert a RangeResponse to a `RangeResult`."""
+    items = tuple(to_item(kv) for kv in reply.kvs)
+    return RangeResult(items, revision or reply.header.revision, reply.more)
 
 
-def outcome(reply: Any) -> Outcome:
-    """Convert a TxnResponse to an `Outcome`."""
+def to_txn_result(reply: Any) -> TxnResult:
+    """Convert a TxnResponse to an `TxnResult`."""
     revision: int = reply.header.revision
     reads = [op.response_range for op in reply.responses if op.WhichOneof("response")]
-    return Outcome(reply.succeeded, revision, tuple(found(read, revision) for read in reads))
+    return TxnResult(reply.succeeded, revision, tuple(to_range_result(read, revision) for read in reads))

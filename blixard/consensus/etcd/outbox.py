@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from blixard.consensus.etcd.layout import Parcel, unpack
+from blixard.consensus.etcd.layout import CommandBatch, unpack
 from blixard.consensus.etcd.messages import Item
 from blixard.consensus.etcd.options import BATCH_BYTES_MAX, Options
 from blixard.consensus.ports import OutcomeUnknown
@@ -29,7 +29,7 @@ class _Proposal(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Sent:
+class _SentBatch:
     """A parcel's proposals, and the revision at which it was appended (0 if not known to be)."""
 
     proposals: list[_Proposal]
@@ -55,10 +55,10 @@ class Outbox:
         self._options = options
         self._queue: deque[_Proposal] = deque()
         self._queued_bytes = 0
-        self._sent: dict[int, _Sent] = {}  # parcels awaiting results, by parcel number
+        self._sent: dict[int, _SentBatch] = {}  # parcels awaiting results, by parcel number
         self._number = 0
-        self._current: Parcel | None = None
-        self._passed = 0
+        self._current: CommandBatch | None = None
+        self._applied_revision = 0
 
     def put(self, payload: bytes) -> asyncio.Future[object]:
         """Queue a command and return a future for its result.
@@ -91,37 +91,37 @@ class Outbox:
         self._wake()
         return proposal.result
 
-    def current(self) -> Parcel | None:
+    def current_batch(self) -> CommandBatch | None:
         """Return the parcel to append next. It stays the same until it is appended or rejected."""
         if self._current is None and self._queue:
             batch = self._take_batch()
             self._number += 1
-            self._sent[self._number] = _Sent(batch)
+            self._sent[self._number] = _SentBatch(batch)
             payloads = tuple(proposal.payload for proposal in batch)
-            self._current = Parcel(self.origin, self._number, payloads)
+            self._current = CommandBatch(self.origin, self._number, payloads)
         return self._current
 
-    def learn(self, found: Sequence[Item]) -> None:
+    def sync_offer(self, items: Sequence[Item]) -> None:
         """Update the state from a read of this node's offer key."""
-        if not found:
+        if not items:
             self.revision, self.offered = 0, False
             return
-        (item,) = found
+        (item,) = items
         if item.revision < self.revision:
             return  # stale read: the log has already shown a later change
-        mark = unpack(item, Parcel)
+        mark = unpack(item, CommandBatch)
         if mark.origin == self.origin and not mark.payloads:
-            self.taken(mark.number, item.revision)
+            self.mark_appended(mark.number, item.revision)
             return
         self.revision = item.revision
         self.offered = mark.origin == self.origin
 
-    def lies(self, revision: int) -> None:
+    def mark_offered(self, revision: int) -> None:
         """Record that the current parcel was offered at `revision`, unless that is outdated."""
         if revision > self.revision:
             self.revision, self.offered = revision, True
 
-    def taken(self, number: int, revision: int) -> None:
+    def mark_appended(self, number: int, revision: int) -> None:
         """Record that a parcel was appended, and the offer key updated, at `revision`."""
         if revision > self.revision:
             self.revision, self.offered = revision, False
@@ -130,49 +130,49 @@ class Outbox:
             self._wake()  # the next parcel can be sent
         if number in self._sent:
             self._sent[number].revision = revision
-            self._give_up_lost()
+            self._fail_lost()
 
-    def answer(self, number: int, results: Sequence[object], revision: int) -> None:
+    def resolve(self, number: int, results: Sequence[object], revision: int) -> None:
         """Pass the results of a parcel's applied entries to their proposers."""
         if (sent := self._sent.pop(number, None)) is not None:
             for proposal, result in zip(sent.proposals, results, strict=True):
                 if not proposal.result.done():
                     proposal.result.set_result(result)
-        self.taken(number, revision)
+        self.mark_appended(number, revision)
         self._check_drained()
 
-    def passed(self, revision: int) -> None:
+    def mark_applied(self, revision: int) -> None:
         """Record that the local state includes the entire log as of `revision`."""
-        self._passed = revision
-        self._give_up_lost()
+        self._applied_revision = revision
+        self._fail_lost()
 
-    def refuse_queued(self, error: Callable[[], BlixardError]) -> None:
+    def fail_queued(self, error: Callable[[], BlixardError]) -> None:
         """Fail the proposals that have not been sent and so are definitely not in the log."""
-        _refuse(self._queue, error)
+        _fail_all(self._queue, error)
         self._queue.clear()
         self._queued_bytes = 0
         self._check_drained()
 
-    def refuse_current(self, error: Callable[[], BlixardError]) -> None:
+    def fail_current(self, error: Callable[[], BlixardError]) -> None:
         """Fail the current parcel. It must be certain that the parcel will never be in the log."""
         assert self._current is not None
-        _refuse(self._sent.pop(self._current.number).proposals, error)
+        _fail_all(self._sent.pop(self._current.number).proposals, error)
         self._current = None
         self._check_drained()
 
-    def refuse_sent(self, error: Callable[[], BlixardError]) -> None:
+    def fail_sent(self, error: Callable[[], BlixardError]) -> None:
         """Fail the proposals that have been sent and whose outcome is unknown."""
         for sent in self._sent.values():
-            _refuse(sent.proposals, error)
+            _fail_all(sent.proposals, error)
         self._sent.clear()
         self._current = None
         self._check_drained()
 
-    def _give_up_lost(self) -> None:
+    def _fail_lost(self) -> None:
         """Fail the parcels that a restored snapshot covered, because their results are unknown."""
-        lost = [n for n, sent in self._sent.items() if 0 < sent.revision <= self._passed]
+        lost = [n for n, sent in self._sent.items() if 0 < sent.revision <= self._applied_revision]
         for number in lost:
-            _refuse(self._sent.pop(number).proposals, _lost)
+            _fail_all(self._sent.pop(number).proposals, _result_lost_error)
         if lost:
             self._check_drained()
 
@@ -192,13 +192,13 @@ class Outbox:
             self.drained.set()
 
 
-def _lost() -> BlixardError:
+def _result_lost_error() -> BlixardError:
     return OutcomeUnknown(
         "the command is in the log, but this node was too far behind to see its result"
     )
 
 
-def _refuse(proposals: Iterable[_Proposal], error: Callable[[], BlixardError]) -> None:
+def _fail_all(proposals: Iterable[_Proposal], error: Callable[[], BlixardError]) -> None:
     for proposal in proposals:
         if not proposal.result.done():
             # Create a separate exception per proposal, because raising it adds a traceback.

@@ -8,11 +8,11 @@ from functools import partial
 from blixard.aiokit.tasks import spawn
 from blixard.consensus.etcd.client import EtcdClient
 from blixard.consensus.etcd.errors import EtcdError
-from blixard.consensus.etcd.layout import Layout, read
+from blixard.consensus.etcd.layout import Layout, decode_json
 from blixard.model.errors import BlixardError, Code
 
 
-class Head:
+class HeadReader:
     """Provides the index of the last entry appended by any node before the call."""
 
     def __init__(self, client: EtcdClient, layout: Layout) -> None:
@@ -29,16 +29,16 @@ class Head:
         # Join the next request, since etcd may have served the in-flight request before this call.
         if self._next is None:
             self._next = spawn(
-                self._ask(self._running), name="etcd-head", on_failure=lambda error: None
+                self._fetch(self._running), name="etcd-head", on_failure=lambda error: None
             )
         try:
             return await asyncio.shield(self._next)
         except EtcdError as error:
             raise BlixardError(Code.UNAVAILABLE, str(error), retry_after=1.0) from error
 
-    async def _ask(self, before: asyncio.Task[int] | None) -> int:
-        if before is not None:
-            await asyncio.wait([before])
+    async def _fetch(self, previous: asyncio.Task[int] | None) -> int:
+        if previous is not None:
+            await asyncio.wait([previous])
         self._running, self._next = self._next, None
-        found = await self._client.ask(partial(self._client.get, self._key))
-        return read(found.items[0], int) if found.items else 0
+        found = await self._client.retry(partial(self._client.get, self._key))
+        return decode_json(found.items[0], int) if found.items else 0

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Sequence
 
 from blixard.consensus.core.messages import Message
-from blixard.consensus.raft.ports import Placed
+from blixard.consensus.raft.ports import LogPosition
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.model.errors import BlixardError, Code
 
 
-class Alone:
+class NoNetwork:
     """A `Network` without peers."""
 
     def send(self, to: int, messages: Sequence[Message]) -> None:
@@ -18,22 +18,22 @@ class Alone:
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
         """Raise UNAVAILABLE."""
-        raise _nobody(to)
+        raise _no_peers_error(to)
 
-    async def propose(self, to: int, payloads: Sequence[bytes]) -> Placed:
+    async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         """Raise UNAVAILABLE."""
-        raise _nobody(to)
+        raise _no_peers_error(to)
 
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
         """Raise UNAVAILABLE."""
-        raise _nobody(to)
+        raise _no_peers_error(to)
 
     async def read_index(self, to: int) -> int:
         """Raise UNAVAILABLE."""
-        raise _nobody(to)
+        raise _no_peers_error(to)
 
 
-def _nobody(to: int) -> BlixardError:
+def _no_peers_error(to: int) -> BlixardError:
     return BlixardError(
         Code.UNAVAILABLE,
         f"cannot reach member {to}: this node has no connections to other nodes",

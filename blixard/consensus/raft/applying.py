@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from blixard.aiokit.watermark import Watermark
-from blixard.consensus.core.errors import ConfChangeRefused
+from blixard.consensus.core.errors import ConfChangeRejected
 from blixard.consensus.core.messages import (
     ConfChange,
     ConfState,
@@ -28,11 +28,11 @@ _NORMAL = EntryKind.NORMAL
 _log = structlog.get_logger(__name__)
 
 
-class CannotApply(Exception):
+class ApplyError(Exception):
     """The state machine failed on an entry: a bug, or the entry comes from a newer version."""
 
 
-class Applying:
+class Applier:
     """A node's state machine and its applied position in the log.
 
     :param proposals: notified of each applied entry.
@@ -53,24 +53,24 @@ class Applying:
         self._proposals = proposals
         self._slice_entries = slice_entries
         self.applied = applied
-        self.at = SnapshotMeta(conf_state=configuration)
+        self.position = SnapshotMeta(conf_state=configuration)
         """The last entry applied, and the configuration after it."""
 
-    async def recover(self, newest: SnapshotFile | None, log: Worker) -> None:
+    async def recover(self, newest: SnapshotFile | None, log_worker: Worker) -> None:
         """Restore the newest local snapshot, if any. Raises INTERNAL if it is unreadable.
 
-        :param log: the thread that reads the snapshot.
+        :param log_worker: the thread that reads the snapshot.
         """
         if newest is None:
             return
-        self.restore(newest.meta, await log.run(lambda: self.read(newest)))
+        self.restore(newest.meta, await log_worker.run(lambda: self.read_snapshot(newest)))
 
-    def read(self, snapshot: SnapshotFile) -> object:
+    def read_snapshot(self, snapshot: SnapshotFile) -> object:
         """Read and decode a snapshot for `restore`. Blocks for seconds if the state is large.
 
         Raises INTERNAL if the state machine cannot decode the data.
         """
-        data = b"".join(snapshot.data())
+        data = b"".join(snapshot.read_data())
         if not data:
             return None
         try:
@@ -86,52 +86,52 @@ class Applying:
         """Continue from a snapshot. ``state`` is None for the empty snapshot of a new cluster."""
         if state is not None:
             self._machine.restore(state, meta.index)
-        self.at = meta
-        self._proposals.jumped(meta.index, meta.term)
+        self.position = meta
+        self._proposals.mark_restored(meta.index, meta.term)
         self.applied.advance(meta.index)
 
     async def apply(
         self,
         entries: Sequence[Entry],
-        change: Callable[[ConfChange], ConfState],
-        go_on: Callable[[], None],
+        apply_change: Callable[[ConfChange], ConfState],
+        on_yield: Callable[[], None],
     ) -> None:
         """Apply entries in order.
 
-        :param change: applies a configuration change.
-        :param go_on: called between slices to do work that does not depend on the remaining
+        :param apply_change: applies a configuration change.
+        :param on_yield: called between slices to do work that does not depend on the remaining
             entries.
 
-        Raises `CannotApply`. The result of the failed entry is then not reported to its proposer.
+        Raises `ApplyError`. The result of the failed entry is then not reported to its proposer.
         """
         proposals, machine = self._proposals, self._machine
         for count, entry in enumerate(entries, 1):
             result: object = None
             if entry.kind is not _NORMAL:
-                result = self._change(entry, change)
+                result = self._apply_conf_change(entry, apply_change)
             elif entry.data:
                 try:
                     result = machine.apply(entry.index, entry.data)
                 except Exception as error:
-                    raise CannotApply(f"failed to apply entry {entry.index}") from error
-            proposals.applied(entry, result)
+                    raise ApplyError(f"failed to apply entry {entry.index}") from error
+            proposals.mark_applied(entry, result)
             if not count % self._slice_entries and count < len(entries):
-                self._reach(entry)
+                self._advance_to(entry)
                 await asyncio.sleep(0)
-                go_on()
-        self._reach(entries[-1])
+                on_yield()
+        self._advance_to(entries[-1])
 
-    def _reach(self, entry: Entry) -> None:
-        self.at = SnapshotMeta(entry.index, entry.term, self.at.conf_state)
+    def _advance_to(self, entry: Entry) -> None:
+        self.position = SnapshotMeta(entry.index, entry.term, self.position.conf_state)
         self.applied.advance(entry.index)
 
-    def _change(
-        self, entry: Entry, change: Callable[[ConfChange], ConfState]
-    ) -> ConfState | ConfChangeRefused:
+    def _apply_conf_change(
+        self, entry: Entry, apply_change: Callable[[ConfChange], ConfState]
+    ) -> ConfState | ConfChangeRejected:
         try:
-            configuration = change(decode_conf_change(entry.data))
-        except ConfChangeRefused as refusal:
+            configuration = apply_change(decode_conf_change(entry.data))
+        except ConfChangeRejected as refusal:
             return refusal
-        self.at = SnapshotMeta(entry.index, entry.term, configuration)
+        self.position = SnapshotMeta(entry.index, entry.term, configuration)
         _log.info("members_changed", index=entry.index, voters=configuration.voters)
         return configuration

@@ -5,55 +5,55 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from blixard.consensus.raft.ports import Inbound
+from blixard.consensus.raft.ports import InboundSnapshot
 from blixard.consensus.raft.surroundings import Store, Worker
-from blixard.consensus.storage.raft.receiving import Offer, Receiver
+from blixard.consensus.storage.raft.receiving import SnapshotOffer, SnapshotReceiver
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
 
-Deliver = Callable[[], Awaitable[None]]
+DeliverCallback = Callable[[], Awaitable[None]]
 """Delivers the SNAP message of a completely received snapshot to the core or the agent."""
 
 
-class Arrivals:
+class InboundSnapshots:
     """Receives snapshots, one at a time.
 
-    :param beside: the snapshot thread.
+    :param snapshot_worker: the snapshot thread.
     :param on_failure: called when a sync fails.
     """
 
     def __init__(
-        self, store: Store, beside: Worker, *, on_failure: Callable[[BaseException], None]
+        self, store: Store, snapshot_worker: Worker, *, on_failure: Callable[[BaseException], None]
     ) -> None:
         self._store = store
-        self._beside = beside
+        self._snapshot_worker = snapshot_worker
         self._on_failure = on_failure
-        self._arriving = False
+        self._is_receiving = False
 
-    async def open(self, offer: Offer, deliver: Deliver) -> Inbound:
+    async def open(self, offer: SnapshotOffer, deliver: DeliverCallback) -> InboundSnapshot:
         """See `Inbox.open_snapshot`."""
-        if self._arriving:
+        if self._is_receiving:
             raise BlixardError(
                 Code.UNAVAILABLE, "another snapshot is being received: try again", retry_after=1.0
             )
-        self._arriving = True
+        self._is_receiving = True
         try:
-            receiver = await self.run(lambda: self._store.receive(offer))
+            receiver = await self.run(lambda: self._store.receive_snapshot(offer))
         except BaseException:
-            self.arrived()
+            self.release()
             raise
-        return _Arrival(self, receiver, deliver)
+        return _Transfer(self, receiver, deliver)
 
-    def arrived(self) -> None:
+    def release(self) -> None:
         """Allow the next snapshot to be received."""
-        self._arriving = False
+        self._is_receiving = False
 
     async def run(self, call: Callable[[], T]) -> T:
         """Run a call in the snapshot thread."""
-        return await self.guarded(self._beside.run(call))
+        return await self.halt_on_error(self._snapshot_worker.run(call))
 
-    async def guarded(self, work: Awaitable[T]) -> T:
+    async def halt_on_error(self, work: Awaitable[T]) -> T:
         """Await ``work``, treating any exception other than a BlixardError as fatal."""
         try:
             return await work
@@ -64,35 +64,35 @@ class Arrivals:
             raise BlixardError(Code.INTERNAL, "this member has halted") from error
 
 
-class _Arrival:
-    """Implements `blixard.consensus.raft.ports.Inbound` on top of a `Receiver`."""
+class _Transfer:
+    """Implements `blixard.consensus.raft.ports.InboundSnapshot` on top of a `SnapshotReceiver`."""
 
-    def __init__(self, arrivals: Arrivals, receiver: Receiver, deliver: Deliver) -> None:
-        self._arrivals = arrivals
+    def __init__(self, owner: InboundSnapshots, receiver: SnapshotReceiver, deliver: DeliverCallback) -> None:
+        self._owner = owner
         self._receiver = receiver
         self._deliver = deliver
         self._closed = False
 
     @property
     def offset(self) -> int:
-        """See `Inbound`."""
+        """See `InboundSnapshot`."""
         return self._receiver.offset
 
     async def write(self, offset: int, piece: bytes) -> None:
-        """See `Inbound`."""
-        await self._arrivals.run(lambda: self._receiver.write(offset, piece))
+        """See `InboundSnapshot`."""
+        await self._owner.run(lambda: self._receiver.write(offset, piece))
 
     async def finish(self) -> None:
-        """See `Inbound`."""
-        await self._arrivals.run(self._receiver.finish)
-        await self._arrivals.guarded(self._deliver())
+        """See `InboundSnapshot`."""
+        await self._owner.run(self._receiver.finish)
+        await self._owner.halt_on_error(self._deliver())
 
     async def close(self) -> None:
-        """See `Inbound`."""
+        """See `InboundSnapshot`."""
         if self._closed:
             return
         self._closed = True
         try:
-            await self._arrivals.run(self._receiver.close)
+            await self._owner.run(self._receiver.close)
         finally:
-            self._arrivals.arrived()
+            self._owner.release()

@@ -6,20 +6,20 @@ import asyncio
 from abc import ABC, abstractmethod
 
 from blixard.consensus.raft.proposals import Proposals
-from blixard.consensus.raft.reads import Reads
+from blixard.consensus.raft.reads import PendingReads
 from blixard.consensus.raft.surroundings import Store
-from blixard.consensus.raft.taking import Taking
+from blixard.consensus.raft.taking import Snapshotter
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.model.errors import BlixardError
 
 
-class Asked(ABC):
+class NodeBase(ABC):
     """Base class that queues proposals, reads and snapshot requests and wakes their processor."""
 
     _store: Store
     _proposals: Proposals
-    _reads: Reads
-    taking: Taking
+    _reads: PendingReads
+    snapshotter: Snapshotter
 
     @abstractmethod
     def _wake(self) -> None:
@@ -44,10 +44,10 @@ class Asked(ABC):
 
     async def snapshot(self) -> None:
         """See `Consensus.snapshot`."""
-        await self.taking.request()
+        await self.snapshotter.request()
 
-    def refuse(self, error: BlixardError) -> None:
+    def fail_pending(self, error: BlixardError) -> None:
         """Fail all pending proposals, reads and snapshot requests with ``error``."""
-        self._proposals.refuse(error, f"{error.message}; the command may have been applied")
-        self._reads.refuse(error)
-        self.taking.refuse(error)
+        self._proposals.fail_all(error, f"{error.message}; the command may have been applied")
+        self._reads.fail_all(error)
+        self.snapshotter.fail_pending(error)

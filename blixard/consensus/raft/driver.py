@@ -13,12 +13,12 @@ from typing import TypeVar
 
 import structlog
 
-from blixard.aiokit.bell import Bell
+from blixard.aiokit.bell import Wakeup
 from blixard.aiokit.tasks import spawn
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.errors import InvalidMessage, ProposalDropped, UnknownPeer
 from blixard.consensus.core.messages import (
-    NOBODY,
+    NO_NODE,
     ConfChange,
     ConfState,
     Entry,
@@ -30,16 +30,16 @@ from blixard.consensus.core.messages import (
 )
 from blixard.consensus.core.node import RawNode
 from blixard.consensus.core.ready import Ready
-from blixard.consensus.raft.applying import Applying
-from blixard.consensus.raft.forwarding import Forwarding
-from blixard.consensus.raft.keeping import Keeping
+from blixard.consensus.raft.applying import Applier
+from blixard.consensus.raft.forwarding import ProposalForwarder
+from blixard.consensus.raft.keeping import LogRetention
 from blixard.consensus.raft.options import Options
-from blixard.consensus.raft.ports import Network, Placed
+from blixard.consensus.raft.ports import Network, LogPosition
 from blixard.consensus.raft.proposals import Proposals, check_payload
-from blixard.consensus.raft.reads import Reads
-from blixard.consensus.raft.sending import Sending
+from blixard.consensus.raft.reads import PendingReads
+from blixard.consensus.raft.sending import MessageSender
 from blixard.consensus.raft.surroundings import Store, Worker
-from blixard.consensus.raft.taking import Taking
+from blixard.consensus.raft.taking import Snapshotter
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
@@ -52,7 +52,7 @@ _log = structlog.get_logger(__name__)
 class Driver:
     """Drives the Raft core of a member. Must be used from a single event loop.
 
-    :param log: the thread that writes ``store``'s log.
+    :param log_worker: the thread that writes ``store``'s log.
     :param on_failure: called with a fatal error; must halt the driver.
     """
 
@@ -63,51 +63,51 @@ class Driver:
         network: Network,
         *,
         options: Options,
-        log: Worker,
-        applying: Applying,
+        log_worker: Worker,
+        applier: Applier,
         proposals: Proposals,
-        reads: Reads,
-        taking: Taking,
-        keeping: Keeping,
+        reads: PendingReads,
+        snapshotter: Snapshotter,
+        retention: LogRetention,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._core, self._store = core, store
         self._options = options
-        self._log = log
-        self._applying = applying
+        self._log_worker = log_worker
+        self._applier = applier
         self._proposals, self._reads = proposals, reads
-        self._taking = taking
+        self._snapshotter = snapshotter
         self._on_failure = on_failure
-        self._forwarding = Forwarding(network, proposals, wake=self.wake, on_failure=on_failure)
-        self._sending = Sending(store, network, keeping, report=self._sent, on_failure=on_failure)
+        self._forwarder = ProposalForwarder(network, proposals, wake=self.wake, on_failure=on_failure)
+        self._sender = MessageSender(store, network, retention, on_snapshot_sent=self._on_snapshot_sent, on_failure=on_failure)
         self.changes = Watermark()
         """Advances whenever the leader, the term or the configuration changes."""
-        self._seen = (NOBODY, 0, applying.at.conf_state)
-        self.no_space: BlixardError | None = None
+        self._last_status = (NO_NODE, 0, applier.position.conf_state)
+        self.disk_full_error: BlixardError | None = None
         """The error that currently prevents writing to the log, if any."""
         self._now = asyncio.get_running_loop().time
-        self._work = Bell()
+        self._wakeup = Wakeup()
         self._stopping = self._halted = False
         self._busy_since = 0.0
-        self._led = self._now()
+        self._leader_seen_at = self._now()
         # If only the commit index changed, it is saved with the next batch or when idle.
-        self._unsaved: HardState | None = None
-        self._idle = False
-        self._resting = False
+        self._unsaved_hard_state: HardState | None = None
+        self._commit_save_due = False
+        self._is_idle = False
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
         """Start the tick timer and the driver task."""
-        self._await_tick()
+        self._schedule_tick()
         self._task = spawn(self._run(), name="consensus-driver", on_failure=self._on_failure)
 
-    async def finish(self, patience_seconds: float | None) -> None:
-        """Finish pending requests, waiting at most ``patience_seconds`` (None: no limit)."""
+    async def finish(self, timeout_seconds: float | None) -> None:
+        """Finish pending requests, waiting at most ``timeout_seconds`` (None: no limit)."""
         self._stopping = True
         self.wake()
         if self._task is not None:
-            await asyncio.wait([self._task], timeout=patience_seconds)
+            await asyncio.wait([self._task], timeout=timeout_seconds)
 
     async def stop(self) -> None:
         """Stop immediately, without finishing pending requests."""
@@ -116,22 +116,22 @@ class Driver:
             await asyncio.wait([self._task])
         if self._timer is not None:
             self._timer.cancel()
-        await self._forwarding.close()
-        await self._sending.close()
+        await self._forwarder.close()
+        await self._sender.close()
 
     def halt(self) -> None:
         """Stop writing, sending and responding."""
         self._halted = self._stopping = True
-        self._sending.halt()
-        self._work.ring()
+        self._sender.halt()
+        self._wakeup.wake()
 
     def wake(self) -> None:
         """Signal that there may be work to do."""
-        self._work.ring()
+        self._wakeup.wake()
 
-    def _stir(self) -> None:
+    def _wake_if_needed(self) -> None:
         """Wake the task after a tick or a message, but only if there is work, which is rare."""
-        if not self._resting or self._idle or self._core.has_ready():
+        if not self._is_idle or self._commit_save_due or self._core.has_ready():
             self.wake()
 
     # Input.
@@ -162,17 +162,17 @@ class Driver:
             except Exception as error:
                 self._on_failure(error)
                 return
-        self._stir()
+        self._wake_if_needed()
 
-    def deliver(self, sender: int, message: Message) -> None:
+    def deliver_snapshot(self, sender: int, message: Message) -> None:
         """Pass the SNAP message of a completely received snapshot to the core."""
         self.receive(sender, (message,), with_snapshot=True)
 
-    def unreachable(self, node: int) -> None:
+    def report_unreachable(self, node: int) -> None:
         """Report to the core that messages to a member are being lost."""
         self._core.report_unreachable(node)
 
-    def place(self, payloads: Sequence[bytes]) -> Placed:
+    def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
         """Append commands forwarded by another node to the log.
 
         Raises UNAVAILABLE if this member cannot accept proposals, and INVALID_ARGUMENT for an
@@ -181,20 +181,20 @@ class Driver:
         for payload in payloads:
             check_payload(payload)
         try:
-            if self._core.role is not _LEADER or self._stopping or self.no_space is not None:
+            if self._core.role is not _LEADER or self._stopping or self.disk_full_error is not None:
                 raise ProposalDropped("this member is not the leader")
             index = self._core.propose_many(payloads)
         except ProposalDropped as error:
             raise BlixardError(Code.UNAVAILABLE, error.message, retry_after=0.1) from None
-        self._sending.awaited(index + len(payloads) - 1)
+        self._sender.mark_awaited(index + len(payloads) - 1)
         self.wake()
-        return Placed(self._core.term, index)
+        return LogPosition(self._core.term, index)
 
-    def _sent(self, node: int, ok: bool) -> None:
+    def _on_snapshot_sent(self, node: int, ok: bool) -> None:
         self._core.report_snapshot(node, ok)
         self.wake()
 
-    def _await_tick(self) -> None:
+    def _schedule_tick(self) -> None:
         # Schedule each tick relative to the previous tick. After a stall of the event loop or the
         # host, missed ticks then do not fire in a burst, and queued messages are handled first.
         self._timer = asyncio.get_running_loop().call_later(self._options.tick_seconds, self._tick)
@@ -202,167 +202,167 @@ class Driver:
     def _tick(self) -> None:
         if self._halted:
             return
-        self._await_tick()
+        self._schedule_tick()
         try:
             self._core.tick()
         except Exception as error:
             self._on_failure(error)
             return
-        now, patience = self._now(), self._options.patience_seconds
-        if self._core.leader != NOBODY:
-            self._led = now
-        elif now - self._led > patience:
+        now, patience = self._now(), self._options.leader_wait_seconds
+        if self._core.leader != NO_NODE:
+            self._leader_seen_at = now
+        elif now - self._leader_seen_at > patience:
             self._proposals.expire(now - patience)
-            self._reads.expire_agreed(now - patience)
+            self._reads.expire_confirmed(now - patience)
         self._reads.expire(now - patience)
-        self._reads.repeat(now - self._options.election_ticks * self._options.tick_seconds / 2)
-        self._forwarding.resume()
-        self._idle = self._unsaved is not None
-        self._stir()
+        self._reads.retry_round(now - self._options.election_ticks * self._options.tick_seconds / 2)
+        self._forwarder.resume()
+        self._commit_save_due = self._unsaved_hard_state is not None
+        self._wake_if_needed()
 
     # Main loop.
 
     async def _run(self) -> None:
-        core, work = self._core, self._work
+        core, work = self._core, self._wakeup
         while not self._halted:
             # Clear before checking for work, so that input arriving meanwhile rings again.
             work.clear()
-            self._ask()
-            if self._proposals.queued and core.role is _LEADER:
+            self._send_requests()
+            if self._proposals.has_queued and core.role is _LEADER:
                 self._propose()
             if core.has_ready():
                 self._busy_since = self._now()
-                await self._carry_out(core.ready())
-            elif self._taking.due and self._applying.at.index:
-                self._taking.begin(self._applying.at)
-            elif self._stopping and not (self._proposals.pending or self._reads.pending):
-                self._sending.release()
+                await self._process_ready(core.ready())
+            elif self._snapshotter.is_due and self._applier.position.index:
+                self._snapshotter.start(self._applier.position)
+            elif self._stopping and not (self._proposals.has_pending or self._reads.has_pending):
+                self._sender.flush()
                 await self._save_commit()
                 return
-            elif self._idle:
+            elif self._commit_save_due:
                 await self._save_commit()
             else:
                 # While requests are queued, every tick and message must wake the task to retry.
-                self._resting = not (
-                    self._proposals.queued or self._reads.pending or self._stopping
+                self._is_idle = not (
+                    self._proposals.has_queued or self._reads.has_pending or self._stopping
                 )
                 await work.wait()
-                self._resting = False
+                self._is_idle = False
 
-    def _ask(self) -> None:
+    def _send_requests(self) -> None:
         """Start a read round and, if another member is the leader, forward queued proposals."""
         core = self._core
-        self._reads.begin(core.read_index)
-        if self._proposals.queued and core.role is not _LEADER and core.leader != NOBODY:
-            self._forwarding.forward(core.leader)
+        self._reads.start_round(core.read_index)
+        if self._proposals.has_queued and core.role is not _LEADER and core.leader != NO_NODE:
+            self._forwarder.forward(core.leader)
 
     def _propose(self) -> None:
-        batch = self._proposals.take()
+        batch = self._proposals.take_batch()
         try:
             index = self._core.propose_many([proposal.payload for proposal in batch])
         except ProposalDropped:
             # A leadership transfer is in progress, or too many entries are uncommitted.
-            self._proposals.put_back(batch)
+            self._proposals.requeue(batch)
         else:
-            self._proposals.place(Placed(self._core.term, index), batch)
+            self._proposals.mark_appended(LogPosition(self._core.term, index), batch)
 
-    async def _carry_out(self, ready: Ready) -> None:
+    async def _process_ready(self, ready: Ready) -> None:
         """Carry out the steps of a `Ready` in the order that it prescribes."""
-        self._look_around()
+        self._notify_changes()
         committed = ready.committed_entries
         if ready.must_sync or ready.snapshot is not None:
-            self._sending.send(ready.messages_before_sync)
-            saving = self._log.run(self._save(ready))
+            self._sender.send(ready.messages_before_sync)
+            saving = self._log_worker.run(self._save_call(ready))
             # Committed entries that are already on disk can be applied during the write.
-            known = _before(committed, ready.entries)
+            known = _count_before(committed, ready.entries)
             if known:
                 await self._apply(committed[:known])
             committed = committed[known:]
-            saved = await self._saved(ready, saving, early=not committed)
+            saved = await self._wait_durable(ready, saving, early=not committed)
             if saved is None:
                 return
             ready = saved
             if ready.snapshot is not None:
                 # Install before acknowledging. A large snapshot keeps a member busy for seconds,
                 # and it must not look caught up and be promoted to voter meanwhile.
-                await self._install(ready.snapshot)
-            self._sending.send(ready.messages_after_sync)
+                await self._install_snapshot(ready.snapshot)
+            self._sender.send(ready.messages_after_sync)
         else:
-            self._unsaved = ready.hard_state or self._unsaved
-            self._sending.send(ready.messages)
+            self._unsaved_hard_state = ready.hard_state or self._unsaved_hard_state
+            self._sender.send(ready.messages)
         if ready.read_states:
-            self._reads.agreed(ready.read_states)
+            self._reads.confirm(ready.read_states)
         if committed:
             await self._apply(committed)
         if not self._halted:
             self._core.advance(ready)
-            self._reads.applied(self._applying.applied.value)
-            self._look_around()
+            self._reads.mark_applied(self._applier.applied.value)
+            self._notify_changes()
 
     async def _apply(self, entries: Sequence[Entry]) -> None:
         if not self._halted:
-            await self._applying.apply(entries, self._change, self._go_on)
-            self._taking.count(len(entries), sum([len(entry.data) for entry in entries]))
+            await self._applier.apply(entries, self._apply_conf_change, self._process_early_work)
+            self._snapshotter.count_applied(len(entries), sum([len(entry.data) for entry in entries]))
 
-    def _change(self, change: ConfChange) -> ConfState:
+    def _apply_conf_change(self, change: ConfChange) -> ConfState:
         # Flush held messages first: a removed member must learn of its removal while it is still
         # reachable.
-        self._sending.release()
+        self._sender.flush()
         return self._core.apply_conf_change(change)
 
-    async def _attend(self, call: asyncio.Future[T], *, early: bool = False) -> T:
+    async def _work_while_waiting(self, call: asyncio.Future[T], *, early: bool = False) -> T:
         """Wait for a blocking call while doing work that does not depend on it.
 
         :param early: whether entries that are committed meanwhile may be applied.
         """
-        call.add_done_callback(lambda _: self._work.ring())
+        call.add_done_callback(lambda _: self._wakeup.wake())
         while not call.done():
-            self._work.clear()
-            self._go_on()
+            self._wakeup.clear()
+            self._process_early_work()
             if early and not self._halted and (entries := self._core.early_entries()):
                 await self._apply(entries)
                 self._core.applied_early(entries)
             else:
-                await self._work.wait()
+                await self._wakeup.wait()
         return call.result()
 
-    def _go_on(self) -> None:
+    def _process_early_work(self) -> None:
         """Process messages and reads that do not depend on the `Ready` in progress."""
         if self._halted:
             return
-        self._ask()
-        self._reads.agreed(self._core.early_reads())
-        self._reads.applied(self._applying.applied.value)
+        self._send_requests()
+        self._reads.confirm(self._core.early_reads())
+        self._reads.mark_applied(self._applier.applied.value)
         # A leader that cannot write stops sending, so that another member gets elected.
         stalled = self._now() - self._busy_since > self._options.stall_seconds
-        if self.no_space is None and not stalled:
-            self._sending.send(self._core.early_messages())
+        if self.disk_full_error is None and not stalled:
+            self._sender.send(self._core.early_messages())
 
-    def _look_around(self) -> None:
+    def _notify_changes(self) -> None:
         """Notify watchers if the leader, the term or the configuration has changed."""
         core = self._core
-        now = (core.leader, core.term, self._applying.at.conf_state)
-        if now == self._seen:
+        now = (core.leader, core.term, self._applier.position.conf_state)
+        if now == self._last_status:
             return
-        if core.leader != self._seen[0]:
+        if core.leader != self._last_status[0]:
             _log.info("leader_changed", leader=core.leader, term=core.term)
-            self._reads.repeat()
-            self._forwarding.resume()
-        self._seen = now
+            self._reads.retry_round()
+            self._forwarder.resume()
+        self._last_status = now
         self.changes.advance(self.changes.value + 1)
 
     # Persistence.
 
-    def _save(self, ready: Ready) -> Callable[[], None]:
+    def _save_call(self, ready: Ready) -> Callable[[], None]:
         return partial(
             self._store.save,
-            ready.hard_state or self._unsaved,
+            ready.hard_state or self._unsaved_hard_state,
             ready.entries,
             must_sync=ready.must_sync,
             snapshot=ready.snapshot,
         )
 
-    async def _saved(
+    async def _wait_durable(
         self, ready: Ready, saving: asyncio.Future[None], *, early: bool
     ) -> Ready | None:
         """Wait until a `Ready` is durable, retrying while the disk is full.
@@ -371,57 +371,57 @@ class Driver:
         """
         while True:
             try:
-                await self._attend(saving, early=early)
+                await self._work_while_waiting(saving, early=early)
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     raise
                 if (rest := self._core.withdraw(ready)) is not None:
                     _log.error("no_space_for_the_log", reason=str(error))
-                    self._proposals.withdrawn(self._core.basic_status().last_index, error)
-                    self._unsaved = ready.hard_state or self._unsaved
+                    self._proposals.fail_withdrawn(self._core.basic_status().last_index, error)
+                    self._unsaved_hard_state = ready.hard_state or self._unsaved_hard_state
                     return rest
-                await self._await_space(error)
+                await self._wait_for_space(error)
                 if self._halted:
                     return None
-                saving = self._log.run(self._save(ready))
+                saving = self._log_worker.run(self._save_call(ready))
             else:
-                self.no_space = self._unsaved = None
+                self.disk_full_error = self._unsaved_hard_state = None
                 return None if self._halted else ready
 
-    async def _await_space(self, error: BlixardError) -> None:
+    async def _wait_for_space(self, error: BlixardError) -> None:
         """Fail pending requests, then wait for the next request or tick before a retry."""
-        if self.no_space is None:
+        if self.disk_full_error is None:
             _log.error("no_space_for_the_log", reason=str(error))
-        self.no_space = error
-        self._proposals.refuse(error, f"{error.message}; other members may have the command")
-        self._reads.refuse(error)
+        self.disk_full_error = error
+        self._proposals.fail_all(error, f"{error.message}; other members may have the command")
+        self._reads.fail_all(error)
         if self._stopping:
             self.halt()
             return
-        self._work.clear()
-        await self._work.wait()
+        self._wakeup.clear()
+        await self._wakeup.wait()
 
     async def _save_commit(self) -> None:
-        self._idle = False
-        if self._unsaved is None:
+        self._commit_save_due = False
+        if self._unsaved_hard_state is None:
             return
-        save = partial(self._store.save, self._unsaved, (), must_sync=False)
+        save = partial(self._store.save, self._unsaved_hard_state, (), must_sync=False)
         try:
-            await self._log.run(save)
+            await self._log_worker.run(save)
         except BlixardError as error:
             _log.warning("commit_index_not_saved", reason=str(error))
         else:
-            self._unsaved = None
+            self._unsaved_hard_state = None
 
-    async def _install(self, snapshot: Snapshot) -> None:
-        newest = self._store.newest
+    async def _install_snapshot(self, snapshot: Snapshot) -> None:
+        newest = self._store.newest_snapshot
         assert newest is not None and newest.meta == snapshot.meta
-        state = await self._attend(self._log.run(partial(self._applying.read, newest)))
-        self._applying.restore(snapshot.meta, state)
+        state = await self._work_while_waiting(self._log_worker.run(partial(self._applier.read_snapshot, newest)))
+        self._applier.restore(snapshot.meta, state)
         _log.info("snapshot_installed", index=snapshot.meta.index, bytes=newest.ref.size)
 
 
-def _before(committed: Sequence[Entry], new: Sequence[Entry]) -> int:
+def _count_before(committed: Sequence[Entry], new: Sequence[Entry]) -> int:
     """Return the number of committed entries that precede the new entries."""
     if not committed or not new:
         return len(committed)

@@ -7,21 +7,21 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Se
 
 import structlog
 
-from blixard.aiokit.watermark import Minded, Watermark
+from blixard.aiokit.watermark import WatchedValues, Watermark
 from blixard.consensus.agent.agent import Agent
 from blixard.consensus.core.messages import ConfChange, ConfState, Message
 from blixard.consensus.fatal import OnFatal, exit_process
-from blixard.consensus.phase import Phase, not_serving
+from blixard.consensus.phase import Phase, not_serving_error
 from blixard.consensus.ports import StateMachine
-from blixard.consensus.raft.applying import CannotApply
+from blixard.consensus.raft.applying import ApplyError
 from blixard.consensus.raft.member import Member
-from blixard.consensus.raft.membership import Following, Standing
+from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.consensus.raft.options import Options
-from blixard.consensus.raft.ports import Inbound, Network, Placed
+from blixard.consensus.raft.ports import InboundSnapshot, Network, LogPosition
 from blixard.consensus.raft.surroundings import Store, Worker, WorkerThread
 from blixard.consensus.storage.files import StorageError
 from blixard.consensus.storage.raft.identity import Identity
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.model.errors import BlixardError, Code
 
 _DEFAULTS = Options()
@@ -87,7 +87,7 @@ class RaftEngine:
         linearizable read waits until the node has caught up.
         """
         if self._phase is not Phase.NEW:
-            raise self._not_serving(Code.FAILED_PRECONDITION)
+            raise self._not_serving_error(Code.FAILED_PRECONDITION)
         self._phase = Phase.STARTING
         self._workers = [self._worker("consensus-log"), self._worker("consensus-state")]
         opening = self._workers[0].run(self._open_store)
@@ -100,8 +100,8 @@ class RaftEngine:
                 self._network,
                 options=self._options,
                 random=self._random,
-                log=self._workers[0],
-                beside=self._workers[1],
+                log_worker=self._workers[0],
+                snapshot_worker=self._workers[1],
                 applied=self._applied,
                 before_snapshot=self._before_snapshot,
                 on_failure=self._halt,
@@ -114,7 +114,7 @@ class RaftEngine:
                 await asyncio.wait([opening])
             if not opening.cancelled() and opening.exception() is None:
                 self._store = opening.result()
-            await self._end(starting=True)
+            await self._shut_down(starting=True)
             raise
         self._phase = Phase.SERVING
 
@@ -127,12 +127,12 @@ class RaftEngine:
             self._phase = Phase.STOPPING
         if self._phase is Phase.STOPPING and self._member is not None:
             await self._member.finish()
-        await self._end()
+        await self._shut_down()
 
-    async def _end(self, *, starting: bool = False) -> None:
+    async def _shut_down(self, *, starting: bool = False) -> None:
         if self._member is not None:
             await self._member.stop()
-            self._member.refuse(self._not_serving())
+            self._member.fail_pending(self._not_serving_error())
         self._applied.close()
         if self._store is not None:
             store, self._store = self._store, None
@@ -148,7 +148,7 @@ class RaftEngine:
         if self._phase in (Phase.HALTED, Phase.STOPPED):
             return
         starting = self._phase is Phase.STARTING
-        self._phase, self._failure = Phase.HALTED, _describe(cause)
+        self._phase, self._failure = Phase.HALTED, _describe_failure(cause)
         if self._member is not None:
             self._member.halt()
         if not starting:  # during startup, `start` raises the failure instead
@@ -157,16 +157,16 @@ class RaftEngine:
             finally:
                 self._on_fatal(f"consensus: {self._failure}")
         if self._member is not None:
-            self._member.refuse(self._not_serving())
+            self._member.fail_pending(self._not_serving_error())
         self._applied.close()
 
-    def _serving(self) -> Member | Agent:
+    def _require_serving(self) -> Member | Agent:
         if self._member is None or self._phase is not Phase.SERVING:
-            raise self._not_serving()
+            raise self._not_serving_error()
         return self._member
 
-    def _not_serving(self, code: Code = Code.UNAVAILABLE) -> BlixardError:
-        return not_serving(self._phase, self._failure, code)
+    def _not_serving_error(self, code: Code = Code.UNAVAILABLE) -> BlixardError:
+        return not_serving_error(self._phase, self._failure, code)
 
     # `Consensus`.
 
@@ -179,11 +179,11 @@ class RaftEngine:
 
         Cheaper than a task per `propose` call for a caller that awaits many commands together.
         """
-        return self._serving().submit(payload)
+        return self._require_serving().submit(payload)
 
     async def read_index(self) -> int:
         """See `Consensus.read_index`."""
-        return await self._serving().read_index()
+        return await self._require_serving().read_index()
 
     @property
     def applied_index(self) -> int:
@@ -192,53 +192,53 @@ class RaftEngine:
 
     async def wait_applied(self, index: int) -> None:
         """See `Consensus.wait_applied`."""
-        if not await self._applied.reach(index):
-            raise self._not_serving()
+        if not await self._applied.wait_for(index):
+            raise self._not_serving_error()
 
-    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
+    def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """See `Consensus.watch`."""
-        return self._applied.watch(minded)
+        return self._applied.watch(watched)
 
     async def snapshot(self) -> None:
         """See `Consensus.snapshot`."""
-        await self._serving().snapshot()
+        await self._require_serving().snapshot()
 
     def members(self) -> tuple[str, ...]:
         """See `Consensus.members`."""
-        configuration = self.standing().configuration
+        configuration = self.status().configuration
         return tuple(sorted(map(self._name_of, (*configuration.voters, *configuration.learners))))
 
     @property
     def identity(self) -> Identity:
         """The cluster ID and node ID of this node. Available once the engine has started."""
-        return self._serving().identity
+        return self._require_serving().identity
 
     @property
-    def trouble(self) -> str:
+    def follow_error(self) -> str:
         """The reason why this agent receives no updates; '' if it does, or on a Raft member."""
-        return self._member.trouble if isinstance(self._member, Agent) else ""
+        return self._member.follow_error if isinstance(self._member, Agent) else ""
 
     # `Membership`.
 
-    def standing(self) -> Standing:
+    def status(self) -> RaftStatus:
         """See `Membership`."""
-        return self._serving().members.standing()
+        return self._require_serving().members.status()
 
-    def standings(self) -> AsyncIterator[Standing]:
+    def watch_status(self) -> AsyncIterator[RaftStatus]:
         """See `Membership`."""
-        return self._serving().members.standings()
+        return self._require_serving().members.watch_status()
 
-    def following(self) -> Mapping[int, Following]:
+    def member_progress(self) -> Mapping[int, MemberProgress]:
         """See `Membership`."""
-        return self._serving().members.following()
+        return self._require_serving().members.member_progress()
 
-    async def change(self, change: ConfChange) -> ConfState:
+    async def change_configuration(self, change: ConfChange) -> ConfState:
         """See `Membership`."""
-        return await self._serving().members.change(change)
+        return await self._require_serving().members.change_configuration(change)
 
-    async def transfer(self, to: int) -> None:
+    async def transfer_leadership(self, to: int) -> None:
         """See `Membership`."""
-        await self._serving().members.transfer(to)
+        await self._require_serving().members.transfer_leadership(to)
 
     # `Inbox`.
 
@@ -247,26 +247,26 @@ class RaftEngine:
         if self._member is not None:
             self._member.receive(sender, messages)
 
-    def unreachable(self, node: int) -> None:
+    def report_unreachable(self, node: int) -> None:
         """See `Inbox`."""
         if self._member is not None:
-            self._member.unreachable(node)
+            self._member.report_unreachable(node)
 
-    async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
+    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
         """See `Inbox`."""
-        return await self._serving().open_snapshot(sender, message, offer)
+        return await self._require_serving().open_snapshot(sender, message, offer)
 
-    async def place(self, payloads: Sequence[bytes]) -> Placed:
+    async def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
         """See `Inbox`."""
-        return self._serving().place(payloads)
+        return self._require_serving().append_forwarded(payloads)
 
-    def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
+    def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
         """See `Inbox`."""
-        return self._serving().feed(agent, after)
+        return self._require_serving().stream_updates(agent, after)
 
 
-def _describe(cause: BaseException) -> str:
-    if isinstance(cause, CannotApply):
+def _describe_failure(cause: BaseException) -> str:
+    if isinstance(cause, ApplyError):
         return (
             f"{cause}, because of a bug or because a newer version wrote the entry: "
             f"{cause.__cause__!r}"

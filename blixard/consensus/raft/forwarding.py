@@ -12,7 +12,7 @@ from blixard.consensus.raft.proposals import Proposal, Proposals
 from blixard.model.errors import BlixardError
 
 
-class Forwarding:
+class ProposalForwarder:
     """Sends queued proposals to the leader. After a rejection, pauses until `resume` is called."""
 
     def __init__(
@@ -27,54 +27,54 @@ class Forwarding:
         self._proposals = proposals
         self._wake = wake
         self._on_failure = on_failure
-        self._resting = False
+        self._paused = False
         # Keyed by leader, so that an unresponsive leader does not delay batches for its successor.
-        self._asking: dict[int, asyncio.Task[None]] = {}
+        self._in_flight: dict[int, asyncio.Task[None]] = {}
 
     def forward(self, leader: int) -> None:
         """Send the queued proposals, unless a batch sent to this leader is still unanswered."""
-        if self._resting or leader in self._asking or not self._proposals.queued:
+        if self._paused or leader in self._in_flight or not self._proposals.has_queued:
             return
-        self._proposals.ask()
-        self._asking[leader] = spawn(
-            self._ask(leader, self._proposals.take()),
+        self._proposals.begin_forward()
+        self._in_flight[leader] = spawn(
+            self._send_batch(leader, self._proposals.take_batch()),
             name=f"consensus-propose-{leader}",
             on_failure=self._on_failure,
         )
 
     def resume(self) -> None:
         """Allow forwarding again, after a tick or a leader change."""
-        self._resting = False
+        self._paused = False
 
     async def close(self) -> None:
         """Cancel all requests in flight."""
-        tasks = list(self._asking.values())
+        tasks = list(self._in_flight.values())
         for task in tasks:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
 
-    async def _ask(self, leader: int, batch: list[Proposal]) -> None:
+    async def _send_batch(self, leader: int, batch: list[Proposal]) -> None:
         proposals = self._proposals
         try:
             place = await self._network.propose(leader, [proposal.payload for proposal in batch])
         except BlixardError as error:
             if error.retry_after is None:
-                _fail(batch, f"lost the connection to the leader: {error}")
+                _fail_batch(batch, f"lost the connection to the leader: {error}")
             else:
-                self._resting = True
-                proposals.put_back(batch)
+                self._paused = True
+                proposals.requeue(batch)
         except BaseException:  # cancellation or a bug
-            _fail(batch, "this node is stopping")
+            _fail_batch(batch, "this node is stopping")
             raise
         else:
-            proposals.place(place, batch)
+            proposals.mark_appended(place, batch)
         finally:
-            proposals.asked()
-            del self._asking[leader]
+            proposals.end_forward()
+            del self._in_flight[leader]
             self._wake()
 
 
-def _fail(batch: list[Proposal], why: str) -> None:
+def _fail_batch(batch: list[Proposal], reason: str) -> None:
     for proposal in batch:
-        proposal.fail(OutcomeUnknown(f"{why}; the command may have been applied"))
+        proposal.fail(OutcomeUnknown(f"{reason}; the command may have been applied"))

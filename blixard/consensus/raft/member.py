@@ -8,35 +8,35 @@ from contextlib import suppress
 import structlog
 
 from blixard.aiokit.watermark import Watermark
-from blixard.consensus.agent.feeding import Feeding
-from blixard.consensus.agent.news import News
+from blixard.consensus.agent.feeding import UpdatePublisher
+from blixard.consensus.agent.news import Update
 from blixard.consensus.core.config import Config
-from blixard.consensus.core.messages import NOBODY, Message
+from blixard.consensus.core.messages import NO_NODE, Message
 from blixard.consensus.core.node import RawNode
 from blixard.consensus.ports import StateMachine
-from blixard.consensus.raft.applying import Applying
-from blixard.consensus.raft.arriving import Arrivals
-from blixard.consensus.raft.asked import Asked
+from blixard.consensus.raft.applying import Applier
+from blixard.consensus.raft.arriving import InboundSnapshots
+from blixard.consensus.raft.asked import NodeBase
 from blixard.consensus.raft.driver import Driver
-from blixard.consensus.raft.keeping import Keeping
-from blixard.consensus.raft.members import Members
+from blixard.consensus.raft.keeping import LogRetention
+from blixard.consensus.raft.members import RaftMembership
 from blixard.consensus.raft.options import Options
-from blixard.consensus.raft.ports import Inbound, Network, Placed
+from blixard.consensus.raft.ports import InboundSnapshot, Network, LogPosition
 from blixard.consensus.raft.proposals import Proposals
-from blixard.consensus.raft.reads import Reads
+from blixard.consensus.raft.reads import PendingReads
 from blixard.consensus.raft.surroundings import Store, Worker
-from blixard.consensus.raft.taking import Taking
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.raft.taking import Snapshotter
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.model.errors import BlixardError
 
 _log = structlog.get_logger(__name__)
 
 
-class Member(Asked):
+class Member(NodeBase):
     """A running Raft member. See `RaftEngine` for the remaining parameters.
 
-    :param log: the log thread.
-    :param beside: the snapshot thread.
+    :param log_worker: the log thread.
+    :param snapshot_worker: the snapshot thread.
     :param on_failure: called with a fatal error; must call `halt`.
     """
 
@@ -48,31 +48,31 @@ class Member(Asked):
         *,
         options: Options,
         random: Callable[[int], int],
-        log: Worker,
-        beside: Worker,
+        log_worker: Worker,
+        snapshot_worker: Worker,
         applied: Watermark,
         before_snapshot: Callable[[int], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._store = store
         self._options = options
-        self._log = log
+        self._log_worker = log_worker
         self._proposals = Proposals(options)
-        self._reads = Reads(random(2**62))
+        self._reads = PendingReads(random(2**62))
         _, configuration = store.initial_state()
-        self._applying = Applying(
+        self._applier = Applier(
             machine, self._proposals, applied, configuration, options.slice_entries
         )
-        self._core = RawNode(_config(store, options, random), store)
-        self._for_members, self._for_agents = Keeping(), Keeping()
-        self.taking = Taking(
+        self._core = RawNode(_core_config(store, options, random), store)
+        self._member_retention, self._agent_retention = LogRetention(), LogRetention()
+        self.snapshotter = Snapshotter(
             store,
             machine,
             options,
-            trim=self._trim,
-            before=before_snapshot,
-            log=log,
-            beside=beside,
+            compaction_limit=self._compaction_limit,
+            before_snapshot=before_snapshot,
+            log_worker=log_worker,
+            snapshot_worker=snapshot_worker,
             wake=self._wake,
             on_failure=on_failure,
         )
@@ -81,29 +81,29 @@ class Member(Asked):
             store,
             network,
             options=options,
-            log=log,
-            applying=self._applying,
+            log_worker=log_worker,
+            applier=self._applier,
             proposals=self._proposals,
             reads=self._reads,
-            taking=self.taking,
-            keeping=self._for_members,
+            snapshotter=self.snapshotter,
+            retention=self._member_retention,
             on_failure=on_failure,
         )
-        self.members = Members(
+        self.members = RaftMembership(
             self._core,
             self._proposals,
             changes=self.driver.changes,
             wake=self.driver.wake,
             transfer_seconds=2 * options.election_ticks * options.tick_seconds,
         )
-        self._arrivals = Arrivals(store, beside, on_failure=on_failure)
-        self._feeding = Feeding(
+        self._inbound_snapshots = InboundSnapshots(store, snapshot_worker, on_failure=on_failure)
+        self._publisher = UpdatePublisher(
             store,
             network,
             applied=applied,
             changes=self.driver.changes,
-            head=self._head,
-            keeping=self._for_agents,
+            head=self._status_update,
+            retention=self._agent_retention,
             on_failure=on_failure,
         )
 
@@ -114,91 +114,91 @@ class Member(Asked):
 
         Raises the same errors as `Consensus.start`.
         """
-        await self._applying.recover(self._store.newest, self._log)
-        began_at = self._applying.at.index
+        await self._applier.recover(self._store.newest_snapshot, self._log_worker)
+        began_at = self._applier.position.index
         committed = self._core.basic_status().hard_state.commit
         self.driver.start()
-        if await self._applying.applied.reach(committed) and self._alone:
+        if await self._applier.applied.wait_for(committed) and self._is_sole_voter:
             self._core.campaign()
             await self.read_index()
-        _log.info("consensus_recovered", snapshot=began_at, applied=self._applying.at.index)
+        _log.info("consensus_recovered", snapshot=began_at, applied=self._applier.position.index)
 
     async def finish(self) -> None:
         """Transfer leadership and finish pending requests.
 
         Unless this member is the sole voter, the wait is limited because there may be no quorum.
         """
-        if heir := self.members.heir():
+        if heir := self.members.best_successor():
             with suppress(BlixardError):
-                await self.members.transfer(heir)
-        await self.driver.finish(None if self._alone else self._options.stall_seconds)
+                await self.members.transfer_leadership(heir)
+        await self.driver.finish(None if self._is_sole_voter else self._options.stall_seconds)
 
     async def stop(self) -> None:
         """Stop immediately, without finishing pending requests."""
-        await self._feeding.close()
+        await self._publisher.close()
         await self.driver.stop()
-        await self.taking.drain()
+        await self.snapshotter.drain()
 
     def halt(self) -> None:
         """Stop writing, sending and responding."""
         self.driver.halt()
 
-    def refuse(self, error: BlixardError) -> None:
+    def fail_pending(self, error: BlixardError) -> None:
         """Fail all pending requests and end all membership watches."""
-        super().refuse(error)
+        super().fail_pending(error)
         self.driver.changes.close()
 
     @property
-    def _alone(self) -> bool:
-        configuration = self._applying.at.conf_state
+    def _is_sole_voter(self) -> bool:
+        configuration = self._applier.position.conf_state
         own = self._store.identity.node_id
         return configuration.voters == (own,) and not configuration.voters_outgoing
 
     # Requests from other nodes.
 
-    async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
+    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
         """See `Inbox.open_snapshot`."""
 
         async def deliver() -> None:
-            self.driver.deliver(sender, message)
+            self.driver.deliver_snapshot(sender, message)
 
-        return await self._arrivals.open(offer, deliver)
+        return await self._inbound_snapshots.open(offer, deliver)
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
         """See `Inbox.receive`."""
         self.driver.receive(sender, messages)
 
-    def unreachable(self, node: int) -> None:
-        """See `Inbox.unreachable`."""
-        self.driver.unreachable(node)
+    def report_unreachable(self, node: int) -> None:
+        """See `Inbox.report_unreachable`."""
+        self.driver.report_unreachable(node)
 
-    def place(self, payloads: Sequence[bytes]) -> Placed:
-        """See `Inbox.place`."""
-        return self.driver.place(payloads)
+    def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
+        """See `Inbox.append_forwarded`."""
+        return self.driver.append_forwarded(payloads)
 
-    def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """See `Inbox.feed`."""
-        return self._feeding.feed(agent, after)
+    def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
+        """See `Inbox.stream_updates`."""
+        return self._publisher.stream_updates(agent, after)
 
     def _wake(self) -> None:
         self.driver.wake()
 
-    def _trim(self, index: int) -> int:
+    def _compaction_limit(self, index: int) -> int:
         progress = self._core.status().progress  # empty unless leader; only it sends snapshots
-        self._for_members.known({node: peer.match for node, peer in progress.items()})
-        return min(self._for_members.trim(index), self._for_agents.trim(index))
+        self._member_retention.update({node: peer.match for node, peer in progress.items()})
+        return min(self._member_retention.compaction_limit(index), self._agent_retention.compaction_limit(index))
 
-    def _head(self) -> News:
+    def _status_update(self) -> Update:
         status = self._core.basic_status()
         # A partitioned or removed learner keeps its last known leader. Report no leader after a
         # long silence, so that the learner's agents switch to another member.
-        heard = self._core.silent_ticks <= 2 * self._options.election_ticks
-        leader = status.soft_state.leader if heard else NOBODY
-        return News(leader, status.hard_state.term, status.hard_state.commit)
+        heard = self._core.ticks_since_leader_contact <= 2 * self._options.election_ticks
+        leader = status.soft_state.leader if heard else NO_NODE
+        return Update(leader, status.hard_state.term, status.hard_state.commit)
 
 
-def _config(store: Store, options: Options, random: Callable[[int], int]) -> Config:
-    newest = store.newest
+def _core_config(store: Store, options: Options, random: Callable[[int], int]) -> Config:
+    newest = store.newest_snapshot
     return Config(
         id=store.identity.node_id,
         random=random,

@@ -6,18 +6,18 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 
 from blixard.aiokit.watermark import Watermark
-from blixard.consensus.core.errors import ConfChangeRefused, ProposalDropped
+from blixard.consensus.core.errors import ConfChangeRejected, ProposalDropped
 from blixard.consensus.core.messages import ConfChange, ConfState, Role
 from blixard.consensus.core.node import RawNode
-from blixard.consensus.raft.membership import Following, Standing
-from blixard.consensus.raft.ports import Placed
+from blixard.consensus.raft.membership import MemberProgress, RaftStatus
+from blixard.consensus.raft.ports import LogPosition
 from blixard.consensus.raft.proposals import Proposals
 from blixard.model.errors import BlixardError, Code
 
 _LEADER = Role.LEADER
 
 
-class Members:
+class RaftMembership:
     """Implements `blixard.consensus.raft.membership.Membership` on top of a Raft core.
 
     :param changes: advances on each change of leader, term or configuration.
@@ -39,10 +39,10 @@ class Members:
         self._wake = wake
         self._transfer_seconds = transfer_seconds
 
-    def standing(self) -> Standing:
+    def status(self) -> RaftStatus:
         """See `Membership`."""
         status = self._core.basic_status()
-        return Standing(
+        return RaftStatus(
             node=status.id,
             leader=status.soft_state.leader,
             term=status.hard_state.term,
@@ -51,40 +51,40 @@ class Members:
             configuration=self._core.conf_state(),
         )
 
-    async def standings(self) -> AsyncIterator[Standing]:
+    async def watch_status(self) -> AsyncIterator[RaftStatus]:
         """See `Membership`."""
         async for _ in self._changes.watch():
-            yield self.standing()
+            yield self.status()
 
-    def following(self) -> Mapping[int, Following]:
+    def member_progress(self) -> Mapping[int, MemberProgress]:
         """See `Membership`."""
         own = self._core.status().basic.id
         return {
-            node: Following(matched=progress.match, active=progress.answers or node == own)
+            node: MemberProgress(matched=progress.match, active=progress.responsive or node == own)
             for node, progress in self._core.status().progress.items()
         }
 
-    async def change(self, change: ConfChange) -> ConfState:
+    async def change_configuration(self, change: ConfChange) -> ConfState:
         """See `Membership`."""
-        self._require_lead("change the membership")
+        self._require_leader("change the membership")
         try:
             index = self._core.propose_conf_change(change)
         except ProposalDropped as error:
             raise BlixardError(Code.UNAVAILABLE, error.message, retry_after=1.0) from None
-        agreed = self._proposals.await_entry(Placed(self._core.term, index))
+        agreed = self._proposals.await_entry(LogPosition(self._core.term, index))
         self._wake()
         result = await agreed
         if isinstance(result, ConfState):
             return result
         why = "another membership change is in progress, or was when this change was proposed"
-        if isinstance(result, ConfChangeRefused):
+        if isinstance(result, ConfChangeRejected):
             why = result.message
         raise BlixardError(Code.CONFLICT, f"the membership was not changed: {why}", retry_after=1.0)
 
-    async def transfer(self, to: int) -> None:
+    async def transfer_leadership(self, to: int) -> None:
         """See `Membership`."""
-        self._require_lead("transfer leadership")
-        before = self.standing()
+        self._require_leader("transfer leadership")
+        before = self.status()
         if to not in before.configuration.voters:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -97,7 +97,7 @@ class Members:
         self._wake()
         try:
             async with asyncio.timeout(self._transfer_seconds):
-                async for standing in self.standings():
+                async for standing in self.watch_status():
                     if standing.leader not in (0, before.node):
                         return
         except TimeoutError:
@@ -106,20 +106,20 @@ class Members:
             Code.UNAVAILABLE, f"the leadership transfer to member {to} timed out", retry_after=1.0
         )
 
-    def heir(self) -> int:
+    def best_successor(self) -> int:
         """Return the most up-to-date other active voter; 0 if there is none or on a non-leader."""
-        standing = self.standing()
+        standing = self.status()
         candidates = [
             (progress.matched, node)
-            for node, progress in self.following().items()
+            for node, progress in self.member_progress().items()
             if progress.active and node != standing.node and node in standing.configuration.voters
         ]
         return max(candidates)[1] if candidates else 0
 
-    def _require_lead(self, what: str) -> None:
+    def _require_leader(self, action: str) -> None:
         if self._core.role is not _LEADER:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"only the leader can {what}; the leader is member "
+                f"only the leader can {action}; the leader is member "
                 f"{self._core.leader or 'unknown'}",
             )

@@ -10,7 +10,7 @@ import msgspec
 from blixard.consensus.core.messages import ConfChange, ConfState
 
 
-class Standing(msgspec.Struct, frozen=True, kw_only=True):
+class RaftStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The current Raft status of this node. `leader` is 0 if no leader is known."""
 
     node: int
@@ -21,12 +21,12 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
     configuration: ConfState
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Whether this node is the leader."""
         return self.leader == self.node
 
 
-class Following(msgspec.Struct, frozen=True, kw_only=True):
+class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
     """The leader's view of a member: its match index and whether it responds."""
 
     matched: int
@@ -36,19 +36,19 @@ class Following(msgspec.Struct, frozen=True, kw_only=True):
 class Membership(Protocol):
     """Access to the Raft members, which are identified by node ID."""
 
-    def standing(self) -> Standing:
+    def status(self) -> RaftStatus:
         """Return the current status."""
         ...
 
-    def standings(self) -> AsyncIterator[Standing]:
+    def watch_status(self) -> AsyncIterator[RaftStatus]:
         """Yield the status now and on each leader, term or configuration change until shutdown."""
         ...
 
-    def following(self) -> Mapping[int, Following]:
+    def member_progress(self) -> Mapping[int, MemberProgress]:
         """Return each member's replication progress; empty unless this node is the leader."""
         ...
 
-    async def change(self, change: ConfChange) -> ConfState:
+    async def change_configuration(self, change: ConfChange) -> ConfState:
         """Change the configuration and return the new configuration once it is applied locally.
 
         Raises FAILED_PRECONDITION if this node is not the leader, CONFLICT if another change is in
@@ -56,7 +56,7 @@ class Membership(Protocol):
         """
         ...
 
-    async def transfer(self, to: int) -> None:
+    async def transfer_leadership(self, to: int) -> None:
         """Transfer leadership to a voter and return once another member is the leader.
 
         Raises FAILED_PRECONDITION if this node is not the leader or `to` is not a voter, and

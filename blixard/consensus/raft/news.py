@@ -16,22 +16,22 @@ HOLD_SECONDS = 0.002
 _APP = MessageKind.APP
 
 
-class News:
+class CommitDelay:
     """Holds back appends without entries, at most one per recipient. Performs no I/O."""
 
     def __init__(self) -> None:
         self._held: dict[int, Message] = {}
-        self._told: dict[int, int] = {}
-        self._awaited = 0
+        self._sent_commits: dict[int, int] = {}
+        self._awaited_index = 0
 
     def __bool__(self) -> bool:
         return bool(self._held)
 
-    def awaited(self, index: int) -> None:
+    def mark_awaited(self, index: int) -> None:
         """Record that a caller on another node awaits ``index``, so its commit is not delayed."""
-        self._awaited = max(self._awaited, index)
+        self._awaited_index = max(self._awaited_index, index)
 
-    def sift(self, messages: Iterable[Message]) -> list[Message]:
+    def filter_messages(self, messages: Iterable[Message]) -> list[Message]:
         """Return the messages to send now, in order, and hold back the rest."""
         leaving: list[Message] = []
         for message in messages:
@@ -39,16 +39,16 @@ class News:
             if message.kind is not _APP:
                 if node in self._held:
                     leaving.append(self._held.pop(node))
-            elif message.entries or self._told.get(node, 0) < self._awaited:
+            elif message.entries or self._sent_commits.get(node, 0) < self._awaited_index:
                 self._held.pop(node, None)  # superseded by this message
-                self._told[node] = message.commit
+                self._sent_commits[node] = message.commit
             else:
                 self._held[node] = message
                 continue
             leaving.append(message)
         return leaving
 
-    def take(self) -> list[Message]:
+    def take_held(self) -> list[Message]:
         """Remove and return all held messages."""
         held, self._held = self._held, {}
         return list(held.values())

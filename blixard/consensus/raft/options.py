@@ -17,7 +17,7 @@ class Options:
     election_ticks: int = 10
     """Minimum election timeout in ticks. The actual timeout is random, up to twice this value."""
 
-    patience_seconds: float = 10.0
+    leader_wait_seconds: float = 10.0
     """How long a proposal or a read waits for a leader."""
 
     stall_seconds: float = 5.0

@@ -11,11 +11,11 @@ from typing import Protocol
 import msgspec
 
 from blixard.consensus.core.messages import Message
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 
 
-class Placed(msgspec.Struct, frozen=True, array_like=True):
+class LogPosition(msgspec.Struct, frozen=True, array_like=True):
     """The position of a batch of commands in the leader's log: consecutive entries from `index`.
 
     The commands are committed if the entries committed at those indexes have this `term`. Otherwise
@@ -33,7 +33,7 @@ class Network(Protocol):
         """Queue messages for one member and return immediately.
 
         Messages arrive in order, except that a heartbeat may overtake larger messages and replaces
-        a heartbeat that is still queued. Messages can be lost; `Inbox.unreachable` is then called
+        a heartbeat that is still queued. Messages can be lost; `Inbox.report_unreachable` is then called
         later, once per interruption. Each member's queue is bounded, and overflow is dropped too.
         """
         ...
@@ -46,7 +46,7 @@ class Network(Protocol):
         """
         ...
 
-    async def propose(self, to: int, payloads: Sequence[bytes]) -> Placed:
+    async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         """Ask the leader to append commands to its log.
 
         Raises UNAVAILABLE if the member is not the leader or is unreachable. If `retry_after` is
@@ -57,7 +57,7 @@ class Network(Protocol):
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
         """Stream a member's updates to an agent that has applied up to ``after``.
 
-        See `Inbox.feed`. Raises UNAVAILABLE if the node is unreachable or is not a Raft member.
+        See `Inbox.stream_updates`. Raises UNAVAILABLE if the node is unreachable or is not a Raft member.
         """
         ...
 
@@ -66,7 +66,7 @@ class Network(Protocol):
         ...
 
 
-class Inbound(Protocol):
+class InboundSnapshot(Protocol):
     """An incoming snapshot. Each call does its blocking work outside the event loop."""
 
     @property
@@ -75,11 +75,11 @@ class Inbound(Protocol):
         ...
 
     async def write(self, offset: int, piece: bytes) -> None:
-        """Write the bytes at `offset`. Raises the same errors as `Receiver.write`."""
+        """Write the bytes at `offset`. Raises the same errors as `SnapshotReceiver.write`."""
         ...
 
     async def finish(self) -> None:
-        """Verify the snapshot and pass its message to the core. Raises like `Receiver.finish`."""
+        """Verify the snapshot and pass its message to the core. Raises like `SnapshotReceiver.finish`."""
         ...
 
     async def close(self) -> None:
@@ -94,22 +94,22 @@ class Inbox(Protocol):
         """Handle a member's messages in order, dropping any that name a different sender."""
         ...
 
-    def unreachable(self, node: int) -> None:
+    def report_unreachable(self, node: int) -> None:
         """Report that the latest messages to a member may have been lost."""
         ...
 
-    async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
+    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
         """Start receiving a snapshot. Raises UNAVAILABLE while another is being received."""
         ...
 
-    async def place(self, payloads: Sequence[bytes]) -> Placed:
+    async def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
         """Append commands forwarded by another node. See `Network.propose`.
 
         Calls for the same sender must be sequential, in the order of proposal.
         """
         ...
 
-    def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
+    def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
         """Yield `blixard.consensus.agent.news` frames for an agent that follows this member.
 
         The frames carry the current leader and the committed entries after ``after``. If those

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from blixard.consensus.core.messages import Entry
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.raft.options import Options
-from blixard.consensus.raft.ports import Placed
+from blixard.consensus.raft.ports import LogPosition
 from blixard.consensus.storage.record import PAYLOAD_BYTES_MAX
 from blixard.model.errors import BlixardError, Code, invalid
 
@@ -27,14 +27,14 @@ class Proposal:
     ``payload`` is empty for a configuration change, which must not be proposed again.
     """
 
-    __slots__ = ("payload", "result", "since")
+    __slots__ = ("payload", "result", "submitted_at")
 
-    def __init__(self, payload: bytes, result: asyncio.Future[object], since: float) -> None:
+    def __init__(self, payload: bytes, result: asyncio.Future[object], submitted_at: float) -> None:
         self.payload = payload
         self.result = result
-        self.since = since
+        self.submitted_at = submitted_at
 
-    def answer(self, result: object) -> None:
+    def resolve(self, result: object) -> None:
         """Pass the result of `apply` to the proposer, unless the proposer was cancelled."""
         if not self.result.done():
             self.result.set_result(result)
@@ -54,22 +54,22 @@ class Proposals:
         self._queue: deque[Proposal] = deque()
         self._bytes = 0
         # By term, then index.
-        self._placed: dict[int, dict[int, Proposal]] = {}
+        self._appended: dict[int, dict[int, Proposal]] = {}
         self._applied = self._term = 0
         # Results of entries applied while a forwarded batch is unanswered. The leader's reply with
         # the batch's position may arrive after the entries have been applied.
-        self._asking = 0
+        self._forwards_in_flight = 0
         self._results: dict[int, tuple[int, object]] = {}
 
     @property
-    def queued(self) -> bool:
+    def has_queued(self) -> bool:
         """Whether any proposal is waiting to be appended."""
         return bool(self._queue)
 
     @property
-    def pending(self) -> bool:
+    def has_pending(self) -> bool:
         """Whether any proposal is waiting for its result."""
-        return bool(self._queue or self._asking or any(self._placed.values()))
+        return bool(self._queue or self._forwards_in_flight or any(self._appended.values()))
 
     def put(self, payload: bytes) -> asyncio.Future[object]:
         """Queue a command and return a future for its result.
@@ -93,7 +93,7 @@ class Proposals:
         self._bytes += len(payload)
         return result
 
-    def take(self) -> list[Proposal]:
+    def take_batch(self) -> list[Proposal]:
         """Dequeue the next batch. The batch has at least one proposal unless the queue is empty."""
         queue, options = self._queue, self._options
         batch: list[Proposal] = []
@@ -106,64 +106,64 @@ class Proposals:
             self._bytes -= len(batch[-1].payload)
         return batch
 
-    def put_back(self, batch: Sequence[Proposal]) -> None:
+    def requeue(self, batch: Sequence[Proposal]) -> None:
         """Return proposals that were not appended to the front of the queue."""
         self._queue.extendleft(reversed(batch))
         self._bytes += sum([len(proposal.payload) for proposal in batch])
 
     # Proposals in the log.
 
-    def place(self, place: Placed, batch: Sequence[Proposal]) -> None:
-        """Record that ``batch`` is in a leader's log, starting at ``place``."""
-        term = place.term
-        by_index = self._placed.setdefault(term, {})
-        for index, proposal in enumerate(batch, place.index):
+    def mark_appended(self, position: LogPosition, batch: Sequence[Proposal]) -> None:
+        """Record that ``batch`` is in a leader's log, starting at ``position``."""
+        term = position.term
+        by_index = self._appended.setdefault(term, {})
+        for index, proposal in enumerate(batch, position.index):
             if index > self._applied and term >= self._term:
                 by_index[index] = proposal
             elif (found := self._results.get(index)) is None:
                 # Either a later term has begun, or a snapshot covered this index.
-                self._settle_unseen(proposal, lost=index > self._applied)
+                self._resolve_without_result(proposal, lost=index > self._applied)
             elif found[0] == term:
-                proposal.answer(found[1])
+                proposal.resolve(found[1])
             else:
-                self._again(proposal)
+                self._retry(proposal)
 
-    def applied(self, entry: Entry, result: object) -> None:
+    def mark_applied(self, entry: Entry, result: object) -> None:
         """Record that ``entry`` has been applied. Must be called for every entry, in order."""
         term, index = entry.term, entry.index
         if term != self._term:
             self._term = term
-            self._lose_before(term)
+            self._retry_earlier_terms(term)
         self._applied = index
-        if self._asking:
+        if self._forwards_in_flight:
             self._results[index] = (term, result)
             if len(self._results) > RESULTS_MAX:
                 del self._results[next(iter(self._results))]
-        by_index = self._placed.get(term)
+        by_index = self._appended.get(term)
         if by_index and (proposal := by_index.pop(index, None)) is not None:
-            proposal.answer(result)
+            proposal.resolve(result)
 
-    def jumped(self, index: int, term: int) -> None:
+    def mark_restored(self, index: int, term: int) -> None:
         """Record that a snapshot ending at this index and term has replaced the state."""
         self._applied, self._term = index, max(term, self._term)
         self._results.clear()
-        for placed_term in [placed_term for placed_term in self._placed if placed_term <= term]:
-            by_index = self._placed[placed_term]
+        for placed_term in [placed_term for placed_term in self._appended if placed_term <= term]:
+            by_index = self._appended[placed_term]
             for placed_index in [
                 placed_index
                 for placed_index in by_index
                 if placed_index <= index or placed_term < term
             ]:
-                self._settle_unseen(by_index.pop(placed_index), lost=placed_index > index)
+                self._resolve_without_result(by_index.pop(placed_index), lost=placed_index > index)
 
-    def _lose_before(self, term: int) -> None:
-        for old in [old for old in self._placed if old < term]:
-            for proposal in self._placed.pop(old).values():
-                self._again(proposal)
+    def _retry_earlier_terms(self, term: int) -> None:
+        for old in [old for old in self._appended if old < term]:
+            for proposal in self._appended.pop(old).values():
+                self._retry(proposal)
 
-    def _settle_unseen(self, proposal: Proposal, *, lost: bool) -> None:
+    def _resolve_without_result(self, proposal: Proposal, *, lost: bool) -> None:
         if lost:
-            self._again(proposal)
+            self._retry(proposal)
         else:
             proposal.fail(
                 OutcomeUnknown(
@@ -171,55 +171,55 @@ class Proposals:
                 )
             )
 
-    def _again(self, proposal: Proposal) -> None:
+    def _retry(self, proposal: Proposal) -> None:
         """Requeue a proposal that is definitely not in the log, unless it has timed out."""
         if proposal.result.done():
             return
         if not proposal.payload:
-            proposal.fail(_no_leader("the leader changed before the change was committed"))
-        elif self._now() - proposal.since > self._options.patience_seconds:
+            proposal.fail(_no_leader_error("the leader changed before the change was committed"))
+        elif self._now() - proposal.submitted_at > self._options.leader_wait_seconds:
             proposal.fail(
-                _no_leader("the leader changed repeatedly before the command was committed")
+                _no_leader_error("the leader changed repeatedly before the command was committed")
             )
         else:
-            self.put_back((proposal,))
+            self.requeue((proposal,))
 
     # Forwarding to the leader.
 
-    def ask(self) -> None:
+    def begin_forward(self) -> None:
         """Record that a batch is being forwarded to the leader."""
-        self._asking += 1
+        self._forwards_in_flight += 1
 
-    def asked(self) -> None:
+    def end_forward(self) -> None:
         """Record that a forwarded batch has been answered or has failed."""
-        self._asking -= 1
-        if not self._asking:
+        self._forwards_in_flight -= 1
+        if not self._forwards_in_flight:
             self._results.clear()
 
     # Waiting, timeouts and failures.
 
-    def await_entry(self, place: Placed) -> asyncio.Future[object]:
+    def await_entry(self, position: LogPosition) -> asyncio.Future[object]:
         """Return a future for the result of an entry that this leader appended directly."""
         result: asyncio.Future[object] = asyncio.get_running_loop().create_future()
-        self.place(place, (Proposal(b"", result, self._now()),))
+        self.mark_appended(position, (Proposal(b"", result, self._now()),))
         return result
 
     def expire(self, before: float) -> None:
         """Fail proposals submitted up to ``before``. Called after a long time without a leader."""
-        while self._queue and self._queue[0].since <= before:
+        while self._queue and self._queue[0].submitted_at <= before:
             proposal = self._queue.popleft()
             self._bytes -= len(proposal.payload)
             proposal.fail(
-                _no_leader(
+                _no_leader_error(
                     "this node cannot reach a leader: it is partitioned from the other nodes, or "
                     "the cluster has lost quorum"
                 )
             )
-        for by_index in self._placed.values():
+        for by_index in self._appended.values():
             for index in [
                 placed_index
                 for placed_index, proposal in by_index.items()
-                if proposal.since <= before
+                if proposal.submitted_at <= before
             ]:
                 by_index.pop(index).fail(
                     OutcomeUnknown(
@@ -228,22 +228,22 @@ class Proposals:
                     )
                 )
 
-    def withdrawn(self, after: int, error: BlixardError) -> None:
+    def fail_withdrawn(self, after: int, error: BlixardError) -> None:
         """Fail proposals after index ``after``, which the leader withdrew before replication."""
-        for by_index in self._placed.values():
+        for by_index in self._appended.values():
             for index in [placed_index for placed_index in by_index if placed_index > after]:
-                by_index.pop(index).fail(copy_of(error))
+                by_index.pop(index).fail(copy_error(error))
 
-    def refuse(self, error: BlixardError, unknown: str) -> None:
-        """Fail all proposals: with ``error`` if still queued, else with the message ``unknown``."""
-        while batch := self.take():
+    def fail_all(self, error: BlixardError, unknown_outcome_message: str) -> None:
+        """Fail all proposals: with ``error`` if still queued, else with the message ``unknown_outcome_message``."""
+        while batch := self.take_batch():
             for proposal in batch:
-                proposal.fail(copy_of(error))
-        placed, self._placed = self._placed, {}
+                proposal.fail(copy_error(error))
+        placed, self._appended = self._appended, {}
         for by_index in placed.values():
             for proposal in by_index.values():
                 proposal.fail(
-                    OutcomeUnknown(unknown) if error.code is Code.UNAVAILABLE else copy_of(error)
+                    OutcomeUnknown(unknown_outcome_message) if error.code is Code.UNAVAILABLE else copy_error(error)
                 )
 
 
@@ -258,10 +258,10 @@ def check_payload(payload: bytes) -> None:
         )
 
 
-def copy_of(error: BlixardError) -> BlixardError:
+def copy_error(error: BlixardError) -> BlixardError:
     """Copy an error for one waiter, because a raised exception accumulates a traceback."""
     return BlixardError(error.code, error.message, field=error.field, retry_after=error.retry_after)
 
 
-def _no_leader(why: str) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"{why}; nothing was changed, try again", retry_after=1.0)
+def _no_leader_error(reason: str) -> BlixardError:
+    return BlixardError(Code.UNAVAILABLE, f"{reason}; nothing was changed, try again", retry_after=1.0)

@@ -10,88 +10,88 @@ from blixard.consensus.core.errors import ProposalDropped
 from blixard.consensus.core.messages import ReadState
 from blixard.model.errors import BlixardError, Code
 
-Waiting = list[tuple[float, asyncio.Future[int]]]
+Waiters = list[tuple[float, asyncio.Future[int]]]
 
 
-class Reads:
+class PendingReads:
     """The pending linearizable reads of one node.
 
-    :param first: the initial round number. Must be random, so that a response to a request from
+    :param first_round: the initial round number. Must be random, so that a response to a request from
         before a restart is not mistaken for a current response.
     """
 
-    def __init__(self, first: int) -> None:
+    def __init__(self, first_round: int) -> None:
         self._now = asyncio.get_running_loop().time
-        self._round = first
-        self._next: Waiting = []
-        self._under_way: Waiting = []
-        self._began = 0.0
+        self._round = first_round
+        self._queued: Waiters = []
+        self._in_flight: Waiters = []
+        self._started_at = 0.0
         # Rounds that the leader has confirmed, each with the index that must be applied first.
-        self._agreed: deque[tuple[int, Waiting]] = deque()
+        self._confirmed: deque[tuple[int, Waiters]] = deque()
 
     def join(self) -> asyncio.Future[int]:
         """Join the next round. The future resolves to the read index once that is applied."""
         result: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._next.append((self._now(), result))
+        self._queued.append((self._now(), result))
         return result
 
     @property
-    def pending(self) -> bool:
+    def has_pending(self) -> bool:
         """Whether any read is waiting."""
-        return bool(self._next or self._under_way or self._agreed)
+        return bool(self._queued or self._in_flight or self._confirmed)
 
-    def begin(self, ask: Callable[[bytes], None]) -> None:
+    def start_round(self, request_index: Callable[[bytes], None]) -> None:
         """Request a read index if reads are waiting and no round is in progress.
 
-        :param ask: a function that behaves like `RawNode.read_index`.
+        :param request_index: a function that behaves like `RawNode.read_index`.
         """
-        if not self._next or self._under_way:
+        if not self._queued or self._in_flight:
             return
         self._round += 1
         try:
-            ask(self._context())
+            request_index(self._context())
         except ProposalDropped:
             return  # no leader yet
-        self._under_way, self._next = self._next, []
-        self._began = self._now()
+        self._in_flight, self._queued = self._queued, []
+        self._started_at = self._now()
 
-    def repeat(self, before: float = float("inf")) -> None:
+    def retry_round(self, before: float = float("inf")) -> None:
         """Retry the current round if it began before ``before``; its request may have been lost."""
-        if self._under_way and self._began < before:
+        if self._in_flight and self._started_at < before:
             # The new round has a new context, so a late response to the old round is ignored.
-            self._next[:0], self._under_way = self._under_way, []
+            self._queued[:0], self._in_flight = self._in_flight, []
 
-    def agreed(self, states: Iterable[ReadState]) -> None:
+    def confirm(self, states: Iterable[ReadState]) -> None:
         """Record the leader's responses."""
         for state in states:
-            if self._under_way and state.context == self._context():
-                self._agreed.append((state.index, self._under_way))
-                self._under_way = []
+            if self._in_flight and state.context == self._context():
+                self._confirmed.append((state.index, self._in_flight))
+                self._in_flight = []
 
-    def applied(self, index: int) -> None:
+    def mark_applied(self, index: int) -> None:
         """Complete the reads whose read index has been applied."""
-        while self._agreed and self._agreed[0][0] <= index:
-            for _, result in self._agreed.popleft()[1]:
+        while self._confirmed and self._confirmed[0][0] <= index:
+            for _, result in self._confirmed.popleft()[1]:
                 if not result.done():
                     result.set_result(index)
 
     def expire(self, before: float) -> None:
         """Fail unconfirmed reads that were submitted up to ``before``."""
-        self._next = _without_old(self._next, before)
-        self._under_way = _without_old(self._under_way, before)
+        self._queued = _expire_waiters(self._queued, before)
+        self._in_flight = _expire_waiters(self._in_flight, before)
 
-    def expire_agreed(self, before: float) -> None:
+    def expire_confirmed(self, before: float) -> None:
         """Fail old confirmed reads. Without a leader, their read index may never be applied."""
-        agreed = [(index, _without_old(waiting, before)) for index, waiting in self._agreed]
-        self._agreed = deque((index, waiting) for index, waiting in agreed if waiting)
+        agreed = [(index, _expire_waiters(waiting, before)) for index, waiting in self._confirmed]
+        self._confirmed = deque((index, waiting) for index, waiting in agreed if waiting)
 
-    def refuse(self, error: BlixardError) -> None:
+    def fail_all(self, error: BlixardError) -> None:
         """Fail all pending reads with ``error``."""
-        all_reads = [*self._next, *self._under_way]
-        for _, waiting in self._agreed:
+        all_reads = [*self._queued, *self._in_flight]
+        for _, waiting in self._confirmed:
             all_reads += waiting
-        self._next, self._under_way = [], []
-        self._agreed.clear()
+        self._queued, self._in_flight = [], []
+        self._confirmed.clear()
         for _, result in all_reads:
             _fail(result, error)
 
@@ -99,19 +99,19 @@ class Reads:
         return self._round.to_bytes(8, "big")
 
 
-def _without_old(waiting: Waiting, before: float) -> Waiting:
-    if not waiting or waiting[0][0] > before:
-        return waiting
+def _expire_waiters(waiters: Waiters, before: float) -> Waiters:
+    if not waiters or waiters[0][0] > before:
+        return waiters
     error = BlixardError(
         Code.UNAVAILABLE,
         "this node cannot reach a leader: it is partitioned from the other nodes, or the cluster "
         "has lost quorum. Use another node, or try again",
         retry_after=1.0,
     )
-    for since, result in waiting:
+    for since, result in waiters:
         if since <= before:
             _fail(result, error)
-    return [read for read in waiting if read[0] > before]
+    return [read for read in waiters if read[0] > before]
 
 
 def _fail(result: asyncio.Future[int], error: BlixardError) -> None:

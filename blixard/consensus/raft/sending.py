@@ -9,8 +9,8 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.consensus.core.messages import Message, MessageKind
-from blixard.consensus.raft.keeping import Keeping
-from blixard.consensus.raft.news import HOLD_SECONDS, News
+from blixard.consensus.raft.keeping import LogRetention
+from blixard.consensus.raft.news import HOLD_SECONDS, CommitDelay
 from blixard.consensus.raft.ports import Network
 from blixard.consensus.raft.surroundings import Store
 from blixard.model.errors import BlixardError
@@ -20,48 +20,48 @@ _SNAP = MessageKind.SNAP
 _log = structlog.get_logger(__name__)
 
 
-class Sending:
+class MessageSender:
     """Passes messages to the network, grouped by recipient.
 
-    :param report: called after each snapshot transfer to report its outcome to the core.
+    :param on_snapshot_sent: called after each snapshot transfer to report its outcome to the core.
     """
 
     def __init__(
         self,
         store: Store,
         network: Network,
-        keeping: Keeping,
+        retention: LogRetention,
         *,
-        report: Callable[[int, bool], None],
+        on_snapshot_sent: Callable[[int, bool], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._store = store
         self._network = network
-        self._keeping = keeping
-        self._report = report
+        self._retention = retention
+        self._on_snapshot_sent = on_snapshot_sent
         self._on_failure = on_failure
-        self._snapshots: set[asyncio.Task[None]] = set()
-        self._news = News()
+        self._snapshot_tasks: set[asyncio.Task[None]] = set()
+        self._commit_delay = CommitDelay()
         self._timer: asyncio.TimerHandle | None = None
-        self.awaited = self._news.awaited
+        self.mark_awaited = self._commit_delay.mark_awaited
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send messages in order. Appends that only update the commit index may be delayed."""
         if not messages:
             return
-        self._send(self._news.sift(messages))
-        if self._news and self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(HOLD_SECONDS, self.release)
+        self._send(self._commit_delay.filter_messages(messages))
+        if self._commit_delay and self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(HOLD_SECONDS, self.flush)
 
-    def release(self) -> None:
+    def flush(self) -> None:
         """Send the delayed messages now."""
         self._stop_timer()
-        self._send(self._news.take())
+        self._send(self._commit_delay.take_held())
 
     def halt(self) -> None:
         """Discard the delayed messages."""
         self._stop_timer()
-        self._news.take()
+        self._commit_delay.take_held()
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
@@ -82,7 +82,7 @@ class Sending:
 
     async def close(self) -> None:
         """Cancel the snapshot transfers in progress."""
-        tasks = list(self._snapshots)
+        tasks = list(self._snapshot_tasks)
         for task in tasks:
             task.cancel()
         if tasks:
@@ -94,21 +94,21 @@ class Sending:
             name=f"consensus-snapshot-to-{message.to}",
             on_failure=self._on_failure,
         )
-        self._snapshots.add(task)
-        task.add_done_callback(self._snapshots.discard)
+        self._snapshot_tasks.add(task)
+        task.add_done_callback(self._snapshot_tasks.discard)
 
     async def _send_snapshot(self, message: Message) -> None:
         arrived = False
         try:
-            newest, snapshot = self._store.newest, message.snapshot
+            newest, snapshot = self._store.newest_snapshot, message.snapshot
             # If a newer snapshot has been taken since, report failure. The core retries with it.
             if newest is not None and snapshot is not None and newest.meta == snapshot.meta:
-                self._keeping.begin(message.to, newest.meta.index)
+                self._retention.hold(message.to, newest.meta.index)
                 await self._network.send_snapshot(message.to, message, newest)
                 arrived = True
         except (BlixardError, OSError) as error:
             _log.warning("snapshot_not_sent", to=message.to, reason=str(error))
         finally:
             if not arrived:
-                self._keeping.end(message.to)
-            self._report(message.to, arrived)
+                self._retention.release(message.to)
+            self._on_snapshot_sent(message.to, arrived)

@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeVar
 from blixard.consensus.core.messages import Entry, HardState, Snapshot, SnapshotMeta
 from blixard.consensus.core.storage import LogStorage
 from blixard.consensus.storage.raft.identity import Identity
-from blixard.consensus.storage.raft.receiving import Offer, Receiver
+from blixard.consensus.storage.raft.receiving import SnapshotOffer, SnapshotReceiver
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.model.errors import BlixardError, Code
 
@@ -30,7 +30,7 @@ class Store(LogStorage, Protocol):
     identity: Identity
 
     @property
-    def newest(self) -> SnapshotFile | None:
+    def newest_snapshot(self) -> SnapshotFile | None:
         """The newest snapshot."""
         ...
 
@@ -45,7 +45,7 @@ class Store(LogStorage, Protocol):
         """Persist the hard state, entries and snapshot of a `Ready`."""
         ...
 
-    def follow(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
+    def save_committed(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
         """Store committed entries without a sync."""
         ...
 
@@ -57,7 +57,7 @@ class Store(LogStorage, Protocol):
         """Make the applied state durable."""
         ...
 
-    def receive(self, offer: Offer) -> Receiver:
+    def receive_snapshot(self, offer: SnapshotOffer) -> SnapshotReceiver:
         """Start receiving a snapshot that a leader offers."""
         ...
 
@@ -90,7 +90,7 @@ class WorkerThread:
     def __init__(self, name: str) -> None:
         self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._closed = False
-        Thread(target=self._work, name=name, daemon=True).start()
+        Thread(target=self._run_calls, name=name, daemon=True).start()
 
     def run(self, call: Callable[[], T]) -> asyncio.Future[T]:
         """See `Worker`."""
@@ -100,7 +100,7 @@ class WorkerThread:
             # A snapshot transfer may still be in progress after the engine has stopped.
             future.set_exception(BlixardError(Code.UNAVAILABLE, "this node is stopping"))
             return future
-        self._calls.put(partial(_run, loop, future, call))
+        self._calls.put(partial(_run_call, loop, future, call))
         return future
 
     def close(self) -> None:
@@ -108,25 +108,25 @@ class WorkerThread:
         self._closed = True
         self._calls.put(None)
 
-    def _work(self) -> None:
+    def _run_calls(self) -> None:
         while (call := self._calls.get()) is not None:
             call()
 
 
-def _run(
+def _run_call(
     loop: asyncio.AbstractEventLoop, future: asyncio.Future[Any], call: Callable[[], Any]
 ) -> None:
     try:
         result = call()
     except BaseException as error:
-        settle = partial(_settle, future, None, error)
+        settle = partial(_resolve_future, future, None, error)
     else:
-        settle = partial(_settle, future, result, None)
+        settle = partial(_resolve_future, future, result, None)
     with suppress(RuntimeError):  # the loop is closed, so the result has no receiver
         loop.call_soon_threadsafe(settle)
 
 
-def _settle(future: asyncio.Future[Any], result: object, error: BaseException | None) -> None:
+def _resolve_future(future: asyncio.Future[Any], result: object, error: BaseException | None) -> None:
     if future.done():  # the caller was cancelled
         return
     if error is None:

@@ -15,7 +15,7 @@ FILE_MODE = 0o600
 DIRECTORY_MODE = 0o700
 TEMPORARY_SUFFIX = ".tmp"
 
-_FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
+_DISK_FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
 class StorageError(Exception):
@@ -26,12 +26,12 @@ class StorageError(Exception):
     """
 
 
-def is_full(error: OSError) -> bool:
+def is_disk_full(error: OSError) -> bool:
     """Return whether the error means that the file system is full or a quota is exceeded."""
-    return error.errno in _FULL
+    return error.errno in _DISK_FULL_ERRNOS
 
 
-def full_error(directory: Path, error: OSError) -> BlixardError:
+def disk_full_error(directory: Path, error: OSError) -> BlixardError:
     """Return the UNAVAILABLE error for a full disk. A retry succeeds once space is freed."""
     return BlixardError(
         Code.UNAVAILABLE,

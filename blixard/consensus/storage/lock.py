@@ -6,7 +6,7 @@ import fcntl
 import os
 from pathlib import Path
 
-from blixard.consensus.storage.files import FILE_MODE, is_full
+from blixard.consensus.storage.files import FILE_MODE, is_disk_full
 from blixard.model.errors import BlixardError, Code
 
 LOCK_NAME = "lock"
@@ -27,7 +27,7 @@ class DirectoryLock:
         fd = os.open(directory / LOCK_NAME, os.O_RDWR | os.O_CREAT, FILE_MODE)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            _leave_pid(fd)
+            _write_pid(fd)
         except BlockingIOError as error:
             holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
             os.close(fd)
@@ -46,12 +46,12 @@ class DirectoryLock:
         os.close(self._fd)
 
 
-def _leave_pid(fd: int) -> None:
+def _write_pid(fd: int) -> None:
     """Write this process's PID to the lock file, for the error message of a competing process."""
     os.ftruncate(fd, 0)
     try:
         os.write(fd, f"{os.getpid()}\n".encode())
     except OSError as error:
         # A full disk must not prevent the daemon from starting. The lock works without the PID.
-        if not is_full(error):
+        if not is_disk_full(error):
             raise

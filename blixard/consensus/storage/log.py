@@ -24,8 +24,8 @@ from pathlib import Path
 
 from blixard.consensus.storage.files import (
     StorageError,
-    full_error,
-    is_full,
+    disk_full_error,
+    is_disk_full,
     remove_temporaries,
     write_all,
 )
@@ -33,14 +33,14 @@ from blixard.consensus.storage.record import Record, encode_records
 from blixard.consensus.storage.segment import (
     OpeningRecord,
     Segment,
-    corrupt,
+    corruption_error,
     create_segment,
-    cut,
+    truncate_tail,
     first_index_of,
     offsets_of,
     read_segment,
 )
-from blixard.consensus.storage.syncing import make_directory, sync_names
+from blixard.consensus.storage.syncing import make_directory, sync_directory_entries
 
 SEGMENT_BYTES = 16 * 1024 * 1024
 
@@ -52,7 +52,7 @@ Visitor = Callable[[Segment, int, Record], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class WriteLocation:
     """The location of a write: consecutive records in ``segment``, starting at ``offset``."""
 
     segment: Segment
@@ -74,11 +74,11 @@ class Log:
         self._segments = segments
         self._segment_bytes = segment_bytes
         self._opening = opening
-        self._zero_bytes = zero_bytes
+        self._preallocate_bytes = zero_bytes
         # The length of the last file including preallocated zeros, and whether zeros still fit.
-        self._length = segments[-1].size
-        self._zeros_fit = True
-        self._go_on_in(segments[-1])
+        self._file_size = segments[-1].size
+        self._can_preallocate = True
+        self._open_for_append(segments[-1])
 
     @classmethod
     def open(
@@ -109,7 +109,7 @@ class Log:
             if segments:
                 segment.check_follows(segments[-1])
             if opening is not None and not records:
-                raise corrupt(path, segment.size, "the segment's opening record is missing")
+                raise corruption_error(path, segment.size, "the segment's opening record is missing")
             segments.append(segment)
             if visit is not None:
                 for record, offset in zip(records, offsets_of(records), strict=False):
@@ -119,7 +119,7 @@ class Log:
         else:
             # Do this even without a torn write: the previous process may have left unsynced
             # records, which the caller will treat as durable.
-            cut(segments[-1])
+            truncate_tail(segments[-1])
         return cls(directory, segments, segment_bytes, opening, zero_bytes)
 
     @property
@@ -153,7 +153,7 @@ class Log:
         self.write(payloads)
         return self.last_index
 
-    def write(self, payloads: Sequence[bytes], *, sync: bool = True) -> Written:
+    def write(self, payloads: Sequence[bytes], *, sync: bool = True) -> WriteLocation:
         """Append the payloads as records of one segment and return their location.
 
         :param sync: make these and all earlier records durable before returning. Unsynced records
@@ -167,13 +167,13 @@ class Log:
             if self._segments[-1].size >= self._segment_bytes:
                 self._rotate()
         except OSError as error:
-            if is_full(error):
-                self._take_back(self._segments[-1])
-            raise self._translate(error) from error
+            if is_disk_full(error):
+                self._roll_back(self._segments[-1])
+            raise self._translate_error(error) from error
         tail = self._segments[-1]
         batch = encode_records(payloads, tail.last_index + 1, self._synced, tail.salt)
         size = tail.size + len(batch)
-        zeros = self._zeros_after(size)
+        zeros = self._preallocation_size(size)
         try:
             write_all(self._fd, batch + bytes(zeros) if zeros else batch)
             if zeros:
@@ -181,17 +181,17 @@ class Log:
             if sync:
                 os.fdatasync(self._fd)
         except OSError as error:
-            if is_full(error):
-                self._take_back(tail)
+            if is_disk_full(error):
+                self._roll_back(tail)
                 if zeros:  # the records may fit without preallocation, which is now off
                     return self.write(payloads, sync=sync)
-            raise self._translate(error) from error
-        written = Written(tail, tail.size)
-        self._length = max(self._length, size + zeros)
+            raise self._translate_error(error) from error
+        written = WriteLocation(tail, tail.size)
+        self._file_size = max(self._file_size, size + zeros)
         tail.size = size
         tail.last_index += len(payloads)
         if sync:
-            self._note_synced()
+            self._mark_synced()
         return written
 
     def trim(self, through: int) -> None:
@@ -205,12 +205,12 @@ class Log:
             del self._segments[0]
             # Sync after each removal. If two removals reached the disk out of order, a power loss
             # between them would leave a gap.
-            sync_names(self._directory)
+            sync_directory_entries(self._directory)
 
     def close(self) -> None:
         """Remove the preallocated zeros and close the file. Appended entries are already synced."""
         try:
-            if self._length > self._segments[-1].size:
+            if self._file_size > self._segments[-1].size:
                 os.ftruncate(self._fd, self._segments[-1].size)
         finally:
             os.close(self._fd)
@@ -218,43 +218,43 @@ class Log:
     def _rotate(self) -> None:
         tail = self._segments[-1]
         # Only the last segment may have a torn write or trailing zeros.
-        zeros = self._length > tail.size
+        zeros = self._file_size > tail.size
         if zeros:
             os.ftruncate(self._fd, tail.size)
-            self._length = tail.size
+            self._file_size = tail.size
         if zeros or tail.last_index > self._synced:
             os.fdatasync(self._fd)
-            self._note_synced()
+            self._mark_synced()
         segment = create_segment(self._directory, tail.last_index + 1, self._opening)
         old = self._fd
         self._segments.append(segment)
-        self._go_on_in(segment)
+        self._open_for_append(segment)
         os.close(old)
 
-    def _go_on_in(self, segment: Segment) -> None:
+    def _open_for_append(self, segment: Segment) -> None:
         """Direct further writes to the end of ``segment``."""
         self._fd = os.open(segment.path, os.O_WRONLY)
         os.lseek(self._fd, segment.size, os.SEEK_SET)
-        self._length = segment.size
-        self._zeros_fit = True
-        self._note_synced()
+        self._file_size = segment.size
+        self._can_preallocate = True
+        self._mark_synced()
 
-    def _zeros_after(self, size: int) -> int:
+    def _preallocation_size(self, size: int) -> int:
         """Return the number of zero bytes to preallocate after a batch that ends at ``size``.
 
         Large batches get none because they would not benefit. A segment that has run out of space
         gets none either, which leaves the remaining space for records.
         """
         batch_bytes = size - self._segments[-1].size
-        large = batch_bytes > min(self._zero_bytes // 2, ZEROED_BATCH_BYTES_MAX)
-        return 0 if size <= self._length or large or not self._zeros_fit else self._zero_bytes
+        large = batch_bytes > min(self._preallocate_bytes // 2, ZEROED_BATCH_BYTES_MAX)
+        return 0 if size <= self._file_size or large or not self._can_preallocate else self._preallocate_bytes
 
-    def _note_synced(self) -> None:
+    def _mark_synced(self) -> None:
         """Record that everything in the last segment is durable."""
         tail = self._segments[-1]
         self._synced, self._synced_size = tail.last_index, tail.size
 
-    def _take_back(self, tail: Segment) -> None:
+    def _roll_back(self, tail: Segment) -> None:
         """Roll the last segment back to its last synced record, after a write ran out of space.
 
         Earlier unsynced records are removed too, because a failed sync may have dropped them.
@@ -268,10 +268,10 @@ class Log:
                 f"{tail.path}: failed to roll back an append after the disk filled up: {error}"
             ) from error
         tail.size, tail.last_index = self._synced_size, self._synced
-        self._length = tail.size
-        self._zeros_fit = False
+        self._file_size = tail.size
+        self._can_preallocate = False
 
-    def _translate(self, error: OSError) -> Exception:
-        if is_full(error):
-            return full_error(self._directory, error)
+    def _translate_error(self, error: OSError) -> Exception:
+        if is_disk_full(error):
+            return disk_full_error(self._directory, error)
         return StorageError(f"{self._segments[-1].path}: failed to write the log: {error}")

@@ -48,7 +48,7 @@ SEGMENT_HEADER_BYTES = _SEGMENT.size + _CRC.size
 RECORD_HEADER_BYTES = _RECORD.size + _HEAD.size
 
 
-class Verdict(Enum):
+class ScanVerdict(Enum):
     """The result of scanning a segment."""
 
     CLEAN = "clean"  # every byte belongs to a valid record
@@ -74,7 +74,7 @@ class Record:
 
 
 @dataclass(frozen=True, slots=True)
-class Scan:
+class ScanResult:
     """The valid records of a segment and a verdict on the bytes that follow them.
 
     ``end`` is the offset after the last valid record, where a torn segment must be truncated.
@@ -83,7 +83,7 @@ class Scan:
 
     records: tuple[Record, ...]
     end: int
-    verdict: Verdict
+    verdict: ScanVerdict
     detail: str = ""
 
 
@@ -118,7 +118,7 @@ def encode_records(payloads: Sequence[bytes], first_index: int, synced: int, sal
     return b"".join(parts)
 
 
-def scan(data: bytes, header: SegmentHeader) -> Scan:
+def scan(data: bytes, header: SegmentHeader) -> ScanResult:
     """Parse the records after the segment header. ``data`` must be the entire segment."""
     records: list[Record] = []
     offset = SEGMENT_HEADER_BYTES
@@ -128,18 +128,18 @@ def scan(data: bytes, header: SegmentHeader) -> Scan:
         if isinstance(found, str):
             witness = _find_witness(data, offset + 1, header.salt, index)
             if witness is None:
-                return Scan(tuple(records), offset, Verdict.TORN, found)
+                return ScanResult(tuple(records), offset, ScanVerdict.TORN, found)
             detail = (
                 f"{found}, but a later record at offset {witness} shows that this data had been "
                 "synced"
             )
-            return Scan(tuple(records), offset, Verdict.CORRUPT, detail)
+            return ScanResult(tuple(records), offset, ScanVerdict.CORRUPT, detail)
         if found.index != index:
             detail = f"found a record with index {found.index} where index {index} was expected"
-            return Scan(tuple(records), offset, Verdict.CORRUPT, detail)
+            return ScanResult(tuple(records), offset, ScanVerdict.CORRUPT, detail)
         records.append(found)
         offset += RECORD_HEADER_BYTES + len(found.payload)
-    return Scan(tuple(records), offset, Verdict.CLEAN)
+    return ScanResult(tuple(records), offset, ScanVerdict.CLEAN)
 
 
 def _decode_head(data: bytes, offset: int, salt: int) -> tuple[int, int, int, int] | str:

@@ -9,24 +9,24 @@ from pathlib import Path
 
 import structlog
 
-from blixard.consensus.storage.files import full_error, is_full, write_all
+from blixard.consensus.storage.files import disk_full_error, is_disk_full, write_all
 from blixard.consensus.storage.record import (
     RECORD_HEADER_BYTES,
     SEGMENT_HEADER_BYTES,
     Record,
-    Scan,
+    ScanResult,
     SegmentHeader,
-    Verdict,
+    ScanVerdict,
     decode_record,
     decode_segment_header,
     encode_records,
     encode_segment_header,
     scan,
 )
-from blixard.consensus.storage.syncing import publishing, sync_file
+from blixard.consensus.storage.syncing import atomic_write, sync_file
 from blixard.model.errors import BlixardError, Code
 
-REMEDY = (
+RECOVERY_ADVICE = (
     "In a cluster whose other members are a majority: remove this node from it, move the directory "
     "away and join anew; the node gets a new id and the state from the others. Never start it "
     "with an empty directory under its old id, or with an older copy of the directory. Otherwise "
@@ -72,8 +72,8 @@ class Segment:
         """Reread the records. Raises INTERNAL if the file has changed since it was opened."""
         data = self.path.read_bytes()[: self.size]
         found = scan(data, self.header)
-        if found.verdict is not Verdict.CLEAN or found.end != self.size:
-            raise corrupt(self.path, found.end, found.detail or "the file was truncated")
+        if found.verdict is not ScanVerdict.CLEAN or found.end != self.size:
+            raise corruption_error(self.path, found.end, found.detail or "the file was truncated")
         return found.records
 
     def record_at(self, data: bytes, start: int, offset: int) -> Record:
@@ -83,13 +83,13 @@ class Segment:
         """
         found = decode_record(data, offset - start, self.header.salt)
         if isinstance(found, str):
-            raise corrupt(self.path, offset, found)
+            raise corruption_error(self.path, offset, found)
         return found
 
     def check_follows(self, previous: Segment) -> None:
         """Raise INTERNAL unless this segment begins where ``previous`` ends."""
         if self.first_index != previous.last_index + 1:
-            raise corrupt(
+            raise corruption_error(
                 self.path,
                 0,
                 f"the segment starts at entry {self.first_index}, but {previous.path.name} ends "
@@ -125,16 +125,16 @@ def read_segment(path: Path, *, is_last: bool) -> tuple[Segment, tuple[Record, .
     Only the last segment may be torn, because each segment is synced before the next is created.
     """
     if is_last:
-        _settle(path)
+        _sync_and_drop_cache(path)
     data = path.read_bytes()
     header = decode_segment_header(data)
     if isinstance(header, str):
-        raise corrupt(path, 0, header)
+        raise corruption_error(path, 0, header)
     if header.first_index != first_index_of(path):
-        raise corrupt(path, 0, f"its header gives {header.first_index} as the first entry")
-    found: Scan = scan(data, header)
-    if found.verdict is Verdict.CORRUPT or (found.verdict is Verdict.TORN and not is_last):
-        raise corrupt(path, found.end, found.detail)
+        raise corruption_error(path, 0, f"its header gives {header.first_index} as the first entry")
+    found: ScanResult = scan(data, header)
+    if found.verdict is ScanVerdict.CORRUPT or (found.verdict is ScanVerdict.TORN and not is_last):
+        raise corruption_error(path, found.end, found.detail)
     segment = Segment(
         path=path,
         header=header,
@@ -146,7 +146,7 @@ def read_segment(path: Path, *, is_last: bool) -> tuple[Segment, tuple[Record, .
     return segment, found.records
 
 
-def _settle(path: Path) -> None:
+def _sync_and_drop_cache(path: Path) -> None:
     """Sync the file and drop its cached pages, so that the next read matches the disk.
 
     A killed process can leave unsynced records in the page cache, which must be durable before
@@ -161,14 +161,14 @@ def _settle(path: Path) -> None:
         os.close(fd)
 
 
-def corrupt(path: Path, offset: int, detail: str) -> BlixardError:
+def corruption_error(path: Path, offset: int, detail: str) -> BlixardError:
     """Return the INTERNAL error for a corrupt log, which could lose acknowledged entries if
     used.
     """
     return BlixardError(
         Code.INTERNAL,
         f"the log is damaged: {path}, offset {offset}: {detail}. Acknowledged entries may be "
-        f"lost, so the log will not be opened. Check the disk. {REMEDY}",
+        f"lost, so the log will not be opened. Check the disk. {RECOVERY_ADVICE}",
     )
 
 
@@ -186,16 +186,16 @@ def create_segment(directory: Path, first_index: int, opening: OpeningRecord | N
         data += encode_records((opening(),), first_index, first_index - 1, header.salt)
         records = 1
     try:
-        with publishing(path) as fd:
+        with atomic_write(path) as fd:
             write_all(fd, data)
     except OSError as error:
-        if is_full(error):
-            raise full_error(directory, error) from error
+        if is_disk_full(error):
+            raise disk_full_error(directory, error) from error
         raise
     return Segment(path=path, header=header, size=len(data), last_index=first_index - 1 + records)
 
 
-def cut(segment: Segment) -> None:
+def truncate_tail(segment: Segment) -> None:
     """Truncate a torn, unacknowledged last write or preallocated zeros, and sync the rest."""
     if segment.torn_detail:
         _log.warning(

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import structlog
 
-from blixard.consensus.storage.syncing import sync_names
+from blixard.consensus.storage.syncing import sync_directory_entries
 
 MAGIC = b"BLXDSNP\n"
 VERSION = 1
@@ -43,7 +43,7 @@ def newest_snapshot(directory: Path) -> Snapshot | None:
             return found
         _log.error("snapshot_damaged", file=str(path), reason=found)
         path.replace(path.with_name(path.name + ".damaged"))
-        sync_names(directory)
+        sync_directory_entries(directory)
     return None
 
 

@@ -12,8 +12,8 @@ from blixard.consensus.storage.files import (
     FILE_MODE,
     TEMPORARY_SUFFIX,
     StorageError,
-    full_error,
-    is_full,
+    disk_full_error,
+    is_disk_full,
 )
 from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
@@ -24,7 +24,7 @@ def _fatal_unless_full(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if is_full(error):
+        if is_disk_full(error):
             raise
         raise StorageError(f"{path}: failed to sync: {error}") from error
 
@@ -41,7 +41,7 @@ def sync_data(fd: int, path: Path) -> None:
         os.fdatasync(fd)
 
 
-def sync_names(directory: Path) -> None:
+def sync_directory_entries(directory: Path) -> None:
     """Make the entries of ``directory`` durable. Raises the same errors as `sync_file`."""
     with _fatal_unless_full(directory):
         sync_directory(directory)
@@ -60,11 +60,11 @@ def make_directory(directory: Path) -> None:
         current = current.parent
     for path in reversed(missing):
         path.mkdir(mode=DIRECTORY_MODE, exist_ok=True)
-        sync_names(path.parent)
+        sync_directory_entries(path.parent)
 
 
 @contextmanager
-def publishing(path: Path) -> Iterator[int]:
+def atomic_write(path: Path) -> Iterator[int]:
     """Yield the descriptor of a temporary file that atomically and durably replaces ``path``.
 
     If the block, the file sync or the rename fails, the temporary file is removed and ``path`` is
@@ -84,17 +84,17 @@ def publishing(path: Path) -> Iterator[int]:
     except BaseException:
         temporary.unlink(missing_ok=True)
         raise
-    sync_names(path.parent)
+    sync_directory_entries(path.parent)
 
 
 @contextmanager
-def translated(directory: Path) -> Iterator[None]:
+def translate_write_errors(directory: Path) -> Iterator[None]:
     """Convert an OSError into UNAVAILABLE: the write failed, but existing data is intact."""
     try:
         yield
     except OSError as error:
-        if is_full(error):
-            raise full_error(directory, error) from error
+        if is_disk_full(error):
+            raise disk_full_error(directory, error) from error
         raise BlixardError(
             Code.UNAVAILABLE,
             f"failed to write to {directory}: {error}; fix the cause and try again",

@@ -8,17 +8,17 @@ from pathlib import Path
 
 from blixard.aiokit.tasks import spawn
 from blixard.backups.scrub import Scrubber
-from blixard.backups.stores import Stores
+from blixard.backups.stores import BackupStores
 from blixard.config.settings import Settings
 from blixard.model.volume import MIB
 from blixard.observability.metrics import Metrics
 
 
-def backup_stores(
+def make_backup_stores(
     settings: Settings, cluster_id: Callable[[], str], on_failure: Callable[[BaseException], None]
-) -> Stores:
+) -> BackupStores:
     """Create the stores without accessing them, so that a bad mount cannot block startup."""
-    return Stores(
+    return BackupStores(
         {name: Path(path) for name, path in settings.backup.stores.items()},
         indexes=Path(settings.node.data_dir) / "backup-indexes",
         owner=lambda: f"{cluster_id()}.{settings.node.name}",
@@ -29,7 +29,7 @@ def backup_stores(
 
 def start_scrubs(
     settings: Settings,
-    stores: Stores,
+    stores: BackupStores,
     now_ms: Callable[[], int],
     on_failure: Callable[[BaseException], None],
 ) -> list[asyncio.Task[None]]:
@@ -50,7 +50,7 @@ def start_scrubs(
     ]
 
 
-def update_backup_stores(metrics: Metrics, stores: Stores) -> None:
+def update_backup_store_gauges(metrics: Metrics, stores: BackupStores) -> None:
     """Set the gauges from what is already known: a scrape must not wait for a store."""
     gauges = metrics.backup_stores
     for name, health in stores.health.items():

@@ -11,13 +11,13 @@ import structlog
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.log import Log
-from blixard.consensus.storage.raft.creating import create_founder
+from blixard.consensus.storage.raft.creating import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import (
     OLD_LOG,
     OLD_SNAPSHOTS,
     DirectoryState,
-    lift_guard,
+    remove_guard,
     state_of,
 )
 from blixard.consensus.storage.raft.store import RaftStore
@@ -27,34 +27,34 @@ from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.state import codec
 
-NUMBERS = 2**53 - 1
+MEMBER_ID_MAX = 2**53 - 1
 """Largest member ID. IDs pass through JSON, where larger integers lose precision."""
 
 _log = structlog.get_logger(__name__)
 
 
-def open_log(data: Path) -> RaftStore:
+def open_log(data_dir: Path) -> RaftStore:
     """Open the log in a node's data directory, creating it on the first start. Blocking.
 
     :raises BlixardError: as `RaftStore.open`; also FAILED_PRECONDITION if the node has a cluster's
         certificates but no log.
     """
-    directory = data / "raft"
+    directory = data_dir / "raft"
     match state_of(directory):
         case DirectoryState.SINGLE_NODE:
-            upgrade_single_node(directory, new_identity(_cluster_of(directory)))
+            upgrade_single_node(directory, new_identity(_read_cluster_id(directory)))
         case DirectoryState.EMPTY:
-            if (data / "pki").exists():
+            if (data_dir / "pki").exists():
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"{data} has a cluster's certificates but its state is empty: mount the disk "
+                    f"{data_dir} has a cluster's certificates but its state is empty: mount the disk "
                     f"that holds {directory}. If the log is lost, do not put an older copy in its "
                     "place, because a voter that forgets what it acknowledged can lose committed "
                     'changes. See "A node has lost its Raft log" in '
                     "docs/operations/disaster-recovery.md",
                 )
             identity = new_identity()
-            create_founder(directory, identity, ConfState(voters=(identity.node_id,)), ())
+            create_for_bootstrap(directory, identity, ConfState(voters=(identity.node_id,)), ())
             _log.info("bootstrapped a new cluster", cluster=identity.cluster_id)
     return RaftStore.open(directory)
 
@@ -63,16 +63,16 @@ def new_identity(cluster_id: str = "") -> Identity:
     """Return a new member identity, by default in a new cluster."""
     return Identity(
         cluster_id=cluster_id or str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)),
-        node_id=1 + secrets.randbelow(NUMBERS),
+        node_id=1 + secrets.randbelow(MEMBER_ID_MAX),
         incarnation=1,
     )
 
 
-def _cluster_of(directory: Path) -> str:
+def _read_cluster_id(directory: Path) -> str:
     """Return the cluster ID in the single-node engine's log, or '' if none was written yet."""
     lock = DirectoryLock.acquire(directory)
     try:
-        lift_guard(directory)
+        remove_guard(directory)
         newest = newest_snapshot(directory / OLD_SNAPSHOTS)
         if newest is not None:
             return codec.decode(newest.data).cluster_id

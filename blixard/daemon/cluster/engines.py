@@ -54,7 +54,7 @@ def make_engine(
         )
     # Imported late: the etcd modules are slow to import and the Raft engine does not need them.
     from blixard.consensus.etcd import options as etcd_options  # noqa: PLC0415
-    from blixard.consensus.etcd.access import Access  # noqa: PLC0415
+    from blixard.consensus.etcd.access import ClientConfig  # noqa: PLC0415
     from blixard.consensus.etcd.engine import EtcdEngine  # noqa: PLC0415
 
     etcd = settings.consensus.etcd
@@ -62,16 +62,16 @@ def make_engine(
         data / "etcd",
         machine,
         member=settings.node.name,
-        access=Access(
+        client_config=ClientConfig(
             endpoints=etcd.endpoints,
-            ca_file=_path(etcd.ca_file),
-            cert_file=_path(etcd.cert_file),
-            key_file=_path(etcd.key_file),
+            ca_file=_optional_path(etcd.ca_file),
+            cert_file=_optional_path(etcd.cert_file),
+            key_file=_optional_path(etcd.key_file),
             user=etcd.user,
-            password_file=_path(etcd.password_file),
+            password_file=_optional_path(etcd.password_file),
         ),
         prefix=etcd.prefix,
-        founder=partial(_found_on_etcd, settings),
+        bootstrap_identity=partial(_bootstrap_etcd_identity, settings),
         configuration=partial(_configuration, machine),
         name_of=name_of,
         options=etcd_options.Options(snapshot_entries=every),
@@ -79,20 +79,20 @@ def make_engine(
     )
 
 
-class Settled:
-    """`blixard.services.base.ports.Moves` for an etcd node, which cannot change cluster while
+class EtcdClusterSwitch:
+    """`blixard.services.base.ports.ClusterSwitch` for an etcd node, which cannot change cluster while
     running.
     """
 
-    async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
+    async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Raise UNSUPPORTED."""
-        raise self._unsupported()
+        raise self._unsupported_error()
 
     async def leave(self) -> None:
         """Raise UNSUPPORTED."""
-        raise self._unsupported()
+        raise self._unsupported_error()
 
-    def _unsupported(self) -> BlixardError:
+    def _unsupported_error(self) -> BlixardError:
         return BlixardError(
             Code.UNSUPPORTED,
             "this node's cluster is set by its etcd settings, so the node cannot change clusters "
@@ -101,11 +101,11 @@ class Settled:
         )
 
 
-def _path(text: str) -> Path | None:
+def _optional_path(text: str) -> Path | None:
     return Path(text) if text else None
 
 
-def _found_on_etcd(settings: Settings) -> Identity:
+def _bootstrap_etcd_identity(settings: Settings) -> Identity:
     """Return the identity for a new log. :raises BlixardError: if this node already had a log."""
     data, etcd = Path(settings.node.data_dir), settings.consensus.etcd
     if (data / "pki").exists():
@@ -118,11 +118,11 @@ def _found_on_etcd(settings: Settings) -> Identity:
     return new_identity()
 
 
-def _configuration(machine: StateMachine, own: int) -> ConfState:
+def _configuration(machine: StateMachine, local_id: int) -> ConfState:
     """Derive the configuration from the members table; if it is empty, only this node votes."""
     members = machine.state.members_sorted()
     if not members:
-        return ConfState(voters=(own,))
+        return ConfState(voters=(local_id,))
     voters = sorted(member.id for member in members if member.role is MemberRole.VOTER)
     others = sorted(member.id for member in members if member.role is not MemberRole.VOTER)
     return ConfState(voters=tuple(voters), learners=tuple(others))

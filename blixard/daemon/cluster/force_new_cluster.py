@@ -1,6 +1,6 @@
 """Implements ``blixardd --recover`` and ``--restore``, which force a new single-node cluster.
 
-Both prepare first and replace the log only in `Fresh.begin`. The log continues in a new incarnation
+Both prepare first and replace the log only in `PreparedRecovery.replace_log`. The log continues in a new incarnation
 with this node as the only voter. The other nodes are no longer members and must join again.
 """
 
@@ -19,75 +19,75 @@ from blixard.config.settings import Settings
 from blixard.consensus.core.messages import EntryKind, SnapshotMeta
 from blixard.consensus.storage.raft.identity import Identity, read_identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
-from blixard.consensus.storage.raft.recovering import all_entries, create_alone, put_in_place
+from blixard.consensus.storage.raft.recovering import all_entries, create_sole_voter, replace_directory
 from blixard.consensus.storage.raft.store import RaftStore
-from blixard.daemon.telemetry.audited_state import audited, open_trail
+from blixard.daemon.telemetry.audited_state import audited_state_machine, open_audit_log
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.member import MEMBER_ID_MAX
 from blixard.model.sizes import format_bytes
-from blixard.security.audit.trail import Trail
+from blixard.security.audit.trail import AuditTrail
 from blixard.state import audit, codec
 from blixard.state.apply import UnknownLevel
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import force_new_cluster
-from blixard.state.nodes.state_backup import HEAD, unpack
+from blixard.state.nodes.state_backup import HEADER, unpack
 
 MIB = 1024**2
 
 
 @dataclass(frozen=True, kw_only=True)
-class Fresh:
+class PreparedRecovery:
     """The prepared state of the recovered cluster.
 
-    `lost` lists the members that are dropped. `after` is the entry from which the log continues.
+    `dropped_members` lists the members that are dropped. `last_entry` is the entry from which the log continues.
     """
 
-    data: Path
-    trail: Trail
+    data_dir: Path
+    audit_log: AuditTrail
     node: str
     method: str
     identity: Identity
-    after: SnapshotMeta
+    last_entry: SnapshotMeta
     state: ClusterState
-    lost: tuple[str, ...]
+    dropped_members: tuple[str, ...]
 
-    def begin(self, now_ms: int) -> Path | None:
+    def replace_log(self, now_ms: int) -> Path | None:
         """Replace the log. Return the path where the old log is kept, or None if there was none.
 
         :raises BlixardError: on failure; the old log is then still in place.
         """
-        raft, fresh = self.data / "raft", self.data / "raft.new"
-        create_alone(fresh, self.identity, after=self.after, state=codec.pieces(self.state))
-        self.trail.changed(
-            self.after.index + 1,
+        raft, fresh = self.data_dir / "raft", self.data_dir / "raft.new"
+        create_sole_voter(fresh, self.identity, after=self.last_entry, state=codec.encode_parts(self.state))
+        self.audit_log.record_change(
+            self.last_entry.index + 1,
             AuditEvent(
                 at_ms=now_ms,
                 principal="local root",
                 method=self.method,
                 resource=f"cluster/{self.identity.cluster_id}",
-                fields=tuple(f"without={name}" for name in self.lost),
+                fields=tuple(f"without={name}" for name in self.dropped_members),
                 code=audit.OK,
                 node=self.node,
             ),
         )
-        self.trail.flush()
-        kept = self.data / f"raft.before-{self.identity.incarnation}"
+        self.audit_log.flush()
+        kept = self.data_dir / f"raft.before-{self.identity.incarnation}"
         had_log = raft.exists()
-        put_in_place(fresh, raft, kept)
+        replace_directory(fresh, raft, kept)
         return kept if had_log else None
 
 
-def finish(data: Path) -> bool:
+def finish_interrupted_recovery(data_dir: Path) -> bool:
     """Complete an earlier attempt that was interrupted in its last step; return whether it was."""
-    raft, fresh = data / "raft", data / "raft.new"
+    raft, fresh = data_dir / "raft", data_dir / "raft.new"
     if raft.exists() or state_of(fresh) is not DirectoryState.MEMBER:
         return False
-    put_in_place(fresh, raft, raft)
+    replace_directory(fresh, raft, raft)
     return True
 
 
-def from_log(settings: Settings, now_ms: int) -> Fresh:
+def prepare_from_log(settings: Settings, now_ms: int) -> PreparedRecovery:
     """Prepare recovery from lost quorum, using every entry in this node's log.
 
     :raises BlixardError: FAILED_PRECONDITION if the daemon is running or the log holds no state.
@@ -101,8 +101,8 @@ def from_log(settings: Settings, now_ms: int) -> Fresh:
         )
     store = RaftStore.open(data / "raft")
     try:
-        trail = _trail(settings)
-        state = _replayed(store, trail)
+        trail = _open_audit_log(settings)
+        state = _replay_log(store, trail)
         last = SnapshotMeta(store.last_index(), store.term(store.last_index()))
         own = state.members.get(name)
         if own is None or own.id != store.identity.node_id:
@@ -111,14 +111,14 @@ def from_log(settings: Settings, now_ms: int) -> Fresh:
                 f"the log of {name} does not list the node as a member yet: run the recovery on "
                 "another node",
             )
-        return _fresh(
-            settings, trail, "recover", store.identity, now_ms=now_ms, after=last, state=state
+        return _prepare(
+            settings, trail, "recover", store.identity, now_ms=now_ms, last_entry=last, state=state
         )
     finally:
         store.close()
 
 
-def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
+def prepare_from_backup(settings: Settings, file: Path, now_ms: int) -> PreparedRecovery:
     """Prepare recovery from a state backup, after the loss of all nodes.
 
     :raises BlixardError: INVALID_ARGUMENT if the file is not a usable backup.
@@ -146,9 +146,9 @@ def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
         own = state.members.get(name)
         number = secrets.randbelow(MEMBER_ID_MAX) + 1 if own is None else own.id
         identity = Identity(cluster_id=state.cluster_id, node_id=number, incarnation=0)
-    trail = _trail(settings)
-    state = force_new_cluster.without_tokens(state)
-    return _fresh(settings, trail, "restore", identity, now_ms=now_ms, after=after, state=state)
+    trail = _open_audit_log(settings)
+    state = force_new_cluster.revoke_all_tokens(state)
+    return _prepare(settings, trail, "restore", identity, now_ms=now_ms, last_entry=after, state=state)
 
 
 def backup_bytes_max() -> int:
@@ -165,7 +165,7 @@ def _read_backup(file: Path) -> bytes:
     """
     limit = backup_bytes_max()
     with file.open("rb") as opened:
-        if (head := opened.read(len(HEAD))) != HEAD:
+        if (head := opened.read(len(HEADER))) != HEADER:
             return head
         content = io.BytesIO()  # returns its bytes without the copy that a join would make
         content.write(head)
@@ -179,47 +179,47 @@ def _read_backup(file: Path) -> bytes:
     )
 
 
-def _fresh(
+def _prepare(
     settings: Settings,
-    trail: Trail,
+    audit_log: AuditTrail,
     method: str,
     identity: Identity,
     *,
     now_ms: int,
-    after: SnapshotMeta,
+    last_entry: SnapshotMeta,
     state: ClusterState,
-) -> Fresh:
+) -> PreparedRecovery:
     # Time-based, so that two nodes that are both recovered by mistake do not accept each other.
     incarnation = max(identity.incarnation + 1, now_ms // 1000)
-    return Fresh(
-        data=Path(settings.node.data_dir),
-        trail=trail,
+    return PreparedRecovery(
+        data_dir=Path(settings.node.data_dir),
+        audit_log=audit_log,
         node=settings.node.name,
         method=method,
         identity=Identity(
             cluster_id=state.cluster_id, node_id=identity.node_id, incarnation=incarnation
         ),
         # Never reuse an index that is already in the audit log.
-        after=SnapshotMeta(max(after.index, trail.index), after.term),
-        state=force_new_cluster.alone(state, settings.node.name, identity.node_id),
-        lost=tuple(
+        last_entry=SnapshotMeta(max(last_entry.index, audit_log.index), last_entry.term),
+        state=force_new_cluster.with_single_member(state, settings.node.name, identity.node_id),
+        dropped_members=tuple(
             member.name for member in state.members_sorted() if member.name != settings.node.name
         ),
     )
 
 
-def _trail(settings: Settings) -> Trail:
+def _open_audit_log(settings: Settings) -> AuditTrail:
     keep_bytes = settings.audit.keep_mb * MIB or None
-    trail = Trail(Path(settings.node.data_dir) / "audit", keep_bytes=keep_bytes)
-    open_trail(trail)
+    trail = AuditTrail(Path(settings.node.data_dir) / "audit", keep_bytes=keep_bytes)
+    open_audit_log(trail)
     return trail
 
 
-def _replayed(store: RaftStore, trail: Trail) -> ClusterState:
+def _replay_log(store: RaftStore, audit_log: AuditTrail) -> ClusterState:
     """Replay the complete log and return the state. Missing audit records are added."""
-    machine = audited(trail)
-    if store.newest is not None and (data := b"".join(store.newest.data())):
-        machine.restore(machine.decode(data), store.newest.meta.index)
+    machine = audited_state_machine(audit_log)
+    if store.newest_snapshot is not None and (data := b"".join(store.newest_snapshot.read_data())):
+        machine.restore(machine.decode(data), store.newest_snapshot.meta.index)
     try:
         for entry in all_entries(store):
             if entry.kind is EntryKind.NORMAL and entry.data:

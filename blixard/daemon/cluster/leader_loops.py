@@ -6,76 +6,76 @@ import os
 from collections.abc import Callable
 
 from blixard.config.settings import Settings
-from blixard.daemon.cluster.timekeeping import clock_loop
+from blixard.daemon.cluster.timekeeping import make_clock_loop
 from blixard.model.errors import BlixardError
 from blixard.model.requests import HealthCheckRequest
 from blixard.reconcile.cluster.clock_report_loop import ClockReportLoop
 from blixard.reconcile.cluster.clock_skew import Clocks
-from blixard.reconcile.cluster.liveness_loop import SilenceLoop, SilencePorts
+from blixard.reconcile.cluster.liveness_loop import LivenessLoop, LivenessPorts
 from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
-from blixard.reconcile.drain.loop import PlanLoop, PlanPorts
-from blixard.reconcile.drain.steps import Caps
-from blixard.services.base.node_context import Ask
+from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
+from blixard.reconcile.drain.steps import ConcurrencyLimits
+from blixard.services.base.node_context import PeerCaller
 
 
-class Part:
+class LeaderLoops:
     """The loops for membership, liveness, clock skew and multi-VM operations. Run until closed.
 
-    :param ask: calls another node.
+    :param call_peer: calls another node.
     :param on_failure: called on an unexpected exception in a loop.
     """
 
     def __init__(
         self,
         ports: MemberPorts,
-        ask: Ask,
+        call_peer: PeerCaller,
         clocks: Clocks,
         settings: Settings,
         *,
         on_failure: Callable[[BaseException], None],
     ) -> None:
-        async def answers(node: str) -> bool:
+        async def is_reachable(node: str) -> bool:
             try:
-                await ask(node, HealthCheckRequest())
+                await call_peer(node, HealthCheckRequest())
             except BlixardError:
                 return False
             return True
 
-        silence = SilencePorts(
+        silence = LivenessPorts(
             node=ports.node,
             state=ports.state,
             membership=ports.membership,
-            answers=answers,
+            probe=is_reachable,
             propose=ports.propose,
         )
-        times = clock_loop(
+        times = make_clock_loop(
             ports.node,
             clocks,
             state=ports.state,
-            ask=ask,
+            call_peer=call_peer,
             membership=ports.membership,
             on_failure=on_failure,
         )
-        plans = PlanPorts(
+        plans = BatchPorts(
             state=ports.state,
             watch=ports.watch,
             propose=ports.propose,
             membership=ports.membership,
             age_ms=lambda: clocks.age_ms(ports.state().age_ms),
             random=os.urandom,
-            caps=Caps(settings.migration.at_once, settings.migration.cluster_at_once),
+            limits=ConcurrencyLimits(settings.migration.at_once, settings.migration.cluster_at_once),
             stop_timeout_seconds=settings.vm.stop_timeout_seconds,
         )
         self.members = MemberLoop(ports, on_failure=on_failure)
         self._loops = (
             self.members,
-            SilenceLoop(silence, on_failure=on_failure),
+            LivenessLoop(silence, on_failure=on_failure),
             times,
             ClockReportLoop(
                 ports.node, clocks, state=ports.state, propose=ports.propose, on_failure=on_failure
             ),
-            PlanLoop(plans, on_failure=on_failure),
+            BatchLoop(plans, on_failure=on_failure),
             DeadlineLoop(plans, on_failure=on_failure),
         )
 

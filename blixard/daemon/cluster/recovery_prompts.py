@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from blixard.config.settings import Settings
-from blixard.daemon.cluster.force_new_cluster import Fresh, finish, from_backup, from_log
+from blixard.daemon.cluster.force_new_cluster import PreparedRecovery, finish_interrupted_recovery, prepare_from_backup, prepare_from_log
 from blixard.model.errors import BlixardError
 
 _WARNING = """\
@@ -18,59 +18,59 @@ Changes that only other nodes have are lost: recover the node with the highest t
 the one with the highest entry.
 {others}Nodes that are still there must be stopped now. They join anew, under their old names, and
 find their VMs: docs/operations/disaster-recovery.md."""
-_TOKENS = "\nAll API tokens will be revoked, because the backup does not include later revocations."
+_TOKENS_WARNING = "\nAll API tokens will be revoked, because the backup does not include later revocations."
 
 
-def begin_anew(settings: Settings, backup: Path | None, *, yes: bool) -> int:
+def run_recovery(settings: Settings, backup: Path | None, *, yes: bool) -> int:
     """Prepare the recovery, ask for confirmation, apply it, and return the exit code."""
     if settings.consensus.engine == "etcd":
-        _say(
+        _print_stderr(
             "blixardd: error: the log is stored in etcd: restore etcd with etcdctl snapshot restore"
         )
         return 1
     data, now_ms = Path(settings.node.data_dir), time.time_ns() // 1_000_000
     try:
-        if finish(data):
-            _say("completed an interrupted recovery: start the daemon")
+        if finish_interrupted_recovery(data):
+            _print_stderr("completed an interrupted recovery: start the daemon")
             return 0
         if backup is None:
-            fresh = from_log(settings, now_ms)
+            fresh = prepare_from_log(settings, now_ms)
         else:
-            fresh = from_backup(settings, backup, now_ms)
-        _say(warning(fresh) + ("" if backup is None else _TOKENS))
-        if not yes and not _agreed():
-            _say("nothing was changed")
+            fresh = prepare_from_backup(settings, backup, now_ms)
+        _print_stderr(recovery_warning(fresh) + ("" if backup is None else _TOKENS_WARNING))
+        if not yes and not _confirm():
+            _print_stderr("nothing was changed")
             return 1
-        kept = fresh.begin(now_ms)
+        kept = fresh.replace_log(now_ms)
     except (BlixardError, OSError) as error:
-        _say(f"blixardd: error: {error}")
+        _print_stderr(f"blixardd: error: {error}")
         return 1
-    _say("done: start the daemon" + (f". The old log is kept in {kept}" if kept else ""))
+    _print_stderr("done: start the daemon" + (f". The old log is kept in {kept}" if kept else ""))
     return 0
 
 
-def warning(fresh: Fresh) -> str:
+def recovery_warning(recovery: PreparedRecovery) -> str:
     """Return the warning that the operator reads before confirming."""
-    lost = ", ".join(fresh.lost)
-    newest = datetime.fromtimestamp(fresh.state.clock_ms / 1000, UTC)
+    lost = ", ".join(recovery.dropped_members)
+    newest = datetime.fromtimestamp(recovery.state.clock_ms / 1000, UTC)
     return _WARNING.format(
-        name=fresh.node,
-        cluster=fresh.identity.cluster_id,
-        index=fresh.after.index,
-        term=fresh.after.term,
+        name=recovery.node,
+        cluster=recovery.identity.cluster_id,
+        index=recovery.last_entry.index,
+        term=recovery.last_entry.term,
         newest=newest.strftime("%Y-%m-%d %H:%M:%S UTC"),
         others=f"These nodes will no longer be members: {lost}.\n" if lost else "",
     )
 
 
-def _agreed() -> bool:
+def _confirm() -> bool:
     if not sys.stdin.isatty():
-        _say("cannot ask for confirmation without a terminal: use --yes")
+        _print_stderr("cannot ask for confirmation without a terminal: use --yes")
         return False
     sys.stderr.write("Type yes to continue: ")
     sys.stderr.flush()
     return sys.stdin.readline().strip() == "yes"
 
 
-def _say(text: str) -> None:
+def _print_stderr(text: str) -> None:
     sys.stderr.write(f"{text}\n")

@@ -13,7 +13,7 @@ from blixard.aiokit.tasks import spawn
 from blixard.config.settings import Settings
 from blixard.consensus.ports import Consensus
 from blixard.daemon.cluster.engines import Engine
-from blixard.daemon.host.node_report import legible, until_decided
+from blixard.daemon.host.node_report import record_for_level, retry_until_committed
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import NodeRecord, Outcome
@@ -22,8 +22,8 @@ from blixard.state.cluster import ClusterState
 _log = structlog.get_logger(__name__)
 
 
-class Presence:
-    """Node registration. Call `begin` after the log opens and `describe` after the hypervisor."""
+class NodeRegistration:
+    """Node registration. Call `obtain_state` after the log opens and `register` after the hypervisor."""
 
     def __init__(
         self,
@@ -43,33 +43,33 @@ class Presence:
         self._on_failure = on_failure
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def begin(self, tell: Callable[[str], None]) -> None:
-        """Wait for the cluster state, or initialize it. :param tell: receives status messages."""
+    async def obtain_state(self, on_status: Callable[[str], None]) -> None:
+        """Wait for the cluster state, or initialize it. :param on_status: receives status messages."""
         identity = self._engine.identity
         if not self._state().cluster_id:
-            tell("waiting for the cluster to respond")
+            on_status("waiting for the cluster to respond")
             # A node that has just joined has no state until it has contact with the leader.
             try:
                 await self._consensus.read_index()
             except BlixardError as error:
-                if error.code is not Code.UNAVAILABLE or self._votes():
+                if error.code is not Code.UNAVAILABLE or self._is_voter():
                     raise
         if self._state().cluster_id:
             return
-        if not self._votes():
-            tell("waiting for the cluster to send its state")
+        if not self._is_voter():
+            on_status("waiting for the cluster to send its state")
             _log.info("waiting for the cluster state", cluster=identity.cluster_id)
-            await self._receive()
+            await self._wait_for_state()
             return
         window_ms = self._settings.consensus.result_window_seconds * 1000
         await self._propose(
             c.Initialise(cluster_id=identity.cluster_id, result_window_ms=window_ms)
         )
 
-    def _votes(self) -> bool:
-        return self._engine.identity.node_id in self._engine.standing().configuration.voters
+    def _is_voter(self) -> bool:
+        return self._engine.identity.node_id in self._engine.status().configuration.voters
 
-    async def _receive(self) -> None:
+    async def _wait_for_state(self) -> None:
         """Wait until the leader has sent the state to this newly joined node."""
         async for _ in self._consensus.watch():
             if self._state().cluster_id:
@@ -78,18 +78,18 @@ class Presence:
             Code.UNAVAILABLE, "the node stopped before it received the cluster state"
         )
 
-    async def describe(self, record: NodeRecord) -> None:
+    async def register(self, record: NodeRecord) -> None:
         """Store the node's record in the state, now or as soon as the cluster has quorum."""
         try:
-            await self._put(record)
+            await self._put_record(record)
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
             # Do not block startup: the other members need this node to be up to reach quorum.
             _log.warning("waiting for quorum to register this node")
-            self._later(until_decided(partial(self._put, record)))
-        if legible(record, self._state().level) != record:
-            self._later(self._put_whole(record))
+            self._spawn(retry_until_committed(partial(self._put_record, record)))
+        if record_for_level(record, self._state().level) != record:
+            self._spawn(self._put_complete_record(record))
 
     async def close(self) -> None:
         """Cancel pending registration retries."""
@@ -97,17 +97,17 @@ class Presence:
             task.cancel()
             await asyncio.wait({task})
 
-    def _later(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         self._tasks.append(spawn(work, name="describe", on_failure=self._on_failure))
 
-    async def _put(self, record: NodeRecord) -> None:
+    async def _put_record(self, record: NodeRecord) -> None:
         state = self._state()
-        known = legible(record, state.level)
+        known = record_for_level(record, state.level)
         if state.nodes.get(record.name) != known:
             await self._propose(c.PutNode(node=known))
 
-    async def _put_whole(self, record: NodeRecord) -> None:
+    async def _put_complete_record(self, record: NodeRecord) -> None:
         """Store the complete record once the feature level lets all members read it."""
         async for _ in self._consensus.watch():
-            if legible(record, self._state().level) == record:
-                return await until_decided(partial(self._put, record))
+            if record_for_level(record, self._state().level) == record:
+                return await retry_until_committed(partial(self._put_record, record))

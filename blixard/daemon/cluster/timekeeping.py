@@ -11,7 +11,7 @@ from blixard.model.member import MemberRecord
 from blixard.model.requests import HealthCheckReply, HealthCheckRequest
 from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
 from blixard.reconcile.cluster.clock_skew import Clocks
-from blixard.services.base.node_context import Ask
+from blixard.services.base.node_context import PeerCaller
 from blixard.state.cluster import ClusterState
 
 
@@ -20,12 +20,12 @@ def unix_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def steady_seconds() -> float:
+def monotonic_seconds() -> float:
     """Return the time of a monotonic clock that keeps running during suspend."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def clocks_of(
+def make_clocks(
     settings: Settings, own_ms: Callable[[], int], state: Callable[[], ClusterState]
 ) -> Clocks:
     """Create the tracker of the members' clocks, which initially knows only the local clock.
@@ -35,35 +35,35 @@ def clocks_of(
 
     name = settings.node.name
 
-    def here() -> int:
+    def local_id() -> int:
         own = state().members.get(name)
         return 0 if own is None else own.id
 
     return Clocks(
         name,
         own_ms,
-        steady=steady_seconds,
+        monotonic=monotonic_seconds,
         voters=lambda: {member.id for member in state().voters()},
-        here=here,
-        steps_aside=settings.consensus.engine != "etcd",  # etcd has no leadership transfer
+        local_id=local_id,
+        steps_down_on_skew=settings.consensus.engine != "etcd",  # etcd has no leadership transfer
     )
 
 
-def clock_loop(
+def make_clock_loop(
     name: str,
     clocks: Clocks,
     *,
     state: Callable[[], ClusterState],
-    ask: Ask,
+    call_peer: PeerCaller,
     membership: Membership,
     on_failure: Callable[[BaseException], None],
 ) -> ClockLoop:
     """Create the loop that updates `clocks` by polling the other members."""
 
-    async def clock_of(member: MemberRecord) -> int:
-        reply = await ask(member.name, HealthCheckRequest())
+    async def read_clock(member: MemberRecord) -> int:
+        reply = await call_peer(member.name, HealthCheckRequest())
         assert isinstance(reply, HealthCheckReply)
         return reply.now_ms
 
-    ports = ClockPorts(node=name, clocks=clocks, state=state, ask=clock_of, membership=membership)
+    ports = ClockPorts(node=name, clocks=clocks, state=state, read_clock=read_clock, membership=membership)
     return ClockLoop(ports, on_failure=on_failure)

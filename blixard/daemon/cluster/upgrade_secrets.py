@@ -17,7 +17,7 @@ from blixard.security.secretbox import SecretBox
 _log = structlog.get_logger(__name__)
 
 
-async def seal_old_secrets(
+async def encrypt_plaintext_user_data(
     vms: list[VmRecord],
     secrets: SecretBox,
     *,

@@ -28,7 +28,7 @@ async def find_accelerator(settings: Settings) -> Accelerator:
         return Accelerator.TCG
     kept = Path(settings.node.data_dir) / "accelerator"
     mark = f"{host.boot_id()} {shutil.which('qemu-system-x86_64')}"
-    known = await in_thread(lambda: _read_kept(kept, mark))
+    known = await in_thread(lambda: _read_cached(kept, mark))
     if known is not None:
         return known
     from blixard.hypervisor.libvirt.host.accelerator import probe  # noqa: PLC0415 - rarely needed
@@ -39,7 +39,7 @@ async def find_accelerator(settings: Settings) -> Accelerator:
             "KVM is present but failed to run a probe guest; guests are emulated and slow. Set "
             "vm.accelerator = 'kvm' to use KVM anyway"
         )
-    await in_thread(lambda: _keep(kept, f"{mark} {found.value}\n"))
+    await in_thread(lambda: _write_cache(kept, f"{mark} {found.value}\n"))
     return found
 
 
@@ -68,17 +68,17 @@ def _can_open_kvm() -> bool:
     return False
 
 
-def _read_kept(kept: Path, mark: str) -> Accelerator | None:
+def _read_cached(cache_path: Path, cache_key: str) -> Accelerator | None:
     try:
-        cached_mark, _, value = kept.read_text().strip().rpartition(" ")
-        return Accelerator(value) if cached_mark == mark else None
+        cached_mark, _, value = cache_path.read_text().strip().rpartition(" ")
+        return Accelerator(value) if cached_mark == cache_key else None
     except (OSError, ValueError):
         return None
 
 
-def _keep(kept: Path, line: str) -> None:
+def _write_cache(cache_path: Path, line: str) -> None:
     """Cache the probe result for the next start. A write failure is only logged."""
     try:
-        kept.write_text(line)
+        cache_path.write_text(line)
     except OSError as error:
         _log.warning("failed to cache the detected accelerator", error=str(error))

@@ -13,15 +13,15 @@ from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 
 
-def peer_of(cluster_id: str, member: MemberRecord) -> Peer:
+def peer_identity(cluster_id: str, member: MemberRecord) -> Peer:
     """Return the identity expected at the other end of a data channel."""
     identity = NodeIdentity(cluster_id=cluster_id, name=member.name, number=member.id)
     return Peer(name=identity.name, uri=identity.uri, host=identity.host)
 
 
-def credentials_of(held: NodeCredentials) -> Credentials:
+def channel_credentials(credentials: NodeCredentials) -> Credentials:
     """Return this node's credentials for data channels."""
-    return Credentials(chain=held.chain_pem, key=held.key_pem, ca=held.ca_cert_pem)
+    return Credentials(chain=credentials.chain_pem, key=credentials.key_pem, ca=credentials.ca_cert_pem)
 
 
 def listen(address: str) -> socket.socket:
@@ -33,18 +33,18 @@ def listen(address: str) -> socket.socket:
     )
 
 
-def told_host(address: str) -> str:
+def advertised_host(address: str) -> str:
     """Return the host to advertise for a bind address; '' means the member's own address."""
     host, _ = parse_bind_address(address)
     return "" if is_unspecified(host) else host
 
 
-async def host_of(told: str, member: MemberRecord) -> str:
-    """Resolve a host that a member advertised (`told_host`), for processes that do not use DNS.
+async def resolve_host(advertised: str, member: MemberRecord) -> str:
+    """Resolve a host that a member advertised (`advertised_host`), for processes that do not use DNS.
 
     :raises BlixardError: UNAVAILABLE if the host cannot be resolved.
     """
-    host = told or member.address.rpartition(":")[0].strip("[]")
+    host = advertised or member.address.rpartition(":")[0].strip("[]")
     try:
         found = await asyncio.get_running_loop().getaddrinfo(host, 0, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:  # UnicodeError: not a valid host name

@@ -7,16 +7,16 @@ from pathlib import Path
 
 from blixard.config.settings import Settings
 from blixard.hypervisor.host.layout import Layout
-from blixard.images.blobs.layout import make_passable
+from blixard.images.blobs.layout import make_traversable
 from blixard.model.errors import BlixardError, Code
 
-_EDIT = (
+_READ_ONLY_REMEDY = (
     "the systemd unit or a mount prevents writing there: create the directory yourself (mkdir "
     "-p), then run sudo systemctl edit blixardd and add under [Service]: ReadWritePaths={}"
 )
 
 
-def prepare(settings: Settings) -> None:
+def create_directories(settings: Settings) -> None:
     """Create the disk and image directories so that QEMU's user can traverse them. Blocking.
 
     :raises BlixardError: FAILED_PRECONDITION with the directory and the remedy.
@@ -28,9 +28,9 @@ def prepare(settings: Settings) -> None:
         ("p2p.image_cache_dir", images),
     ):
         try:
-            make_passable(directory)
+            make_traversable(directory)
         except OSError as error:
-            remedy = f"; {_EDIT.format(directory)}" if error.errno == errno.EROFS else ""
+            remedy = f"; {_READ_ONLY_REMEDY.format(directory)}" if error.errno == errno.EROFS else ""
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"cannot create the directory {directory}: {error.strerror}{remedy}",

@@ -18,7 +18,7 @@ _SIOCGIFADDR = 0x8915
 _SCOPE_GLOBAL = "00"
 
 
-def names() -> tuple[str, ...]:
+def host_names() -> tuple[str, ...]:
     """Return the names and addresses by which clients reach this host, sorted and unique."""
     found = {"localhost", "127.0.0.1", "::1", socket.gethostname().lower().rstrip(".")}
     return tuple(sorted(found | _ipv4_addresses() | _ipv6_addresses()))
@@ -58,19 +58,19 @@ def lan_address() -> str:
     for index, name in socket.if_nameindex():
         address = _ipv4_address(name)
         if address and not address.startswith("127.") and _is_up(name):
-            found.append((_rank(name), index, address))
+            found.append((_interface_rank(name), index, address))
     return min(found)[2] if found else next(iter(sorted(_ipv6_addresses())), "")
 
 
-def _rank(name: str) -> int:
+def _interface_rank(name: str) -> int:
     interface = Path("/sys/class/net", name)
     ports = interface / "brif"
     if not ports.is_dir():
         return 0 if (interface / "device").exists() else 1
-    return 0 if any((port / "device").exists() for port in _interfaces(ports)) else 2
+    return 0 if any((port / "device").exists() for port in _bridge_interfaces(ports)) else 2
 
 
-def _interfaces(ports: Path) -> list[Path]:
+def _bridge_interfaces(ports: Path) -> list[Path]:
     return [Path("/sys/class/net", port.name) for port in ports.iterdir()]
 
 
@@ -93,7 +93,7 @@ def boot_id() -> str:
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
-def is_going_down() -> bool:
+def is_shutting_down() -> bool:
     """Return whether this daemon runs under systemd and the host is stopping. Blocks briefly."""
     if "NOTIFY_SOCKET" not in os.environ:
         return False
@@ -124,7 +124,7 @@ def group_exists(name: str) -> bool:
     return True
 
 
-def address_towards(host: str) -> str:
+def source_address_for(host: str) -> str:
     """Return the source address that this host uses to reach `host`.
 
     :raises OSError: if there is no route.

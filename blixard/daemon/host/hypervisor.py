@@ -13,18 +13,18 @@ from blixard.model.errors import BlixardError, Code
 
 
 async def make_backend(
-    settings: Settings, *, owner: str, clock_trusted: Callable[[], bool] = lambda: True
+    settings: Settings, *, owner: str, is_clock_trusted: Callable[[], bool] = lambda: True
 ) -> Backend:
     """Create the backend without opening it.
 
     :param owner: marks this node's domains, so that other domains on the host are not touched.
-    :param clock_trusted: whether guests may get the time from this host's clock.
+    :param is_clock_trusted: whether guests may get the time from this host's clock.
     :raises BlixardError: FAILED_PRECONDITION if the host lacks a prerequisite.
     """
     if settings.vm.backend == "fake":
         from blixard.hypervisor.fake import FakeBackend  # noqa: PLC0415 - not needed on real hosts
 
-        return FakeBackend(Path(settings.node.data_dir) / "fake", networks=networks(settings))
+        return FakeBackend(Path(settings.node.data_dir) / "fake", networks=configured_networks(settings))
     try:
         # libvirt's bindings belong to the host and are not needed for the other backend.
         from blixard.hypervisor.libvirt.backend import LibvirtBackend  # noqa: PLC0415
@@ -38,12 +38,12 @@ async def make_backend(
         accelerator,
         owner=owner,
         uri=settings.vm.libvirt_uri,
-        networks=networks(settings),
-        clock_trusted=clock_trusted,
+        networks=configured_networks(settings),
+        clock_trusted=is_clock_trusted,
     )
 
 
-def networks(settings: Settings) -> NetworkTable:
+def configured_networks(settings: Settings) -> NetworkTable:
     """Return the VM networks defined in the settings."""
     return NetworkTable(
         bridges={name: network.bridge for name, network in settings.networks.items()},

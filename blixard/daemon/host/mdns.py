@@ -16,27 +16,27 @@ from blixard.security.node_identity import NodeIdentity
 
 _log = structlog.get_logger(__name__)
 
-_ANYWHERE = "192.0.2.1"  # in an example network (RFC 5737), so the default route applies
+_DEFAULT_ROUTE_PROBE = "192.0.2.1"  # in an example network (RFC 5737), so the default route applies
 
 
-async def announce(who: NodeIdentity, listener: str) -> None:
+async def announce(identity: NodeIdentity, listener: str) -> None:
     """Announce the listener until cancelled, then withdraw the announcement.
 
     Only one address is announced, and only on its own network: other addresses are useless there,
     and VM networks do not need the announcement.
 
     :param listener: the listener's address, as ``HOST:PORT``.
-    :raises Exception: on any failure; `failed` logs the error.
+    :raises Exception: on any failure; `log_failure` logs the error.
     """
     name, port = parse_bind_address(listener)
-    address = await in_thread(lambda: _address(name))
+    address = await in_thread(lambda: _announced_address(name))
     async with AsyncZeroconf(interfaces=[address]) as network:
         info = AsyncServiceInfo(
             SERVICE,
-            f"{_instance(who)}.{SERVICE}",
+            f"{_instance_name(identity)}.{SERVICE}",
             port=port,
-            properties={CLUSTER: who.cluster_id},
-            server=f"{who.name}.{who.cluster_id}.local.",
+            properties={CLUSTER: identity.cluster_id},
+            server=f"{identity.name}.{identity.cluster_id}.local.",
             parsed_addresses=[address],
         )
         await (await network.async_register_service(info, allow_name_change=True))
@@ -44,17 +44,17 @@ async def announce(who: NodeIdentity, listener: str) -> None:
         await asyncio.get_running_loop().create_future()
 
 
-def failed(error: BaseException) -> None:
+def log_failure(error: BaseException) -> None:
     """Log a failed announcement. The node keeps serving."""
     _log.warning("failed to announce this node by multicast DNS", error=str(error) or repr(error))
 
 
-def _instance(who: NodeIdentity) -> str:
+def _instance_name(identity: NodeIdentity) -> str:
     """Return the instance label, with a cluster ID prefix because node names can repeat."""
-    cluster = who.cluster_id[:8]
-    return f"{who.name[: 62 - len(cluster)]}-{cluster}"
+    cluster = identity.cluster_id[:8]
+    return f"{identity.name[: 62 - len(cluster)]}-{cluster}"
 
 
-def _address(name: str) -> str:
+def _announced_address(name: str) -> str:
     """Return the listener's IPv4 address; for a wildcard, the default route's source address."""
-    return host.address_towards(_ANYWHERE) if is_unspecified(name) else socket.gethostbyname(name)
+    return host.source_address_for(_DEFAULT_ROUTE_PROBE) if is_unspecified(name) else socket.gethostbyname(name)

@@ -26,7 +26,7 @@ RETRY_SECONDS = 1.0
 _log = structlog.get_logger(__name__)
 
 
-async def describe(settings: Settings, backend: Backend, address: str) -> NodeRecord:
+async def build_node_record(settings: Settings, backend: Backend, address: str) -> NodeRecord:
     """Return this node's record, built from its hypervisor, settings and version."""
     facts = await _host_facts(backend)
     return NodeRecord(
@@ -61,7 +61,7 @@ async def _host_facts(backend: Backend) -> HostFacts:
         await asyncio.sleep(RETRY_SECONDS)
 
 
-def legible(record: NodeRecord, level: int) -> NodeRecord:
+def record_for_level(record: NodeRecord, level: int) -> NodeRecord:
     """Return the record without the fields that nodes at this feature level cannot read."""
     if level < PLATFORM_LEVEL:
         record = replace(record, offer=msgspec.UNSET)
@@ -70,11 +70,11 @@ def legible(record: NodeRecord, level: int) -> NodeRecord:
     return record if level >= SHARING_LEVEL else replace(record, image_sharing=msgspec.UNSET)
 
 
-async def until_decided(put: Callable[[], Awaitable[None]]) -> None:
+async def retry_until_committed(propose: Callable[[], Awaitable[None]]) -> None:
     """Retry a change until the cluster has quorum to commit it."""
     while True:
         try:
-            return await put()
+            return await propose()
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise

@@ -5,12 +5,12 @@ from __future__ import annotations
 import shutil
 
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import CONFINERS
+from blixard.security.sandbox import SANDBOX_TOOLS
 
 
 def require_programs() -> None:
     """Raise BlixardError (FAILED_PRECONDITION) if qemu-img or its sandbox tools are missing."""
-    needed = {"qemu-img": "qemu-utils"} | dict.fromkeys(CONFINERS, "util-linux")
+    needed = {"qemu-img": "qemu-utils"} | dict.fromkeys(SANDBOX_TOOLS, "util-linux")
     for program, package in needed.items():
         if shutil.which(program) is None:
             raise BlixardError(

@@ -6,12 +6,12 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from blixard.config.settings import Settings
-from blixard.images.formats.manifest import Kind
-from blixard.images.importing.check import Examiner
+from blixard.images.formats.manifest import HashKind
+from blixard.images.importing.check import Qcow2Checker
 from blixard.images.remote.addresses import parse_networks
-from blixard.images.remote.fetch import Fetcher, Limits
-from blixard.images.remote.ssh import SftpAccess
-from blixard.images.scrub import Scrub
+from blixard.images.remote.fetch import Downloader, DownloadLimits
+from blixard.images.remote.ssh import SftpCredentials
+from blixard.images.scrub import ImageScrubber
 from blixard.images.store import ImageStore
 from blixard.observability.metrics import Metrics
 from blixard.security.sandbox import image_sandbox
@@ -26,31 +26,31 @@ def make_store(settings: Settings, level: Callable[[], int]) -> ImageStore:
         Path(settings.p2p.image_cache_dir),
         max_bytes=settings.p2p.max_cache_size_gb * GIB,
         max_virtual_size_bytes=settings.images.max_virtual_size_gb * GIB,
-        examine=Examiner(image_sandbox()),
-        manifest_kind=lambda: Kind.at_level(level()),
+        check_tables=Qcow2Checker(image_sandbox()),
+        manifest_kind=lambda: HashKind.for_level(level()),
     )
 
 
-def make_fetcher(settings: Settings, store: ImageStore) -> Fetcher:
+def make_fetcher(settings: Settings, store: ImageStore) -> Downloader:
     """Create the fetcher that imports images from URLs."""
     images = settings.images
-    return Fetcher(
+    return Downloader(
         store,
         allowed=parse_networks(images.allow_addresses),
         concurrency=images.fetch_concurrency,
-        limits=Limits(total_seconds=images.fetch_timeout_seconds),
-        sftp=SftpAccess(
-            known_hosts_file=_path(images.sftp_known_hosts_file),
-            key_file=_path(images.sftp_key_file),
+        limits=DownloadLimits(total_seconds=images.fetch_timeout_seconds),
+        sftp=SftpCredentials(
+            known_hosts_file=_optional_path(images.sftp_known_hosts_file),
+            key_file=_optional_path(images.sftp_key_file),
         ),
     )
 
 
-def make_scrub(
+def make_scrubber(
     settings: Settings, store: ImageStore, metrics: Metrics, report: Callable[[], Awaitable[None]]
-) -> Scrub:
-    """Create the scrubber that periodically verifies images. `report` is passed to `Scrub`."""
-    return Scrub(
+) -> ImageScrubber:
+    """Create the scrubber that periodically verifies images. `report` is passed to `ImageScrubber`."""
+    return ImageScrubber(
         store,
         interval_seconds=settings.images.scrub_interval_hours * 3600,
         bytes_per_second=settings.images.scrub_rate_mib * MIB,
@@ -59,5 +59,5 @@ def make_scrub(
     )
 
 
-def _path(text: str) -> Path | None:
+def _optional_path(text: str) -> Path | None:
     return Path(text) if text else None

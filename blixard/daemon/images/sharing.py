@@ -8,10 +8,10 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 import structlog
 
 from blixard.config.settings import Settings
-from blixard.daemon.host.channel_identity import credentials_of, listen, told_host
-from blixard.daemon.images.transport import ImageAnswers, ImageWays
+from blixard.daemon.host.channel_identity import channel_credentials, listen, advertised_host
+from blixard.daemon.images.transport import ImageRequestHandler, PeerImageTransport
 from blixard.images.mover import messages as m
-from blixard.images.mover.client import Mover
+from blixard.images.mover.client import MoverClient
 from blixard.images.mover.process import MoverProcess, start
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError, Code
@@ -21,7 +21,7 @@ from blixard.observability.metrics import ImageTransferMetrics
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.state.cluster import ClusterState
-from blixard.transport.lines import Lines
+from blixard.transport.lines import PeerStreams
 
 _log = structlog.get_logger(__name__)
 
@@ -47,11 +47,11 @@ class DisabledMover:
 
 
 class ImageSharing:
-    """Image transfers between nodes: `mover` fetches images, `answer` serves peers' requests.
+    """Image transfers between nodes: `transfers` fetches images, `serve_request` serves peers' requests.
 
-    `answer` implements `blixard.transport.lines.Answers`.
+    `serve_request` implements `blixard.transport.lines.StreamHandler`.
 
-    :param lines: the peer streams of each transport, in order of preference.
+    :param streams: the peer streams of each transport, in order of preference.
     :param state: returns the latest applied state.
     :param on_failure: called on an unexpected exception.
     """
@@ -59,57 +59,57 @@ class ImageSharing:
     def __init__(
         self,
         settings: Settings,
-        me: NodeIdentity,
+        identity: NodeIdentity,
         credentials: NodeCredentials,
-        lines: Sequence[tuple[Carrier, Lines]],
+        streams: Sequence[tuple[Carrier, PeerStreams]],
         *,
         state: Callable[[], ClusterState],
         metrics: ImageTransferMetrics,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._settings = settings.p2p
-        self._me = me
-        self._credentials = credentials_of(credentials)
+        self._identity = identity
+        self._credentials = channel_credentials(credentials)
         self._state = state
         self._names: dict[int, str] = {}
-        self.mover = Mover(
-            me.name,
-            self._start,
-            ImageWays(me.cluster_id, lines, self._named),
+        self.transfers = MoverClient(
+            identity.name,
+            self._start_process,
+            PeerImageTransport(identity.cluster_id, streams, self._member_by_name),
             observer=metrics,
             on_failure=on_failure,
         )
-        self.answer = ImageAnswers(
-            me.cluster_id,
-            self.mover.keeper,
-            host=told_host(self._settings.bind_address),
-            member=self._numbered,
-        ).answer
+        self.serve_request = ImageRequestHandler(
+            identity.cluster_id,
+            self.transfers.supervisor,
+            host=advertised_host(self._settings.bind_address),
+            member=self._member_by_id,
+        ).serve_request
 
-    async def adopt(self, credentials: NodeCredentials) -> None:
+    async def update_credentials(self, credentials: NodeCredentials) -> None:
         """Present a new certificate on new data channels."""
-        self._credentials = credentials_of(credentials)
-        await self.mover.keeper.tell(m.Present(credentials=self._credentials))
+        self._credentials = channel_credentials(credentials)
+        await self.transfers.supervisor.notify(m.Present(credentials=self._credentials))
 
-    async def forget(self, number: int) -> None:
+    async def disconnect_member(self, member_id: int) -> None:
         """End the transfers with a member that was removed."""
-        if name := self._names.pop(number, ""):
-            await self.mover.keeper.tell(m.Forget(peer=name))
+        if name := self._names.pop(member_id, ""):
+            await self.transfers.supervisor.notify(m.Forget(peer=name))
 
-    def _named(self, name: str) -> MemberRecord | None:
-        return self._met(self._state().members.get(name))
+    def _member_by_name(self, name: str) -> MemberRecord | None:
+        return self._remember_member(self._state().members.get(name))
 
-    def _numbered(self, number: int) -> MemberRecord | None:
-        return self._met(self._state().member_of(number))
+    def _member_by_id(self, member_id: int) -> MemberRecord | None:
+        return self._remember_member(self._state().member_by_id(member_id))
 
-    def _met(self, member: MemberRecord | None) -> MemberRecord | None:
+    def _remember_member(self, member: MemberRecord | None) -> MemberRecord | None:
         if member is not None:
             self._names[member.id] = member.name
         return member
 
-    async def _start(self) -> MoverProcess:
+    async def _start_process(self) -> MoverProcess:
         begin = m.Begin(
-            node=self._me.name,
+            node=self._identity.name,
             root=self._settings.image_cache_dir,
             credentials=self._credentials,
         )

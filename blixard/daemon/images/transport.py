@@ -1,7 +1,7 @@
 """Negotiates image transfers between two daemons over a peer stream.
 
-The fetching node sends a `_Wanted`. If that message requests a data channel, the reply is an
-`_Offered`. Otherwise the peer stream carries the transfer: both daemons relay the bytes of their
+The fetching node sends a `_ImageRequest`. If that message requests a data channel, the reply is an
+`_ChannelOffer`. Otherwise the peer stream carries the transfer: both daemons relay the bytes of their
 transfer processes (movers).
 """
 
@@ -17,30 +17,30 @@ import msgspec
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.daemon.host.channel_identity import host_of, peer_of
+from blixard.daemon.host.channel_identity import resolve_host, peer_identity
 from blixard.dataplane.channel.tickets import TICKET_BYTES
 from blixard.images.blobs.layout import check_sha256
-from blixard.images.mover.keeper import Keeper
-from blixard.images.mover.ports import Offer
+from blixard.images.mover.keeper import MoverSupervisor
+from blixard.images.mover.ports import ChannelOffer
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.member import MemberRecord
 from blixard.model.transfer import Carrier
-from blixard.transport.lines import IMAGE, Line, Lines
+from blixard.transport.lines import IMAGE, PeerStream, PeerStreams
 
-ANSWER_SECONDS = 10.0
+RESPONSE_TIMEOUT_SECONDS = 10.0
 """Time a peer has to respond on one transport before the next transport is tried."""
-GOODBYE_SECONDS = 10.0
-PIECE_BYTES = 256 * 1024
+CLOSE_TIMEOUT_SECONDS = 10.0
+RELAY_BYTES = 256 * 1024
 
 
-class _Wanted(msgspec.Struct, frozen=True, array_like=True):
+class _ImageRequest(msgspec.Struct, frozen=True, array_like=True):
     """An image request. `carrier` is LANE for a data channel, else the stream's own transport."""
 
     sha256: str
     carrier: Carrier
 
 
-class _Offered(msgspec.Struct, frozen=True, array_like=True):
+class _ChannelOffer(msgspec.Struct, frozen=True, array_like=True):
     """A data channel offer. Empty `host`: use the member's address. `port` 0: no listener."""
 
     host: Annotated[str, msgspec.Meta(max_length=253)]
@@ -50,36 +50,36 @@ class _Offered(msgspec.Struct, frozen=True, array_like=True):
 
 _log = structlog.get_logger(__name__)
 _encode = msgspec.msgpack.Encoder().encode
-_wanted = msgspec.msgpack.Decoder(_Wanted)
-_offered = msgspec.msgpack.Decoder(_Offered)
+_request_decoder = msgspec.msgpack.Decoder(_ImageRequest)
+_offer_decoder = msgspec.msgpack.Decoder(_ChannelOffer)
 
 
-class ImageWays:
-    """Implements `blixard.images.mover.ports.Ways`.
+class PeerImageTransport:
+    """Implements `blixard.images.mover.ports.ImageTransport`.
 
-    :param lines: the peer streams of each transport, in order of preference.
+    :param streams: the peer streams of each transport, in order of preference.
     :param member: looks up a member by name; returns None if unknown.
     """
 
     def __init__(
         self,
         cluster_id: str,
-        lines: Sequence[tuple[Carrier, Lines]],
+        streams: Sequence[tuple[Carrier, PeerStreams]],
         member: Callable[[str], MemberRecord | None],
     ) -> None:
         self._cluster_id = cluster_id
-        self._lines = lines
+        self._streams = streams
         self._member = member
 
-    async def ask(self, peer: str, sha256: str) -> Offer | None:
+    async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | None:
         """As Ways.ask."""
-        member = self._found(peer)
-        line, _ = await self._open(member, sha256, Carrier.LANE)
+        member = self._require_member(peer)
+        line, _ = await self._open_stream(member, sha256, Carrier.LANE)
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
-                offered = _offered.decode(await line.read())
+            async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
+                offered = _offer_decoder.decode(await line.read())
         except TimeoutError as error:
-            raise _silent(peer) from error
+            raise _unreachable_error(peer) from error
         except msgspec.MsgspecError as error:
             raise BlixardError(
                 Code.UNAVAILABLE, f"{peer} sent an invalid reply: {error}"
@@ -88,37 +88,37 @@ class ImageWays:
             line.close()
         if not offered.port:
             return None
-        host = await host_of(offered.host, member)
-        identity = peer_of(self._cluster_id, member)
-        return Offer(peer=identity, host=host, port=offered.port, ticket=offered.ticket)
+        host = await resolve_host(offered.host, member)
+        identity = peer_identity(self._cluster_id, member)
+        return ChannelOffer(peer=identity, host=host, port=offered.port, ticket=offered.ticket)
 
-    async def carry(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
+    async def open_relay(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
         """As Ways.carry."""
-        line, carrier = await self._open(self._found(peer), sha256, None)
-        daemon_end, mover_end = _pair()
-        spawn(_carry(line, daemon_end), name=f"image from {peer}", on_failure=_ended)
+        line, carrier = await self._open_stream(self._require_member(peer), sha256, None)
+        daemon_end, mover_end = _socket_pair()
+        spawn(_relay(line, daemon_end), name=f"image from {peer}", on_failure=_log_relay_failure)
         return mover_end, carrier
 
-    def _found(self, peer: str) -> MemberRecord:
+    def _require_member(self, peer: str) -> MemberRecord:
         member = self._member(peer)
         if member is None:
             raise BlixardError(Code.UNAVAILABLE, f"{peer} is not a member of the cluster")
         return member
 
-    async def _open(
-        self, member: MemberRecord, sha256: str, asked: Carrier | None
-    ) -> tuple[Line, Carrier]:
+    async def _open_stream(
+        self, member: MemberRecord, sha256: str, requested: Carrier | None
+    ) -> tuple[PeerStream, Carrier]:
         """Open a peer stream, send the request, and return the stream and its transport."""
-        problem = _silent(member.name)
-        for carrier, lines in self._lines:
+        problem = _unreachable_error(member.name)
+        for carrier, lines in self._streams:
             line = lines.open(member.id, IMAGE)
             try:
-                async with asyncio.timeout(ANSWER_SECONDS):
-                    await line.accepted()
-                    await line.write(_encode(_Wanted(sha256, asked or carrier)))
+                async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
+                    await line.wait_accepted()
+                    await line.write(_encode(_ImageRequest(sha256, requested or carrier)))
             except BlixardError as error:
                 line.close()
-                lines.revive(member.id, IMAGE)
+                lines.reset_backoff(member.id, IMAGE)
                 problem = error
             except TimeoutError:
                 line.close()
@@ -130,10 +130,10 @@ class ImageWays:
         raise problem
 
 
-class ImageAnswers:
-    """The serving side: implements `blixard.transport.lines.Answers` for images.
+class ImageRequestHandler:
+    """The serving side: implements `blixard.transport.lines.StreamHandler` for images.
 
-    :param keeper: manages this node's transfer process.
+    :param supervisor: manages this node's transfer process.
     :param host: the data channel host if it differs from this member's address, else ''.
     :param member: looks up a member by ID.
     """
@@ -141,17 +141,17 @@ class ImageAnswers:
     def __init__(
         self,
         cluster_id: str,
-        keeper: Keeper,
+        supervisor: MoverSupervisor,
         *,
         host: str,
         member: Callable[[int], MemberRecord | None],
     ) -> None:
         self._cluster_id = cluster_id
-        self._keeper = keeper
+        self._supervisor = supervisor
         self._host = host
         self._member = member
 
-    async def answer(
+    async def serve_request(
         self, number: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
         """Yield the response to a peer's image request."""
@@ -161,20 +161,20 @@ class ImageAnswers:
         if member is None:
             raise BlixardError(Code.PERMISSION_DENIED, "only nodes of the cluster can fetch images")
         try:
-            wanted = _wanted.decode(first)
+            wanted = _request_decoder.decode(first)
         except msgspec.MsgspecError as error:
             raise invalid("image", f"{member.name} sent an invalid request: {error}") from error
         check_sha256(wanted.sha256)
         if wanted.carrier is Carrier.LANE:
-            peer = peer_of(self._cluster_id, member)
-            port, ticket = await self._keeper.admit(peer, wanted.sha256)
-            yield _encode(_Offered(self._host, port, ticket))
+            peer = peer_identity(self._cluster_id, member)
+            port, ticket = await self._supervisor.admit(peer, wanted.sha256)
+            yield _encode(_ChannelOffer(self._host, port, ticket))
             return
-        daemon_end, mover_end = _pair()
+        daemon_end, mover_end = _socket_pair()
         with daemon_end:
             with mover_end:
-                await self._keeper.serve(member.name, wanted.sha256, wanted.carrier, mover_end)
-            inward = spawn(_write_all(frames, daemon_end), name="image stream", on_failure=_ended)
+                await self._supervisor.serve(member.name, wanted.sha256, wanted.carrier, mover_end)
+            inward = spawn(_write_all(frames, daemon_end), name="image stream", on_failure=_log_relay_failure)
             try:
                 while piece := await _read(daemon_end):
                     yield piece
@@ -183,7 +183,7 @@ class ImageAnswers:
                 await asyncio.wait([inward])
 
 
-def shares_none(number: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+def refuse_image_request(number: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Refuse a peer's image request because sharing is disabled. :raises BlixardError:"""
     raise BlixardError(
         Code.FAILED_PRECONDITION,
@@ -191,54 +191,54 @@ def shares_none(number: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[byt
     )
 
 
-async def _carry(line: Line, ours: socket.socket) -> None:
+async def _relay(stream: PeerStream, local_socket: socket.socket) -> None:
     """Relay bytes between a peer stream and the local transfer process until either closes."""
 
     async def frames() -> AsyncIterator[bytes]:
         with suppress(BlixardError):  # the stream closed; the mover will see EOF
             while True:
-                yield await line.read()
+                yield await stream.read()
 
-    with ours:
-        inward = spawn(_write_all(frames(), ours), name="image stream", on_failure=_ended)
+    with local_socket:
+        inward = spawn(_write_all(frames(), local_socket), name="image stream", on_failure=_log_relay_failure)
         try:
             with suppress(BlixardError):
-                while piece := await _read(ours):
-                    await line.write(piece)
+                while piece := await _read(local_socket):
+                    await stream.write(piece)
                 # Let the mover's last bytes arrive; the peer then closes the stream.
-                await asyncio.wait([inward], timeout=GOODBYE_SECONDS)
+                await asyncio.wait([inward], timeout=CLOSE_TIMEOUT_SECONDS)
         finally:
-            line.close()
+            stream.close()
             inward.cancel()
             await asyncio.wait([inward])
 
 
-async def _write_all(frames: AsyncIterator[bytes], ours: socket.socket) -> None:
+async def _write_all(frames: AsyncIterator[bytes], local_socket: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     with suppress(ConnectionError):  # the mover closed the connection
         async for frame in frames:
-            await loop.sock_sendall(ours, frame)
+            await loop.sock_sendall(local_socket, frame)
     with suppress(OSError):
-        ours.shutdown(socket.SHUT_WR)
+        local_socket.shutdown(socket.SHUT_WR)
 
 
-async def _read(ours: socket.socket) -> bytes:
+async def _read(local_socket: socket.socket) -> bytes:
     """Read the next bytes from the local transfer process; return b'' at EOF."""
     try:
-        return await asyncio.get_running_loop().sock_recv(ours, PIECE_BYTES)
+        return await asyncio.get_running_loop().sock_recv(local_socket, RELAY_BYTES)
     except ConnectionError:
         return b""
 
 
-def _pair() -> tuple[socket.socket, socket.socket]:
+def _socket_pair() -> tuple[socket.socket, socket.socket]:
     daemon_end, mover_end = socket.socketpair()
     daemon_end.setblocking(False)
     return daemon_end, mover_end
 
 
-def _silent(peer: str) -> BlixardError:
+def _unreachable_error(peer: str) -> BlixardError:
     return BlixardError(Code.UNAVAILABLE, f"{peer} is unreachable", retry_after=1.0)
 
 
-def _ended(error: BaseException) -> None:
+def _log_relay_failure(error: BaseException) -> None:
     _log.error("unexpected error while relaying an image", exc_info=error)

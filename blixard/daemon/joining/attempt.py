@@ -27,7 +27,7 @@ DIRECTORY = "joining"
 _FILE = "attempt"
 
 
-class Attempt(msgspec.Struct, frozen=True, kw_only=True):
+class JoinAttempt(msgspec.Struct, frozen=True, kw_only=True):
     """A join request and its private keys. ``repr`` omits the keys.
 
     `peer_key_pem` is empty in an attempt started by a version before 0.4.0.
@@ -50,14 +50,14 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
         return key
 
 
-def begin(
-    data: Path, *, token_id: str, name: str, address: str, names: Sequence[str], now_ms: int
-) -> Attempt:
+def load_or_create(
+    data_dir: Path, *, token_id: str, name: str, address: str, names: Sequence[str], now_ms: int
+) -> JoinAttempt:
     """Return the stored attempt for this token, name and address, or a new attempt. Blocking.
 
     :raises OSError: if the attempt cannot be stored.
     """
-    directory = data / DIRECTORY
+    directory = data_dir / DIRECTORY
     if directory.exists():
         found = _read(directory / _FILE)
         if found is not None and (found.token_id, found.request.name, found.request.address) == (
@@ -76,7 +76,7 @@ def begin(
         version=__version__,
         level=FEATURE_LEVEL,
     )
-    attempt = Attempt(
+    attempt = JoinAttempt(
         request_id=ids.new(now_ms, os.urandom(ids.RANDOM_BYTES)),
         token_id=token_id,
         request=request,
@@ -87,20 +87,20 @@ def begin(
     return attempt
 
 
-def forget(data: Path) -> None:
+def discard(data_dir: Path) -> None:
     """Delete the stored attempt. Blocking. :raises OSError:"""
-    if (data / DIRECTORY).exists():
-        shutil.rmtree(data / DIRECTORY)
+    if (data_dir / DIRECTORY).exists():
+        shutil.rmtree(data_dir / DIRECTORY)
 
 
-def sweep(data: Path) -> None:
+def remove_leftovers(data_dir: Path) -> None:
     """Remove the leftovers of a finished attempt. Blocking. :raises OSError:"""
-    if not (data / DIRECTORY / _FILE).exists():
-        forget(data)
+    if not (data_dir / DIRECTORY / _FILE).exists():
+        discard(data_dir)
 
 
-def _read(path: Path) -> Attempt | None:
+def _read(path: Path) -> JoinAttempt | None:
     try:
-        return msgspec.json.decode(keyfiles.read_private(path), type=Attempt)
+        return msgspec.json.decode(keyfiles.read_private(path), type=JoinAttempt)
     except (FileNotFoundError, msgspec.DecodeError):
         return None

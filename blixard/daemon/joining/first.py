@@ -20,32 +20,32 @@ RETRY_SECONDS = 2.0
 _log = structlog.get_logger(__name__)
 
 
-async def enter_first(settings: Settings, tell: Callable[[str], None]) -> None:
+async def join_at_startup(settings: Settings, on_status: Callable[[str], None]) -> None:
     """Bring the data directory into a consistent state before anything in it is opened.
 
     If the directory is empty and ``cluster.join`` is set, join that cluster. The listed members may
     start after this host, so the join is retried until one of them responds.
 
-    :param tell: receives a status message while waiting.
+    :param on_status: receives a status message while waiting.
     :raises BlixardError: if the host cannot join or its files cannot be changed.
     """
     data = Path(settings.node.data_dir)
     try:
         if await in_thread(lambda: staging.complete(data)):
             _log.info("installed the staged files for the new cluster")
-        if await in_thread(lambda: _is_new(data)) and settings.cluster.join:
-            token = await in_thread(lambda: _token(Path(settings.cluster.join_token_file)))
-            await _join(settings, token, tell)
-            await in_thread(lambda: staging.decide(data))
+        if await in_thread(lambda: _is_first_start(data)) and settings.cluster.join:
+            token = await in_thread(lambda: _read_token(Path(settings.cluster.join_token_file)))
+            await _join(settings, token, on_status)
+            await in_thread(lambda: staging.commit(data))
             await in_thread(lambda: staging.complete(data))
     except OSError as error:
         raise BlixardError(Code.UNAVAILABLE, f"cannot write to {data}: {error}") from error
 
 
-async def _join(settings: Settings, token: str, tell: Callable[[str], None]) -> None:
+async def _join(settings: Settings, token: str, on_status: Callable[[str], None]) -> None:
     from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - rarely needed
 
-    joiner, last_error = Joiner(settings, left=""), ""
+    joiner, last_error = Joiner(settings, old_cluster_id=""), ""
     while True:
         try:
             await joiner.stage(settings.cluster.join, token)
@@ -55,17 +55,17 @@ async def _join(settings: Settings, token: str, tell: Callable[[str], None]) -> 
             if last_error != error.message:
                 _log.warning("failed to join the cluster, retrying", error=error.message)
             last_error = error.message
-            tell(f"joining {', '.join(settings.cluster.join)}: {last_error}")
+            on_status(f"joining {', '.join(settings.cluster.join)}: {last_error}")
             await asyncio.sleep(RETRY_SECONDS)
         else:
             return
 
 
-def _is_new(data: Path) -> bool:
-    return state_of(data / "raft") is DirectoryState.EMPTY and not (data / "pki").exists()
+def _is_first_start(data_dir: Path) -> bool:
+    return state_of(data_dir / "raft") is DirectoryState.EMPTY and not (data_dir / "pki").exists()
 
 
-def _token(path: Path) -> str:
+def _read_token(path: Path) -> str:
     try:
         return read_text(path).strip()
     except (OSError, ValueError) as error:

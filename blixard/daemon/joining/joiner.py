@@ -19,8 +19,8 @@ from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.member_address import member_address
 from blixard.daemon.joining import attempt, staging
-from blixard.daemon.joining.attempt import Attempt
-from blixard.daemon.joining.ways import answering, why_none_reached
+from blixard.daemon.joining.attempt import JoinAttempt
+from blixard.daemon.joining.ways import ensure_peer_listener, members_reachability_error
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.requests import JoinClusterReply
 from blixard.schema.methods import method
@@ -28,9 +28,9 @@ from blixard.security import enrolment
 from blixard.security.enrolment import PresentedEnrolment
 from blixard.security.node_identity import NodeIdentity
 
-_SECONDS = 60.0
+_JOIN_TIMEOUT_SECONDS = 60.0
 # After these errors the same request may still succeed. Any other error is final.
-_OPEN = (
+_INCONCLUSIVE_CODES = (
     Code.UNAVAILABLE,
     Code.DEADLINE_EXCEEDED,
     Code.CONFLICT,
@@ -42,19 +42,19 @@ _log = structlog.get_logger(__name__)
 
 
 class Joiner:
-    """Joins with an enrolment token. The caller commits the join with `staging.decide`.
+    """Joins with an enrolment token. The caller commits the join with `staging.commit`.
 
-    :param left: the ID of the cluster that this host leaves, or ''.
+    :param old_cluster_id: the ID of the cluster that this host leaves, or ''.
     :param now_ms: Unix time in milliseconds.
     """
 
     def __init__(
-        self, settings: Settings, *, left: str, now_ms: Callable[[], int] = unix_ms
+        self, settings: Settings, *, old_cluster_id: str, now_ms: Callable[[], int] = unix_ms
     ) -> None:
         self._now_ms = now_ms
         self._settings = settings
-        self._data = Path(settings.node.data_dir)
-        self._left = left
+        self._data_dir = Path(settings.node.data_dir)
+        self._old_cluster_id = old_cluster_id
 
     async def stage(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Request admission from each of `addresses` in turn, and stage the new member's files.
@@ -65,7 +65,7 @@ class Joiner:
         failures = []
         for address in addresses:
             try:
-                return await self._by(address, token, presented)
+                return await self._join_via(address, token, presented)
             except BlixardError as error:
                 if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
                     raise
@@ -73,23 +73,23 @@ class Joiner:
             except OSError as error:
                 raise BlixardError(
                     Code.UNAVAILABLE,
-                    f"cannot store the files for the new cluster in {self._data}: {error}",
+                    f"cannot store the files for the new cluster in {self._data_dir}: {error}",
                 ) from error
         raise BlixardError(
             Code.UNAVAILABLE, f"no node admitted this host: {'; '.join(failures)}", retry_after=2.0
         )
 
-    async def _by(self, address: str, token: str, presented: PresentedEnrolment) -> NodeIdentity:
+    async def _join_via(self, address: str, token: str, presented: PresentedEnrolment) -> NodeIdentity:
         member_host, port = parse_bind_address(address)
         wire = await open_pinned(member_host, port, pins=presented.pins, token=token)
         caller = Caller(wire, RetryPolicy(attempts=3))
         try:
-            made = await in_thread(partial(self._begin, presented, member_host))
-            async with answering(self._settings.cluster.bind_address) as shows:
-                reply = await self._ask(caller, made, shows)
+            made = await in_thread(partial(self._begin_attempt, presented, member_host))
+            async with ensure_peer_listener(self._settings.cluster.bind_address) as shows:
+                reply = await self._request_admission(caller, made, shows)
         finally:
             await caller.close()
-        if why := await why_none_reached(reply.members, reply.ca_certificate):
+        if why := await members_reachability_error(reply.members, reply.ca_certificate):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"the cluster admitted {made.request.name}, but this host cannot reach any of its "
@@ -97,42 +97,42 @@ class Joiner:
                 "other hosts can connect to, open that port, and join again with the same token",
             )
         on_etcd = self._settings.consensus.engine == "etcd"
-        staged = partial(staging.stage, self._data, made, reply, left=self._left, on_etcd=on_etcd)
+        staged = partial(staging.stage, self._data_dir, made, reply, old_cluster_id=self._old_cluster_id, on_etcd=on_etcd)
         identity = await in_thread(staged)
         _log.info(
             "admitted to the cluster", cluster=identity.cluster_id, id=identity.number, by=address
         )
         return identity
 
-    async def _ask(self, caller: Caller, made: Attempt, shows: str) -> JoinClusterReply:
+    async def _request_admission(self, caller: Caller, join_attempt: JoinAttempt, certificate_sha256: str) -> JoinClusterReply:
         try:
             reply = await caller.unary(
                 method("ClusterService", "JoinCluster"),
-                replace(made.request, now_ms=self._now_ms(), shows=shows),
-                request_id=made.request_id,
-                timeout_seconds=_SECONDS,
+                replace(join_attempt.request, now_ms=self._now_ms(), shows=certificate_sha256),
+                request_id=join_attempt.request_id,
+                timeout_seconds=_JOIN_TIMEOUT_SECONDS,
             )
         except BlixardError as error:
-            if error.code is Code.INVALID_ARGUMENT and error.field == "shows" and shows:
-                return await self._ask(caller, made, "")  # the member is older than 0.6.0
-            if error.code not in _OPEN:
-                await in_thread(partial(attempt.forget, self._data))
+            if error.code is Code.INVALID_ARGUMENT and error.field == "shows" and certificate_sha256:
+                return await self._request_admission(caller, join_attempt, "")  # the member is older than 0.6.0
+            if error.code not in _INCONCLUSIVE_CODES:
+                await in_thread(partial(attempt.discard, self._data_dir))
             raise
         assert isinstance(reply, JoinClusterReply)
         return reply
 
-    def _begin(self, presented: PresentedEnrolment, there: str) -> Attempt:
-        address = member_address(self._settings.cluster, there)
+    def _begin_attempt(self, presented: PresentedEnrolment, peer_host: str) -> JoinAttempt:
+        address = member_address(self._settings.cluster, peer_host)
         if address.endswith(":0"):
             raise invalid(
                 "cluster.advertise_address",
                 "missing: required because the port of bind_address is 0",
             )
-        return attempt.begin(
-            self._data,
+        return attempt.load_or_create(
+            self._data_dir,
             token_id=presented.id,
             name=self._settings.node.name,
             address=address,
-            names=(*host.names(), *self._settings.tls.extra_names),
+            names=(*host.host_names(), *self._settings.tls.extra_names),
             now_ms=self._now_ms(),
         )

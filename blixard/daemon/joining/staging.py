@@ -16,51 +16,51 @@ import msgspec
 from cryptography import x509
 
 from blixard.consensus.etcd.directory import create as create_on_etcd
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.daemon.joining import attempt
-from blixard.daemon.joining.attempt import Attempt
+from blixard.daemon.joining.attempt import JoinAttempt
 from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import JoinClusterReply, MemberAddress
 from blixard.security import authority, keyfiles
-from blixard.security.certificates import same_key, signed_by
-from blixard.security.issuing import open_secrets
+from blixard.security.certificates import matches_key, is_signed_by
+from blixard.security.issuing import decrypt_secrets
 from blixard.security.node_identity import NodeIdentity, identity_of
-from blixard.security.peer_id import FILE as PEER_KEY
+from blixard.security.peer_id import KEY_FILE as PEER_KEY
 from blixard.security.peer_id import certified_id, id_of, read_peer_key
-from blixard.security.pki import NODE, node_file
+from blixard.security.pki import NODE_FILE, node_file
 from blixard.security.secretbox import KEY_FILE
 
-_STAGED = "member"
-_ENTERING = "entering"
-_AUDIT = "audit"
-_FROM = "from"
-_ALONE = "alone"
-_LEFT = "left"
-MEMBERS = "members.json"
+_STAGED_DIR = "member"
+_COMMITTED_DIR = "entering"
+_AUDIT_DIR = "audit"
+_OLD_CLUSTER_FILE = "from"
+_SINGLE_NODE_MARKER = "alone"
+_OLD_CLUSTERS_DIR = "left"
+MEMBERS_FILE = "members.json"
 """File with the members' addresses at join time, used until the cluster state has them."""
 
-_PARTS = ("pki", "raft", "etcd", _AUDIT, MEMBERS)
+_CLUSTER_PATHS = ("pki", "raft", "etcd", _AUDIT_DIR, MEMBERS_FILE)
 
 
 def stage(
-    data: Path, made: Attempt, reply: JoinClusterReply, *, left: str, on_etcd: bool = False
+    data_dir: Path, join_attempt: JoinAttempt, reply: JoinClusterReply, *, old_cluster_id: str, on_etcd: bool = False
 ) -> NodeIdentity:
     """Write the new member's files next to the current files. Blocking.
 
-    :param left: the ID of the cluster that the host leaves, or ''.
+    :param old_cluster_id: the ID of the cluster that the host leaves, or ''.
     :param on_etcd: whether the log is in etcd instead of on this host.
-    :raises BlixardError: INTERNAL if the reply does not match the request; else as `create_joiner`.
+    :raises BlixardError: INTERNAL if the reply does not match the request; else as `create_for_join`.
     :raises OSError: if files cannot be written.
     """
-    identity = NodeIdentity(cluster_id=reply.cluster_id, name=made.request.name, number=reply.id)
-    staged = data / attempt.DIRECTORY / _STAGED
+    identity = NodeIdentity(cluster_id=reply.cluster_id, name=join_attempt.request.name, number=reply.id)
+    staged = data_dir / attempt.DIRECTORY / _STAGED_DIR
     if staged.exists():
         shutil.rmtree(staged)
     staged.mkdir(mode=0o700)
-    keyfiles.create_directory(staged / "pki", _keys(made, reply, identity))
-    (staged / _AUDIT).mkdir(mode=0o700)
+    keyfiles.create_directory(staged / "pki", _pki_files(join_attempt, reply, identity))
+    (staged / _AUDIT_DIR).mkdir(mode=0o700)
     log = Identity(
         cluster_id=identity.cluster_id,
         node_id=identity.number,
@@ -71,88 +71,88 @@ def stage(
         create_on_etcd(staged / "etcd", log)
     else:
         known = [member.id for member in reply.members] if reply.agent else ()
-        create_joiner(staged / "raft", log, known)
-    keyfiles.write(staged / MEMBERS, msgspec.json.encode(reply.members))
-    keyfiles.write(staged / _FROM, left.encode())
+        create_for_join(staged / "raft", log, known)
+    keyfiles.write(staged / MEMBERS_FILE, msgspec.json.encode(reply.members))
+    keyfiles.write(staged / _OLD_CLUSTER_FILE, old_cluster_id.encode())
     return identity
 
 
-def stage_alone(data: Path, *, left: str) -> None:
+def stage_single_node(data_dir: Path, *, old_cluster_id: str) -> None:
     """Stage a switch to a new single-node cluster. Blocking. :raises OSError:"""
-    attempt.forget(data)
-    keyfiles.create_directory(data / attempt.DIRECTORY, {})
-    staged = {_FROM: left.encode(), _ALONE: b""}
-    keyfiles.create_directory(data / attempt.DIRECTORY / _STAGED, staged)
+    attempt.discard(data_dir)
+    keyfiles.create_directory(data_dir / attempt.DIRECTORY, {})
+    staged = {_OLD_CLUSTER_FILE: old_cluster_id.encode(), _SINGLE_NODE_MARKER: b""}
+    keyfiles.create_directory(data_dir / attempt.DIRECTORY / _STAGED_DIR, staged)
 
 
-def decide(data: Path) -> None:
+def commit(data_dir: Path) -> None:
     """Commit the staged switch. The old node must have stopped completely. Blocking.
 
     :raises OSError: if the commit fails.
     """
-    (data / attempt.DIRECTORY / _STAGED).rename(data / _ENTERING)
-    sync_directory(data)
+    (data_dir / attempt.DIRECTORY / _STAGED_DIR).rename(data_dir / _COMMITTED_DIR)
+    sync_directory(data_dir)
 
 
-def complete(data: Path) -> bool:
+def complete(data_dir: Path) -> bool:
     """Move the new member's files into place if a switch was committed. Blocking.
 
     :returns: whether there was anything to do.
     :raises OSError: on failure; the call can be repeated.
     """
-    entering = data / _ENTERING
-    if (data / attempt.DIRECTORY / _STAGED / _ALONE).exists():
-        decide(data)  # the request to leave was acknowledged, and the daemon died while stopping
+    entering = data_dir / _COMMITTED_DIR
+    if (data_dir / attempt.DIRECTORY / _STAGED_DIR / _SINGLE_NODE_MARKER).exists():
+        commit(data_dir)  # the request to leave was acknowledged, and the daemon died while stopping
     if not entering.exists():
-        attempt.sweep(data)
+        attempt.remove_leftovers(data_dir)
         return False
-    alone = (entering / _ALONE).exists()
-    for part in _PARTS:
-        _replace(data / part, None if alone else entering / part, entering / f"old-{part}")
-    cluster = (entering / _FROM).read_text()
-    if cluster and (entering / f"old-{_AUDIT}").exists():
-        kept = _free(data / _LEFT, cluster)
+    alone = (entering / _SINGLE_NODE_MARKER).exists()
+    for part in _CLUSTER_PATHS:
+        _replace(data_dir / part, None if alone else entering / part, entering / f"old-{part}")
+    cluster = (entering / _OLD_CLUSTER_FILE).read_text()
+    if cluster and (entering / f"old-{_AUDIT_DIR}").exists():
+        kept = _unused_directory(data_dir / _OLD_CLUSTERS_DIR, cluster)
         kept.mkdir(mode=0o700, parents=True, exist_ok=True)
-        (entering / f"old-{_AUDIT}").rename(kept / _AUDIT)
-        for directory in (kept, kept.parent, data):
+        (entering / f"old-{_AUDIT_DIR}").rename(kept / _AUDIT_DIR)
+        for directory in (kept, kept.parent, data_dir):
             sync_directory(directory)
     # Rename before deleting: a half-deleted ``entering`` would look like a switch to resume.
-    attempt.forget(data)
-    entering.rename(data / attempt.DIRECTORY)
-    sync_directory(data)
-    attempt.forget(data)
+    attempt.discard(data_dir)
+    entering.rename(data_dir / attempt.DIRECTORY)
+    sync_directory(data_dir)
+    attempt.discard(data_dir)
     return True
 
 
-def first_members(data: Path) -> tuple[MemberAddress, ...]:
+def initial_members(data_dir: Path) -> tuple[MemberAddress, ...]:
     """Return the other members at join time; empty on the node that bootstrapped. Blocking."""
     try:
-        return msgspec.json.decode((data / MEMBERS).read_bytes(), type=tuple[MemberAddress, ...])
+        return msgspec.json.decode((data_dir / MEMBERS_FILE).read_bytes(), type=tuple[MemberAddress, ...])
     except FileNotFoundError:
         return ()
 
 
-def _keys(made: Attempt, reply: JoinClusterReply, who: NodeIdentity) -> dict[str, bytes]:
-    key = made.key
+def _pki_files(join_attempt: JoinAttempt, reply: JoinClusterReply, identity: NodeIdentity) -> dict[str, bytes]:
+    key = join_attempt.key
     certificate = x509.load_pem_x509_certificate(reply.certificate.encode())
     ca = x509.load_pem_x509_certificate(reply.ca_certificate.encode())
-    fits = same_key(certificate, key) and signed_by(certificate, ca)
+    fits = matches_key(certificate, key) and is_signed_by(certificate, ca)
     # A voter older than 0.4.0 certifies no peer ID; the node renews the certificate at startup.
-    ids = ("", id_of(read_peer_key(made.peer_key_pem)) if made.peer_key_pem else "")
-    if not fits or identity_of(certificate) != who or certified_id(certificate) not in ids:
+    ids = ("", id_of(read_peer_key(join_attempt.peer_key_pem)) if join_attempt.peer_key_pem else "")
+    if not fits or identity_of(certificate) != identity or certified_id(certificate) not in ids:
         raise BlixardError(Code.INTERNAL, "the received certificate does not match the request")
-    secrets = open_secrets(reply.secrets, key, who)
-    files = authority.files(reply.ca_certificate.encode(), secrets.ca_key or None) | {
-        NODE: node_file(key, certificate, ca),
+    secrets = decrypt_secrets(reply.secrets, key, identity)
+    files = authority.file_contents(reply.ca_certificate.encode(), secrets.ca_key or None) | {
+        NODE_FILE: node_file(key, certificate, ca),
         KEY_FILE: secrets.state_key,
     }
-    return files | ({PEER_KEY: made.peer_key_pem} if made.peer_key_pem else {})
+    return files | ({PEER_KEY: join_attempt.peer_key_pem} if join_attempt.peer_key_pem else {})
 
 
-def _free(left: Path, cluster: str) -> Path:
+def _unused_directory(parent: Path, cluster: str) -> Path:
     """Return an unused directory for a cluster's files; a host can leave a cluster repeatedly."""
     names = (cluster if number == 1 else f"{cluster}.{number}" for number in count(1))
-    return next(left / name for name in names if not (left / name / _AUDIT).exists())
+    return next(parent / name for name in names if not (parent / name / _AUDIT_DIR).exists())
 
 
 def _replace(path: Path, new: Path | None, old: Path) -> None:

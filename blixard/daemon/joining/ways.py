@@ -19,17 +19,17 @@ from cryptography import x509
 from blixard.config.forms import is_unspecified, parse_bind_address
 from blixard.model.errors import BlixardError
 from blixard.model.requests import MemberAddress
-from blixard.security.certificates import certificate_pem, key_pem, new_ca, new_key, signed_by
+from blixard.security.certificates import certificate_pem, key_pem, new_ca, new_key, is_signed_by
 from blixard.security.tls import load_pems
 from blixard.transport.listening import tcp_listener
-from blixard.transport.showing import certificates_shown
+from blixard.transport.showing import fetch_certificates
 
-SECONDS = 5.0
+PROBE_TIMEOUT_SECONDS = 5.0
 """Timeout for one address; shorter than the timeout of the join call."""
 
 
 @asynccontextmanager
-async def answering(bind_address: str) -> AsyncIterator[str]:
+async def ensure_peer_listener(bind_address: str) -> AsyncIterator[str]:
     """Make sure that a TLS listener responds on this host's peer port.
 
     Yields the SHA-256 (hex) of the listener's certificate, or '' if the port is not known in
@@ -42,7 +42,7 @@ async def answering(bind_address: str) -> AsyncIterator[str]:
     try:
         listener = await asyncio.to_thread(tcp_listener, host, port)
     except BlixardError:
-        yield await _shown_here(host, port)
+        yield await _local_certificate_sha256(host, port)
         return
     key = new_key()
     certificate = certificate_pem(new_ca(key, cluster_id="joining", now=datetime.now(UTC)))
@@ -58,44 +58,44 @@ async def answering(bind_address: str) -> AsyncIterator[str]:
         await server.wait_closed()
 
 
-async def _shown_here(host: str, port: int) -> str:
+async def _local_certificate_sha256(host: str, port: int) -> str:
     if is_unspecified(host):
         host = "::1" if ":" in host else "127.0.0.1"
     try:
-        chain, _ = await certificates_shown(host, port, SECONDS)
+        chain, _ = await fetch_certificates(host, port, PROBE_TIMEOUT_SECONDS)
     except BlixardError:
         return ""  # another program has the port; the daemon reports that when it tries to bind
     return _sha256(chain[0])
 
 
-async def why_not_reached(address: str, sha256: str) -> str:
+async def host_reachability_error(address: str, sha256: str) -> str:
     """Return why the host with this certificate does not respond at `address`; '' if it does."""
-    return await _why_not(address, lambda chain: _sha256(chain[0]) == sha256)
+    return await _probe_error(address, lambda chain: _sha256(chain[0]) == sha256)
 
 
-async def why_none_reached(members: Iterable[MemberAddress], ca_pem: str) -> str:
+async def members_reachability_error(members: Iterable[MemberAddress], ca_pem: str) -> str:
     """Return the reason for each unreachable member, or '' if any member is reachable.
 
     :param ca_pem: the certificate of the cluster's CA.
     """
     ca = x509.load_pem_x509_certificate(ca_pem.encode())
 
-    def right(chain: list[bytes]) -> bool:
-        return signed_by(x509.load_der_x509_certificate(chain[0]), ca)
+    def is_signed_by_ca(chain: list[bytes]) -> bool:
+        return is_signed_by(x509.load_der_x509_certificate(chain[0]), ca)
 
     candidates = [member for member in members if not member.address.endswith(":0")]
-    found = await asyncio.gather(*(_why_not(member.address, right) for member in candidates))
+    found = await asyncio.gather(*(_probe_error(member.address, is_signed_by_ca) for member in candidates))
     if not all(found):
         return ""
     return "; ".join(f"{member.name}: {why}" for member, why in zip(candidates, found, strict=True))
 
 
-async def _why_not(address: str, right: Callable[[list[bytes]], bool]) -> str:
+async def _probe_error(address: str, is_expected: Callable[[list[bytes]], bool]) -> str:
     try:
-        chain, _ = await certificates_shown(*parse_bind_address(address), SECONDS)
+        chain, _ = await fetch_certificates(*parse_bind_address(address), PROBE_TIMEOUT_SECONDS)
     except BlixardError as error:
         return error.message
-    return "" if right(chain) else f"{address}: a different host or program responded"
+    return "" if is_expected(chain) else f"{address}: a different host or program responded"
 
 
 def _sha256(certificate: bytes) -> str:

@@ -9,19 +9,19 @@ from contextlib import suppress
 from pathlib import Path
 
 from blixard.dataplane.tunnel.names import STREAMS
-from blixard.hypervisor.contract.migration import Sockets
-from blixard.images.blobs.layout import make_passable
+from blixard.hypervisor.contract.migration import MigrationSockets
+from blixard.images.blobs.layout import make_traversable
 from blixard.model.errors import BlixardError, Code
 
-REACH_SECONDS = 10.0
+CONNECT_TIMEOUT_SECONDS = 10.0
 """Time allowed for the incoming guest's QEMU to start listening."""
-_LOOK_SECONDS = 0.02
-_NOT_YET = (errno.ENOENT, errno.ECONNREFUSED, errno.EAGAIN)
+_POLL_SECONDS = 0.02
+_RETRY_ERRNOS = (errno.ENOENT, errno.ECONNREFUSED, errno.EAGAIN)
 """Errors to retry: the socket is missing, has no listener, or has a full backlog."""
-_WAITING = 8
+_BACKLOG = 8
 
 
-def listen(sockets: Sockets) -> list[socket.socket]:
+def listen(sockets: MigrationSockets) -> list[socket.socket]:
     """Listen on all sockets, for root only, in the order of
     `blixard.dataplane.tunnel.names.STREAMS`.
 
@@ -32,14 +32,14 @@ def listen(sockets: Sockets) -> list[socket.socket]:
     listening: list[socket.socket] = []
     try:
         for path in _paths(sockets):
-            make_passable(path.parent)
+            make_traversable(path.parent)
             path.unlink(missing_ok=True)  # left by an interrupted attempt
             listener = socket.socket(socket.AF_UNIX)
             listening.append(listener)
             listener.bind(str(path))
             path.chmod(0o600)
         for listener in listening:
-            listener.listen(_WAITING)
+            listener.listen(_BACKLOG)
     except BaseException:
         for listener in listening:
             listener.close()
@@ -48,7 +48,7 @@ def listen(sockets: Sockets) -> list[socket.socket]:
     return listening
 
 
-def remove(sockets: Sockets) -> None:
+def remove(sockets: MigrationSockets) -> None:
     """Remove the sockets, and their directory if it is then empty."""
     for path in _paths(sockets):
         with suppress(OSError):
@@ -64,7 +64,7 @@ async def connect(path: str) -> socket.socket:
     :raises BlixardError: UNAVAILABLE if nothing listens in time.
     """
     loop = asyncio.get_running_loop()
-    until = loop.time() + REACH_SECONDS
+    until = loop.time() + CONNECT_TIMEOUT_SECONDS
     while True:
         connection = socket.socket(socket.AF_UNIX)
         connection.setblocking(False)
@@ -72,15 +72,15 @@ async def connect(path: str) -> socket.socket:
             connection.connect(path)
         except OSError as error:
             connection.close()
-            if error.errno not in _NOT_YET or loop.time() >= until:
+            if error.errno not in _RETRY_ERRNOS or loop.time() >= until:
                 raise BlixardError(
                     Code.UNAVAILABLE, f"cannot connect to {path}: {error.strerror}"
                 ) from error
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
         else:
             connection.setblocking(True)  # the receiver of the descriptor inherits this mode
             return connection
 
 
-def _paths(sockets: Sockets) -> tuple[Path, ...]:
+def _paths(sockets: MigrationSockets) -> tuple[Path, ...]:
     return tuple(Path(getattr(sockets, stream)) for stream in STREAMS)

@@ -7,26 +7,26 @@ from collections.abc import Callable
 from functools import partial
 
 from blixard.config.settings import Settings
-from blixard.daemon.host.channel_identity import credentials_of, host_of, listen, peer_of, told_host
+from blixard.daemon.host.channel_identity import channel_credentials, resolve_host, listen, peer_identity, advertised_host
 from blixard.daemon.migration import sockets as tunnel_sockets
 from blixard.dataplane.tunnel import messages as m
 from blixard.dataplane.tunnel.client import (
-    Carrier,
-    CarrierProcess,
+    TunnelManager,
+    TunnelProcess,
     Observer,
-    Reach,
+    StreamConnector,
     TunnelEnd,
     start,
 )
-from blixard.hypervisor.contract.migration import Sockets
-from blixard.hypervisor.libvirt.connection.daemon_socket import socket_of
+from blixard.hypervisor.contract.migration import MigrationSockets
+from blixard.hypervisor.libvirt.connection.daemon_socket import socket_path
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord
 from blixard.model.tunnel import TunnelOffer
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 
-SILENT_SECONDS = 6.0
+PEER_TIMEOUT_SECONDS = 6.0
 """A peer that is silent for this long is considered down. libvirt would wait 30 seconds or more,
 during which the guest may be paused.
 """
@@ -43,7 +43,7 @@ class MigrationTunnels:
     def __init__(
         self,
         settings: Settings,
-        me: NodeIdentity,
+        identity: NodeIdentity,
         credentials: NodeCredentials,
         *,
         member: Callable[[str], MemberRecord | None],
@@ -51,43 +51,43 @@ class MigrationTunnels:
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._address = settings.migration.bind_address
-        self._vm = settings.vm
-        self._me = me
-        self._credentials = credentials_of(credentials)
+        self._vm_settings = settings.vm
+        self._identity = identity
+        self._credentials = channel_credentials(credentials)
         self._member = member
         self._names: dict[int, str] = {}
-        self.carrier = Carrier(self._start, observer=observer, on_failure=on_failure)
+        self.manager = TunnelManager(self._start_process, observer=observer, on_failure=on_failure)
 
-    async def make_ready(self) -> None:
+    async def prestart(self) -> None:
         """As Tunnels.make_ready."""
-        await self.carrier.keeper.needed()
+        await self.manager.supervisor.ensure_running()
 
-    async def admit(self, peer: str, operation: str, sockets: Sockets) -> TunnelOffer:
+    async def admit(self, peer: str, operation: str, sockets: MigrationSockets) -> TunnelOffer:
         """As Tunnels.admit."""
 
-        async def reach(stream: str) -> socket.socket:
-            path = self._hypervisor() if stream == "control" else getattr(sockets, stream)
+        async def connect_stream(stream: str) -> socket.socket:
+            path = self._libvirt_socket_path() if stream == "control" else getattr(sockets, stream)
             return await tunnel_sockets.connect(path)
 
-        return await self.admit_to(peer, operation, reach)
+        return await self.admit_with_connector(peer, operation, connect_stream)
 
-    async def admit_to(self, peer: str, operation: str, reach: Reach) -> TunnelOffer:
-        """Like `admit`, but `reach` connects each stream to its endpoint."""
-        identity = peer_of(self._me.cluster_id, self._found(peer))
-        port, ticket = await self.carrier.admit(identity, operation, reach)
+    async def admit_with_connector(self, peer: str, operation: str, connect_stream: StreamConnector) -> TunnelOffer:
+        """Like `admit`, but `connect_stream` connects each stream to its endpoint."""
+        identity = peer_identity(self._identity.cluster_id, self._require_member(peer))
+        port, ticket = await self.manager.admit(identity, operation, connect_stream)
         return TunnelOffer(
-            node=self._me.name,
+            node=self._identity.name,
             operation=operation,
-            host=told_host(self._address),
+            host=advertised_host(self._address),
             port=port,
             ticket=ticket,
         )
 
-    async def open(self, offer: TunnelOffer, sockets: Sockets) -> TunnelEnd:
+    async def open(self, offer: TunnelOffer, sockets: MigrationSockets) -> TunnelEnd:
         """As Tunnels.open."""
         offer.check()
-        member = self._found(offer.node)
-        host = await host_of(offer.host, member)
+        member = self._require_member(offer.node)
+        host = await resolve_host(offer.host, member)
         try:
             listening = tunnel_sockets.listen(sockets)
         except OSError as error:
@@ -95,8 +95,8 @@ class MigrationTunnels:
                 Code.UNAVAILABLE, f"cannot listen for the hypervisor at {sockets.control}: {error}"
             ) from error
         try:
-            return await self.carrier.open(
-                peer_of(self._me.cluster_id, member),
+            return await self.manager.open(
+                peer_identity(self._identity.cluster_id, member),
                 host,
                 offer,
                 listening,
@@ -109,39 +109,39 @@ class MigrationTunnels:
             for listener in listening:
                 listener.close()
 
-    async def open_one(self, offer: TunnelOffer, connected: socket.socket) -> TunnelEnd:
+    async def open_for_socket(self, offer: TunnelOffer, connected: socket.socket) -> TunnelEnd:
         """Like `open`, for a single existing connection. The caller closes its own socket."""
         offer.check()
-        member = self._found(offer.node)
-        identity, host = peer_of(self._me.cluster_id, member), await host_of(offer.host, member)
-        return await self.carrier.open(identity, host, offer, [connected], on_end=lambda: None)
+        member = self._require_member(offer.node)
+        identity, host = peer_identity(self._identity.cluster_id, member), await resolve_host(offer.host, member)
+        return await self.manager.open(identity, host, offer, [connected], on_end=lambda: None)
 
-    async def adopt(self, credentials: NodeCredentials) -> None:
+    async def update_credentials(self, credentials: NodeCredentials) -> None:
         """Present a new certificate on new data channels."""
-        self._credentials = credentials_of(credentials)
-        await self.carrier.keeper.tell(m.Present(credentials=self._credentials))
+        self._credentials = channel_credentials(credentials)
+        await self.manager.supervisor.notify(m.Present(credentials=self._credentials))
 
-    async def forget(self, number: int) -> None:
+    async def disconnect_member(self, member_id: int) -> None:
         """Close the tunnels to a member that was removed."""
-        if name := self._names.pop(number, ""):
-            await self.carrier.keeper.tell(m.Forget(peer=name))
+        if name := self._names.pop(member_id, ""):
+            await self.manager.supervisor.notify(m.Forget(peer=name))
 
     async def close(self) -> None:
         """End all tunnels."""
-        await self.carrier.close()
+        await self.manager.close()
 
-    def _found(self, name: str) -> MemberRecord:
+    def _require_member(self, name: str) -> MemberRecord:
         if (member := self._member(name)) is None:
             raise BlixardError(Code.UNAVAILABLE, f"{name} is not a member of the cluster")
         self._names[member.id] = name
         return member
 
-    def _hypervisor(self) -> str:
-        if self._vm.backend != "libvirt":
+    def _libvirt_socket_path(self) -> str:
+        if self._vm_settings.backend != "libvirt":
             raise BlixardError(Code.UNAVAILABLE, "this node has no libvirt: vm.backend is fake")
-        return socket_of(self._vm.libvirt_uri)
+        return socket_path(self._vm_settings.libvirt_uri)
 
-    async def _start(self) -> CarrierProcess:
+    async def _start_process(self) -> TunnelProcess:
         try:
             listening = listen(self._address)
         except OSError as error:
@@ -153,7 +153,7 @@ class MigrationTunnels:
         with listening:
             try:
                 return await start(
-                    m.Begin(credentials=self._credentials, silent_seconds=SILENT_SECONDS), listening
+                    m.Begin(credentials=self._credentials, silent_seconds=PEER_TIMEOUT_SECONDS), listening
                 )
             except OSError as error:
                 raise BlixardError(

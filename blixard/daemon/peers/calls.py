@@ -18,61 +18,61 @@ from blixard.model.transport import (
 from blixard.observability.metrics import TransportMetrics
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
-from blixard.transport.grpc.peer import PeerWire
-from blixard.transport.lines import Lines
-from blixard.transport.strategy.peers import StrategicPeers, Wire
-from blixard.transport.strategy.raft import RaftLines
-from blixard.transport.strategy.rules import Rules, ways
+from blixard.transport.grpc.peer import PeerNetwork
+from blixard.transport.lines import PeerStreams
+from blixard.transport.strategy.peers import PeerRouter, PeerTransport
+from blixard.transport.strategy.raft import RaftStreams
+from blixard.transport.strategy.rules import Rules, transports_for
 
 if TYPE_CHECKING:
-    from blixard.transport.quic.members import QuicMembers
+    from blixard.transport.quic.members import QuicPeers
 
 
-class MemberCalls:
-    """Outgoing peer calls: `peers` serves `blixard.services.routing.Router`, `lines` serves Raft.
+class PeerCalls:
+    """Outgoing peer calls: `peers` serves `blixard.services.routing.Router`, `streams` serves Raft.
 
     :param grpc: the gRPC peer transport, present in every mode because Raft needs it to start.
     :param address: this node's peer address, ``HOST:PORT``.
-    :param find: maps a member ID to ``HOST:PORT``, or to '' if unknown.
+    :param address_of: maps a member ID to ``HOST:PORT``, or to '' if unknown.
     :param name: maps a member ID to the member's name.
     """
 
     def __init__(
         self,
         settings: Transport,
-        me: NodeIdentity,
+        identity: NodeIdentity,
         credentials: NodeCredentials,
         *,
-        grpc: PeerWire,
+        grpc: PeerNetwork,
         incarnation: int,
         address: str,
-        find: Callable[[int], str],
+        address_of: Callable[[int], str],
         name: Callable[[int], str],
         metrics: TransportMetrics,
     ) -> None:
-        self._me = me
+        self._identity = identity
         self._metrics = metrics
-        self._quic: QuicMembers | None = None
-        self._raft: RaftLines | None = None
-        self.lines: Lines = grpc.lines
-        self._grpc_lines = grpc.lines
-        rules = rules_of(settings)
-        wires: dict[TransportKind, Wire] = {TransportKind.GRPC: grpc.forwarder}
+        self._quic: QuicPeers | None = None
+        self._raft: RaftStreams | None = None
+        self.streams: PeerStreams = grpc.streams
+        self._grpc_streams = grpc.streams
+        rules = transport_rules(settings)
+        wires: dict[TransportKind, PeerTransport] = {TransportKind.GRPC: grpc.forwarder}
         if settings.serves_quic:
-            from blixard.transport.quic.members import QuicMembers  # noqa: PLC0415 - slow import
+            from blixard.transport.quic.members import QuicPeers  # noqa: PLC0415 - slow import
 
-            self._quic = wires[TransportKind.IROH] = QuicMembers(
-                me, credentials, incarnation=incarnation, address=address, find=find
+            self._quic = wires[TransportKind.IROH] = QuicPeers(
+                identity, credentials, incarnation=incarnation, address=address, find_address=address_of
             )
-        self.peers = StrategicPeers(rules, wires, name=name, metrics=metrics)
+        self.peers = PeerRouter(rules, wires, name_of=name, metrics=metrics)
         if self._quic is not None and rules.raft_transport is not RaftTransport.ALWAYS_GRPC:
-            both: dict[TransportKind, Lines] = {
-                TransportKind.GRPC: grpc.lines,
+            both: dict[TransportKind, PeerStreams] = {
+                TransportKind.GRPC: grpc.streams,
                 TransportKind.IROH: self._quic,
             }
-            self.lines = self._raft = RaftLines(rules, both, self.peers.to)
+            self.streams = self._raft = RaftStreams(rules, both, self.peers.links_to)
 
-    async def measure(self) -> None:
+    async def run_probes(self) -> None:
         """Run the measurements by which Raft's transport is chosen, until cancelled."""
         if self._raft is not None:
             await self._raft.measure()
@@ -81,36 +81,36 @@ class MemberCalls:
         """Return the transport settings, link health and usage."""
         rules = self.peers.rules
         return TransportStatusReply(
-            name=self._me.name,
+            name=self._identity.name,
             mode=rules.mode,
             prefer_iroh_for=tuple(sorted(rules.prefer_iroh_for)),
             raft_transport=rules.raft_transport,
             fallback_to_grpc=rules.fallback_to_grpc,
             links=self.peers.links(),
-            uses=uses(self._metrics.figures()),
+            uses=transport_usage(self._metrics.samples()),
         )
 
-    def image_lines(self) -> tuple[tuple[Carrier, Lines], ...]:
+    def image_streams(self) -> tuple[tuple[Carrier, PeerStreams], ...]:
         """Return the fallback transports for images without a data channel, preferred first."""
-        over: dict[TransportKind, tuple[Carrier, Lines]] = {
-            TransportKind.GRPC: (Carrier.GRPC, self._grpc_lines)
+        over: dict[TransportKind, tuple[Carrier, PeerStreams]] = {
+            TransportKind.GRPC: (Carrier.GRPC, self._grpc_streams)
         }
         if self._quic is not None:
             over[TransportKind.IROH] = Carrier.QUIC, self._quic
-        preferred = ways(self.peers.rules, ServiceGroup.VM_IMAGES, over)
+        preferred = transports_for(self.peers.rules, ServiceGroup.VM_IMAGES, over)
         return tuple(over[kind] for kind in preferred)
 
-    def present(self, credentials: NodeCredentials) -> None:
+    def update_credentials(self, credentials: NodeCredentials) -> None:
         """Authenticate with this certificate from now on."""
         if self._quic is not None:
             self._quic.present(credentials)
 
-    def moved(self, address: str) -> None:
+    def set_address(self, address: str) -> None:
         """Advertise a new peer address for this node."""
         if self._quic is not None:
-            self._quic.moved(address)
+            self._quic.advertise(address)
 
-    async def forget(self, member: int) -> None:
+    async def disconnect_member(self, member: int) -> None:
         """End this node's calls to a member that was removed."""
         if self._raft is not None:
             self._raft.forget(member)
@@ -125,7 +125,7 @@ class MemberCalls:
             await self._quic.close()
 
 
-def rules_of(settings: Transport) -> Rules:
+def transport_rules(settings: Transport) -> Rules:
     """Return the configured transport selection rules."""
     strategy = settings.strategy
     return Rules(
@@ -136,12 +136,12 @@ def rules_of(settings: Transport) -> Rules:
     )
 
 
-def uses(
-    figures: Mapping[tuple[str, str], Mapping[str, float]],
+def transport_usage(
+    samples: Mapping[tuple[str, str], Mapping[str, float]],
 ) -> tuple[TransportUse, ...]:
     """Return the usage of each transport, computed from the metrics."""
     found = []
-    for (transport, group), figure in sorted(figures.items()):
+    for (transport, group), figure in sorted(samples.items()):
         timed = figure.get("answer_seconds_count", 0.0)
         seconds = figure.get("answer_seconds_sum", 0.0)
         found.append(

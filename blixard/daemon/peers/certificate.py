@@ -12,32 +12,32 @@ from blixard.model.requests import RenewCertificateReply, RenewCertificateReques
 from blixard.security import pki
 from blixard.security.certificate_request import new_request
 from blixard.security.certificates import new_key
-from blixard.security.issuing import open_secrets
+from blixard.security.issuing import decrypt_secrets
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.peer_id import ensure_peer_key
 from blixard.security.pki import NodeCredentials
 
-Ask = Callable[[RenewCertificateRequest], Awaitable[RenewCertificateReply]]
+RenewCall = Callable[[RenewCertificateRequest], Awaitable[RenewCertificateReply]]
 """Calls ClusterService/RenewCertificate on a voter's peer listener. The caller authenticates with
 its current, still valid certificate.
 """
 
 
-async def renewed(
-    directory: Path, *, identity: NodeIdentity, names: Sequence[str], ask: Ask
+async def renew_via_voter(
+    directory: Path, *, identity: NodeIdentity, names: Sequence[str], call_voter: RenewCall
 ) -> NodeCredentials:
     """Obtain a new key and certificate, and the CA key for a new voter; then replace the old.
 
     :param directory: the node's certificate directory.
-    :raises BlixardError: the voter's error, or as `pki.take`.
+    :raises BlixardError: the voter's error, or as `pki.install_certificate`.
     """
     key, peer_key = new_key(), await in_thread(partial(ensure_peer_key, directory))
     request = new_request(key, name=identity.name, names=names, peer_key=peer_key)
-    reply = await ask(RenewCertificateRequest(certificate_request=request.decode()))
-    secrets = open_secrets(reply.secrets, key, identity)
+    reply = await call_voter(RenewCertificateRequest(certificate_request=request.decode()))
+    secrets = decrypt_secrets(reply.secrets, key, identity)
     return await in_thread(
         partial(
-            pki.take,
+            pki.install_certificate,
             directory,
             key,
             reply.certificate.encode(),

@@ -20,95 +20,95 @@ _log = structlog.get_logger(__name__)
 
 CHECK_SECONDS = 6 * 3600.0
 """Check interval. Ample, because a one-year certificate is renewed with a third left."""
-SET_SECONDS = 60.0
+CLOCK_STEP_SECONDS = 60.0
 """A wall clock jump larger than this means that the clock was set."""
-VOTE_SECONDS = 5.0
+VOTER_CHECK_SECONDS = 5.0
 """Maximum delay before a new voter requests the CA key."""
 
-Ask = Callable[[], Awaitable[NodeCredentials]]
+CertificateRequester = Callable[[], Awaitable[NodeCredentials]]
 
 
-class Ensure(Protocol):
-    """Loads the credentials and issues any that are due; `anew` forces a new certificate."""
+class CredentialsLoader(Protocol):
+    """Loads the credentials and issues any that are due; `fresh_nics` forces a new certificate."""
 
-    def __call__(self, *, anew: bool = False) -> NodeCredentials: ...
+    def __call__(self, *, force_new: bool = False) -> NodeCredentials: ...
 
 
-class Renewal:
+class CertificateRenewer:
     """Checks periodically whether the certificate is due for renewal, and installs the new one.
 
-    `held` is the credentials in use.
+    `current` is the credentials in use.
 
-    :param ensure: blocking.
-    :param adopt: installs a new certificate for new connections.
-    :param ask: requests a certificate from another member if this node cannot issue it.
-    :param votes: whether this node is a voter, which must have the CA key.
+    :param load_credentials: blocking.
+    :param on_renewed: installs a new certificate for new connections.
+    :param request_from_voter: requests a certificate from another member if this node cannot issue it.
+    :param is_voter: whether this node is a voter, which must have the CA key.
     :param now_ms: Unix time. A clock jump triggers a check, because a certificate issued while the
         clock was ahead is not valid yet.
     """
 
     def __init__(
         self,
-        held: NodeCredentials,
-        ensure: Ensure,
-        adopt: Callable[[NodeCredentials], None],
+        current: NodeCredentials,
+        load_credentials: CredentialsLoader,
+        on_renewed: Callable[[NodeCredentials], None],
         *,
         on_failure: Callable[[BaseException], None],
-        ask: Ask,
-        votes: Callable[[], bool],
-        every_seconds: float = CHECK_SECONDS,
+        request_from_voter: CertificateRequester,
+        is_voter: Callable[[], bool],
+        interval_seconds: float = CHECK_SECONDS,
         now_ms: Callable[[], int] = unix_ms,
     ) -> None:
-        self.held = held
-        self._ensure = ensure
-        self._adopt = adopt
-        self._ask = ask
-        self._votes = votes
+        self.current = current
+        self._load_credentials = load_credentials
+        self._on_renewed = on_renewed
+        self._request_from_voter = request_from_voter
+        self._is_voter = is_voter
         self._on_failure = on_failure
-        self._every_seconds = every_seconds
+        self._interval_seconds = interval_seconds
         self._now_ms = now_ms
-        self._one = asyncio.Lock()
-        self._bell = asyncio.Event()
+        self._lock = asyncio.Lock()
+        self._wakeup = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
-        self._asked: asyncio.Task[NodeCredentials | BlixardError] | None = None
+        self._renewal_task: asyncio.Task[NodeCredentials | BlixardError] | None = None
 
     def start(self) -> None:
         """Start the periodic checks."""
         self._task = spawn(
-            self._run(now=bool(self.held.due)), name="renewal", on_failure=self._on_failure
+            self._run(check_now=bool(self.current.renewal_reason)), name="renewal", on_failure=self._on_failure
         )
 
-    def look(self) -> None:
+    def wake(self) -> None:
         """Trigger a check now, for example because the host's names changed."""
-        self._bell.set()
+        self._wakeup.set()
 
     async def close(self) -> None:
         """Stop the checks and any running renewal."""
-        if tasks := {task for task in (self._task, self._asked) if task is not None}:
+        if tasks := {task for task in (self._task, self._renewal_task) if task is not None}:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
 
-    async def _run(self, *, now: bool) -> None:
-        if now:
+    async def _run(self, *, check_now: bool) -> None:
+        if check_now:
             await self.check()
         loop = asyncio.get_running_loop()
-        due, clock = loop.time() + self._every_seconds, self._now_ms() / 1000 - loop.time()
+        due, clock = loop.time() + self._interval_seconds, self._now_ms() / 1000 - loop.time()
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(min(self._every_seconds, VOTE_SECONDS)):
-                    await self._bell.wait()
+                async with asyncio.timeout(min(self._interval_seconds, VOTER_CHECK_SECONDS)):
+                    await self._wakeup.wait()
             before, clock = clock, self._now_ms() / 1000 - loop.time()
-            rung = self._bell.is_set() or abs(clock - before) > SET_SECONDS
-            self._bell.clear()
-            if rung or loop.time() >= due or (self._votes() and not self.held.signs):
+            rung = self._wakeup.is_set() or abs(clock - before) > CLOCK_STEP_SECONDS
+            self._wakeup.clear()
+            if rung or loop.time() >= due or (self._is_voter() and not self.current.has_ca_key):
                 await self.check()
-                due = loop.time() + self._every_seconds
+                due = loop.time() + self._interval_seconds
 
     async def check(self) -> None:
         """Renew the certificate if it is due. Errors are logged; the next check retries."""
         try:
-            await self._look()
+            await self._refresh()
         except BlixardError as error:
             _log.error("failed to renew the node's certificate", error=str(error))
 
@@ -120,37 +120,37 @@ class Renewal:
 
         :raises BlixardError: on failure; the old certificate stays in use.
         """
-        if self._asked is None or self._asked.done():
-            self._asked = spawn(
-                self._renewed(), name="renewal on request", on_failure=self._on_failure
+        if self._renewal_task is None or self._renewal_task.done():
+            self._renewal_task = spawn(
+                self._try_renew(), name="renewal on request", on_failure=self._on_failure
             )
-        result = await asyncio.shield(self._asked)
+        result = await asyncio.shield(self._renewal_task)
         if isinstance(result, BlixardError):
             raise result
         return result
 
-    async def _renewed(self) -> NodeCredentials | BlixardError:
+    async def _try_renew(self) -> NodeCredentials | BlixardError:
         try:
-            return await self._look(anew=True)
+            return await self._refresh(force_new=True)
         except BlixardError as error:
             return error
         except asyncio.CancelledError:  # only `close` cancels this task
             return BlixardError(Code.UNAVAILABLE, "the node is stopping")
 
-    async def _look(self, *, anew: bool = False) -> NodeCredentials:
-        async with self._one:
-            found = self._use(await in_thread(partial(self._ensure, anew=anew)))
-            if found.due or (self._votes() and not found.signs):
-                found = self._use(await self._ask())
+    async def _refresh(self, *, force_new: bool = False) -> NodeCredentials:
+        async with self._lock:
+            found = self._install(await in_thread(partial(self._load_credentials, force_new=force_new)))
+            if found.renewal_reason or (self._is_voter() and not found.has_ca_key):
+                found = self._install(await self._request_from_voter())
             return found
 
-    def _use(self, found: NodeCredentials) -> NodeCredentials:
-        before, self.held = self.held, found
-        if found.cert_pem != before.cert_pem:
-            self._adopt(found)
+    def _install(self, credentials: NodeCredentials) -> NodeCredentials:
+        before, self.current = self.current, credentials
+        if credentials.cert_pem != before.cert_pem:
+            self._on_renewed(credentials)
             _log.info(
                 "renewed the node's certificate",
-                reason=found.issued,
-                not_after=found.not_after.isoformat(),
+                reason=credentials.issue_reason,
+                not_after=credentials.not_after.isoformat(),
             )
-        return found
+        return credentials

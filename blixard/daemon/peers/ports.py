@@ -8,7 +8,7 @@ from typing import Protocol
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.images.ports import ImageMover
 from blixard.model.base import Value
-from blixard.reconcile.replication.ports import StandbyWays
+from blixard.reconcile.replication.ports import ReplicationTransport
 from blixard.services.base.ports import PeerConnections
 
 
@@ -16,14 +16,14 @@ class PeerPorts(PeerConnections, Protocol):
     """Calls and data channels to other nodes. `address` is this node's peer address."""
 
     address: str
-    image_mover: ImageMover
+    image_transfers: ImageMover
     tunnels: Tunnels
-    standby_ways: StandbyWays
+    replication_transport: ReplicationTransport
 
-    async def ask(self, node: str, request: Value) -> Value:
-        """As `blixard.services.base.node_context.Ask`."""
+    async def call_peer(self, node: str, request: Value) -> Value:
+        """As `blixard.services.base.node_context.PeerCaller`."""
         ...
 
-    def strays(self) -> Mapping[int, str]:
+    def changed_addresses(self) -> Mapping[int, str]:
         """Return the addresses that differ from the members table, by member ID."""
         ...

@@ -13,13 +13,13 @@ from blixard.services.base.call import Dispatcher
 from blixard.transport.admission import Admission
 from blixard.transport.calls import Observer
 from blixard.transport.limits import Limits
-from blixard.transport.lines import Answer
+from blixard.transport.lines import ServeStream
 from blixard.transport.quic import lines
 from blixard.transport.quic.call_server import CallServer
-from blixard.transport.quic.families import offered
-from blixard.transport.quic.lines import LineServer
+from blixard.transport.quic.families import served_alpns
+from blixard.transport.quic.lines import PeerStreamServer
 from blixard.transport.quic.ports import Connection, Reader, Stream
-from blixard.transport.quic.visitors import Visitors
+from blixard.transport.quic.visitors import QuicAuthenticator
 
 if TYPE_CHECKING:
     from blixard.transport.quic.engine import QuicEngine
@@ -38,18 +38,18 @@ class QuicListener:
         settings: Settings,
         dispatcher: Dispatcher,
         admission: Admission,
-        answer: Answer,
+        serve_stream: ServeStream,
         *,
         observer: Observer,
         limits: Limits,
         on_refusal: Callable[[str], None],
     ) -> None:
         self._settings = settings
-        self._visitors = Visitors(dispatcher, admission)
+        self._authenticator = QuicAuthenticator(dispatcher, admission)
         self._server = CallServer(
-            dispatcher, self._visitors.admit, observer=observer, limits=limits
+            dispatcher, self._authenticator.admit, observer=observer, limits=limits
         )
-        self._lines = LineServer(self._visitors, answer)
+        self._stream_server = PeerStreamServer(self._authenticator, serve_stream)
         self._on_refusal = on_refusal
         self._engine: QuicEngine | None = None
 
@@ -59,7 +59,7 @@ class QuicListener:
 
         address = self._settings.cluster.bind_address
         host, port = parse_bind_address(address)
-        alpns = (*offered(self._settings.transport.iroh.alpn_protocols), *lines.ALPNS)
+        alpns = (*served_alpns(self._settings.transport.iroh.alpn_protocols), *lines.ALPNS)
         self._engine = QuicEngine(credentials, on_refusal=self._on_refusal)
         try:
             port = await self._engine.listen(host, port, alpns=alpns, accept=self._accept)
@@ -72,21 +72,21 @@ class QuicListener:
 
     def _accept(self, connection: Connection) -> Callable[[Stream], Reader]:
         """As ports.Accept."""
-        server = self._lines if connection.alpn in lines.ALPNS else self._server
+        server = self._stream_server if connection.alpn in lines.ALPNS else self._server
         return server.accept(connection)
 
-    def adopt(self, credentials: NodeCredentials) -> None:
+    def update_credentials(self, credentials: NodeCredentials) -> None:
         """Present a new certificate on new connections."""
         if self._engine is not None:
             self._engine.present(credentials)
 
-    def forget(self, member: int) -> None:
+    def disconnect_member(self, member: int) -> None:
         """Close the connections of a member that was removed."""
-        self._visitors.forget(member)
+        self._authenticator.forget(member)
 
     async def close(self) -> None:
         """Stop accepting calls, and let running calls finish for a few seconds."""
         if self._engine is not None:
-            self._lines.close()
+            self._stream_server.close()
             await self._engine.close(grace_seconds=GRACE_SECONDS)
-            await self._server.drained()
+            await self._server.wait_idle()

@@ -10,55 +10,55 @@ from contextlib import asynccontextmanager
 import msgspec
 
 from blixard.daemon.migration.tunnels import MigrationTunnels
-from blixard.dataplane.tunnel.names import OF_COPY
+from blixard.dataplane.tunnel.names import REPLICATION_PREFIX
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.tunnel import TunnelOffer
-from blixard.reconcile.replication.ports import Admit
+from blixard.reconcile.replication.ports import AdmitCallback
 from blixard.state.cluster import ClusterState
-from blixard.transport.lines import STANDBY, Lines
+from blixard.transport.lines import REPLICATION, PeerStreams
 from blixard.transport.unreachable import Unreachable
 
-ANSWER_SECONDS = 10.0
+RESPONSE_TIMEOUT_SECONDS = 10.0
 
 
-class _Wanted(msgspec.Struct, frozen=True, array_like=True):
+class _ReplicationRequest(msgspec.Struct, frozen=True, array_like=True):
     uuid: str
     epoch: int
 
 
-class TunnelWays:
-    """Implements `blixard.reconcile.replication.ports.StandbyWays`."""
+class TunnelReplicationTransport:
+    """Implements `blixard.reconcile.replication.ports.ReplicationTransport`."""
 
     def __init__(
-        self, lines: Lines, tunnels: MigrationTunnels, state: Callable[[], ClusterState]
+        self, streams: PeerStreams, tunnels: MigrationTunnels, state: Callable[[], ClusterState]
     ) -> None:
-        self._lines = lines
+        self._streams = streams
         self._tunnels = tunnels
         self._state = state
-        self._admit: Admit | None = None
+        self._admit: AdmitCallback | None = None
 
-    def serve(self, admit: Admit) -> None:
-        """As StandbyWays.serve."""
+    def serve(self, admit: AdmitCallback) -> None:
+        """As ReplicationTransport.serve."""
         self._admit = admit
 
     @asynccontextmanager
-    async def connect(self, holder: str, uuid: str, epoch: int) -> AsyncIterator[socket.socket]:
-        """As StandbyWays.connect."""
-        offer = await self._ask(holder, _Wanted(uuid, epoch))
-        local_end, tunnel_end = _pair()
+    async def connect(self, replica_node: str, uuid: str, epoch: int) -> AsyncIterator[socket.socket]:
+        """As ReplicationTransport.connect."""
+        offer = await self._request_tunnel(replica_node, _ReplicationRequest(uuid, epoch))
+        local_end, tunnel_end = _socket_pair()
         with local_end:
             with tunnel_end:
-                tunnel = await self._tunnels.open_one(offer, tunnel_end)
+                tunnel = await self._tunnels.open_for_socket(offer, tunnel_end)
             try:
                 yield local_end
             finally:
-                await tunnel.leave()
+                await tunnel.request_close()
 
-    async def answer(
+    async def serve_request(
         self, number: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
-        """Reply to a peer's replication request; implements `blixard.transport.lines.Answers`."""
-        first, member = await anext(frames, None), self._state().member_of(number)
+        """Reply to a peer's replication request; implements `blixard.transport.lines.StreamHandler`."""
+        first, member = await anext(frames, None), self._state().member_by_id(number)
         if first is None:
             return  # the peer disconnected
         if member is None:
@@ -70,42 +70,42 @@ class TunnelWays:
                 Code.UNAVAILABLE, "the replica node is not ready yet", retry_after=1.0
             )
         try:
-            wanted = msgspec.msgpack.decode(first, type=_Wanted)
+            wanted = msgspec.msgpack.decode(first, type=_ReplicationRequest)
         except (msgspec.DecodeError, UnicodeError) as error:
             raise invalid("vm", f"{member.name} sent an invalid request: {error}") from error
         serve = await self._admit(member.name, wanted.uuid, wanted.epoch)
 
-        async def reach(stream: str) -> socket.socket:
-            local_end, tunnel_end = _pair()
+        async def connect_stream(stream: str) -> socket.socket:
+            local_end, tunnel_end = _socket_pair()
             serve(local_end)
             return tunnel_end
 
-        offer = await self._tunnels.admit_to(member.name, OF_COPY + wanted.uuid, reach)
+        offer = await self._tunnels.admit_with_connector(member.name, REPLICATION_PREFIX + wanted.uuid, connect_stream)
         yield msgspec.msgpack.encode(offer)
 
-    async def _ask(self, holder: str, wanted: _Wanted) -> TunnelOffer:
-        if (member := self._state().members.get(holder)) is None:
-            raise BlixardError(Code.UNAVAILABLE, f"{holder} is not a member of the cluster")
-        line = self._lines.open(member.id, STANDBY)
+    async def _request_tunnel(self, replica_node: str, request: _ReplicationRequest) -> TunnelOffer:
+        if (member := self._state().members.get(replica_node)) is None:
+            raise BlixardError(Code.UNAVAILABLE, f"{replica_node} is not a member of the cluster")
+        line = self._streams.open(member.id, REPLICATION)
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
-                await line.accepted()
-                await line.write(msgspec.msgpack.encode(wanted))
+            async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
+                await line.wait_accepted()
+                await line.write(msgspec.msgpack.encode(request))
                 offer = msgspec.msgpack.decode(await line.read(), type=TunnelOffer)
         except TimeoutError as error:
-            raise BlixardError(Code.UNAVAILABLE, f"{holder} is unreachable") from error
+            raise BlixardError(Code.UNAVAILABLE, f"{replica_node} is unreachable") from error
         except (msgspec.DecodeError, UnicodeError) as error:
-            why = f"{holder} sent an invalid reply: {error}"
+            why = f"{replica_node} sent an invalid reply: {error}"
             raise BlixardError(Code.UNAVAILABLE, why) from error
         except Unreachable as error:
-            self._lines.revive(member.id, STANDBY)
-            raise BlixardError(Code.UNAVAILABLE, f"{holder} is unreachable") from error
+            self._streams.reset_backoff(member.id, REPLICATION)
+            raise BlixardError(Code.UNAVAILABLE, f"{replica_node} is unreachable") from error
         finally:
             line.close()
-        return msgspec.structs.replace(offer, node=holder)
+        return msgspec.structs.replace(offer, node=replica_node)
 
 
-def _pair() -> tuple[socket.socket, socket.socket]:
+def _socket_pair() -> tuple[socket.socket, socket.socket]:
     try:
         return socket.socketpair()
     except OSError as error:

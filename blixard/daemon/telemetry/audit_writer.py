@@ -10,14 +10,14 @@ import structlog
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
-from blixard.consensus.storage.files import is_full
-from blixard.security.audit.trail import Trail
+from blixard.consensus.storage.files import is_disk_full
+from blixard.security.audit.trail import AuditTrail
 
-PACE_SECONDS = 0.2
+FLUSH_INTERVAL_SECONDS = 0.2
 """Minimum time between flushes. The delay is safe: the consensus log has every change."""
-FULL_SECONDS = 5.0
+DISK_FULL_RETRY_SECONDS = 5.0
 """Delay before a retry when the disk is full."""
-COUNTED_SECONDS = 3600.0
+DENIAL_SUMMARY_SECONDS = 3600.0
 """Period in which denied reads are only counted; see `blixard.security.audit.attempts`."""
 
 _log = structlog.get_logger(__name__)
@@ -26,20 +26,20 @@ _log = structlog.get_logger(__name__)
 class AuditWriter:
     """Background flusher. Start it once, after the trail is open; `close` flushes the rest."""
 
-    def __init__(self, trail: Trail, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, audit_log: AuditTrail, *, on_failure: Callable[[BaseException], None]) -> None:
         """Create the writer without starting it.
 
         :param on_failure: called when a write fails for a reason other than a full disk. The file's
             contents are then unknown, so the process must exit and replay the consensus log.
         """
-        self._trail = trail
+        self._audit_log = audit_log
         self._on_failure = on_failure
         self._pending = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
         """Start the flush task."""
-        self._trail.on_pending = self._pending.set
+        self._audit_log.on_pending = self._pending.set
         self._pending.set()  # flush the records produced by log replay
         self._task = spawn(self._run(), name="audit", on_failure=self._on_failure)
 
@@ -50,19 +50,19 @@ class AuditWriter:
         self._task.cancel()
         await asyncio.wait({self._task})
         self._task = None
-        await self._flush(self._trail.flush_all)
+        await self._flush(self._audit_log.flush_all)
 
     async def _run(self) -> None:
         now = asyncio.get_running_loop().time
-        due = now() + COUNTED_SECONDS
+        due = now() + DENIAL_SUMMARY_SECONDS
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(due):
                     await self._pending.wait()
             self._pending.clear()
-            flush = self._trail.flush
+            flush = self._audit_log.flush
             if now() >= due:
-                flush, due = self._trail.flush_all, now() + COUNTED_SECONDS
+                flush, due = self._audit_log.flush_all, now() + DENIAL_SUMMARY_SECONDS
             await asyncio.sleep(await self._flush(flush))
 
     async def _flush(self, flush: Callable[[], None]) -> float:
@@ -70,9 +70,9 @@ class AuditWriter:
         try:
             await in_thread(flush)
         except OSError as error:
-            if not is_full(error):
+            if not is_disk_full(error):
                 raise
             _log.error("no disk space for the audit log, retrying", error=str(error))
             self._pending.set()
-            return FULL_SECONDS
-        return PACE_SECONDS
+            return DISK_FULL_RETRY_SECONDS
+        return FLUSH_INTERVAL_SECONDS

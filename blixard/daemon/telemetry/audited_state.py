@@ -7,7 +7,7 @@ import structlog
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
-from blixard.security.audit.trail import Trail
+from blixard.security.audit.trail import AuditTrail
 from blixard.state import audit
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
@@ -15,34 +15,34 @@ from blixard.state.machine import StateMachine
 _log = structlog.get_logger(__name__)
 
 
-def open_trail(trail: Trail) -> None:
+def open_audit_log(audit_log: AuditTrail) -> None:
     """Open the audit log. Blocking. :raises BlixardError: if the log cannot be opened."""
     try:
-        trail.open()
+        audit_log.open()
     except OSError as error:
         raise BlixardError(
-            Code.UNAVAILABLE, f"cannot open the audit log in {trail.directory}: {error}"
+            Code.UNAVAILABLE, f"cannot open the audit log in {audit_log.directory}: {error}"
         ) from error
 
 
-def audited(trail: Trail) -> StateMachine:
+def audited_state_machine(audit_log: AuditTrail) -> StateMachine:
     """Return an empty state machine. Replayed entries that are already audited are skipped."""
 
-    def applied(
-        index: int, before: ClusterState, command: c.Command, after: ClusterState, o: Outcome
+    def on_applied(
+        index: int, before: ClusterState, command: c.Command, after: ClusterState, outcome: Outcome
     ) -> None:
-        if index > trail.index:
-            trail.changed(index, audit.describe(before, command, after, o))
+        if index > audit_log.index:
+            audit_log.record_change(index, audit.describe(before, command, after, outcome))
 
-    def restored(index: int) -> None:
+    def on_restored(index: int) -> None:
         """Record a gap if the snapshot is ahead of the audit log, which is newer or was moved."""
-        if index > trail.index:
-            gap = audit.lost(machine.state, trail.index + 1, index)
+        if index > audit_log.index:
+            gap = audit.gap_event(machine.state, audit_log.index + 1, index)
             _log.warning(
                 "audit log has a gap: a snapshot replaced entries that were not recorded",
                 gap=gap.resource,
             )
-            trail.changed(index, gap)
+            audit_log.record_change(index, gap)
 
-    machine = StateMachine(applied=applied, restored=restored)
+    machine = StateMachine(on_applied=on_applied, on_restored=on_restored)
     return machine

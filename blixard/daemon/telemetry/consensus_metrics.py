@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncIterator
 
-from blixard.aiokit.watermark import Minded
+from blixard.aiokit.watermark import WatchedValues
 from blixard.consensus.ports import Consensus
 from blixard.model.errors import BlixardError
 from blixard.model.record import Outcome
@@ -53,9 +53,9 @@ class MeteredConsensus:
         """See the port."""
         await self._engine.wait_applied(index)
 
-    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
+    def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """See the port."""
-        return self._engine.watch(minded)
+        return self._engine.watch(watched)
 
     async def snapshot(self) -> None:
         """See the port."""

@@ -15,31 +15,31 @@ from blixard.daemon.peers.ports import PeerPorts
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.permit_files import PermitFiles
-from blixard.hypervisor.networks.forwarding import Forwarding
+from blixard.hypervisor.networks.forwarding import PortForwarder
 from blixard.images.store import ImageStore
 from blixard.model.record import VmRecord
 from blixard.model.secret import user_data_of
-from blixard.reconcile.host.autostart_loop import BootLoop
-from blixard.reconcile.host.disk_space_loop import RoomLoop, RoomPorts
+from blixard.reconcile.host.autostart_loop import AutostartLoop
+from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
 from blixard.reconcile.host.nat_loop import NatLoop
-from blixard.reconcile.host.start_without_quorum import LoneStarts
-from blixard.reconcile.images.replicas import ImageCopies
+from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
+from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
-from blixard.reconcile.replication.ports import StandbyPorts
-from blixard.reconcile.replication.source_loop import ProtectLoop
-from blixard.reconcile.replication.target_loop import HolderLoop
+from blixard.reconcile.replication.ports import ReplicationPorts
+from blixard.reconcile.replication.source_loop import ReplicationSourceLoop
+from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.reconcile.volumes.loop import VolumeLoop
-from blixard.replication.store import StandbyStore
+from blixard.replication.store import ReplicaStore
 from blixard.security.secretbox import SecretBox
 from blixard.services.base.ports import GuestPorts
 
 
-class VmWork:
+class VmLoops:
     """The node's VM and volume loops. After `start`, the VM loops wait for quorum.
 
     :param backend: an open backend.
@@ -52,13 +52,13 @@ class VmWork:
         peers: PeerPorts,
         *,
         images: ImageStore,
-        copies: ImageCopies,
+        copies: ImageReplicas,
         secrets: SecretBox,
     ) -> None:
         settings, data, on_failure = node.settings, node.data_dir, node.on_failure
         layout, limits = Layout(data), settings.migration
         self._permits = _permit_files(node)
-        ports = Ports(
+        ports = ReconcilePorts(
             node=settings.node.name,
             state=lambda: node.state,
             watch=node.consensus.watch,
@@ -70,17 +70,17 @@ class VmWork:
             backend=backend,
             volumes=VolumeFiles(backend, layout.volume),
             permits=self._permits,
-            standbys=StandbyStore(layout, backend, images.path),
+            replicas=ReplicaStore(layout, backend, images.path),
         )
-        standbys = StandbyPorts(
+        standbys = ReplicationPorts(
             vms=ports,
-            ways=peers.standby_ways,
+            transport=peers.replication_transport,
             now_ms=node.clocks.now_ms,
-            sent=node.metrics.standbys.sent,
+            on_sent=node.metrics.replication.count_attempt,
             scrub_interval_seconds=settings.images.scrub_interval_hours * 3600,
             scrub_bytes_per_second=settings.images.scrub_rate_mib << 20,
-            scrubbed=node.metrics.standbys.scrubbed_bytes.inc,
-            found_damage=node.metrics.standbys.damage_found.inc,
+            on_scrubbed=node.metrics.replication.scrubbed_bytes.inc,
+            on_damage=node.metrics.replication.damage_found.inc,
         )
         self._volumes = VolumeLoop(ports, on_failure=on_failure)
         self._vms = ReconcileLoop(ports, on_failure=on_failure)
@@ -88,69 +88,69 @@ class VmWork:
             MigrationPorts(
                 vms=ports,
                 guests=ports.backend,
-                ask=peers.ask,
+                call_peer=peers.call_peer,
                 tunnels=peers.tunnels,
                 permits=ports.permits,
-                at_once=limits.at_once,
-                cluster_at_once=limits.cluster_at_once,
+                concurrency=limits.at_once,
+                cluster_concurrency=limits.cluster_at_once,
                 mib_per_second=limits.max_mib_per_second,
                 stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             ),
             on_failure=on_failure,
         )
-        self._vms.on_change = self._migrations.changed
-        self._protect = ProtectLoop(standbys, on_failure=on_failure)
-        self._holder = HolderLoop(standbys, on_failure=on_failure)
-        self._boot = BootLoop(
+        self._vms.on_change = self._migrations.on_domain_event
+        self._replication_source = ReplicationSourceLoop(standbys, on_failure=on_failure)
+        self._replication_target = ReplicationTargetLoop(standbys, on_failure=on_failure)
+        self._autostart = AutostartLoop(
             ports,
             boot_id=host.boot_id(),
-            note=data / "boot.json",
-            begin=self._begin,
-            ring=self._vms.ring,
+            record_path=data / "boot.json",
+            start_reconciling=self._start_reconciling,
+            wake_vm=self._vms.wake,
             on_failure=on_failure,
         )
         self._nat = NatLoop(
             ports,
-            Forwarding(settings.vm.nat_network),
+            PortForwarder(settings.vm.nat_network),
             beyond_loopback=settings.vm.forward_beyond_loopback,
-            ring=self._vms.ring,
+            wake_vm=self._vms.wake,
             on_failure=on_failure,
         )
         self._old_disks = OldDiskLoop(ports, layout, on_failure=on_failure)
-        self._alone = LoneStarts(ports, data / "alone.json", on_failure=on_failure)
-        self._room = RoomLoop(
-            RoomPorts(
+        self._no_quorum_starter = NoQuorumStarter(ports, data / "alone.json", on_failure=on_failure)
+        self._disk_space = DiskSpaceLoop(
+            DiskSpacePorts(
                 node=ports.node,
                 state=ports.state,
                 watch=ports.watch,
                 propose=ports.propose,
                 images=images,
-                files=data,
+                data_dir=data,
             ),
             on_failure=on_failure,
         )
         self.guest_ports = GuestPorts(
             hypervisor=backend,
             migrations=self._migrations,
-            starts_without_quorum=self._alone,
-            vm_locks=ports.hands,
+            starts_without_quorum=self._no_quorum_starter,
+            vm_locks=ports.vm_locks,
         )
 
     def start(self) -> None:
         """Start the loops."""
         self._permits.open()
-        self._boot.start()
-        self._alone.start()
+        self._autostart.start()
+        self._no_quorum_starter.start()
         self._old_disks.start()
         self._volumes.start()
-        self._room.start()
+        self._disk_space.start()
         self._nat.start()
-        self._holder.start()
+        self._replication_target.start()
 
-    def _begin(self) -> None:
+    def _start_reconciling(self) -> None:
         self._vms.start()
         self._migrations.start()
-        self._protect.start()
+        self._replication_source.start()
 
     async def close(self) -> None:
         """Stop all loops between steps, even if one fails.
@@ -158,14 +158,14 @@ class VmWork:
         Guests keep running, except that replicated guests are shut down if the host is stopping.
         """
         async with AsyncExitStack() as stack:
-            vms = (self._vms, self._migrations, self._boot, self._alone, self._old_disks)
-            for part in (self._volumes, self._room, self._nat, *vms, self._holder, self._protect):
+            vms = (self._vms, self._migrations, self._autostart, self._no_quorum_starter, self._old_disks)
+            for part in (self._volumes, self._disk_space, self._nat, *vms, self._replication_target, self._replication_source):
                 stack.push_async_callback(part.close)
-            has_guests = bool(self._protect.guests())
-            if has_guests and await asyncio.to_thread(host.is_going_down):
+            has_guests = bool(self._replication_source.guests_to_shut_down())
+            if has_guests and await asyncio.to_thread(host.is_shutting_down):
                 # Stop reporting first: a guest reported as off would stay off after the reboot.
                 await self._vms.close()
-                await self._protect.shut_guests_down()
+                await self._replication_source.shut_guests_down()
 
 
 def _permit_files(node: Node) -> PermitFiles:

@@ -13,8 +13,8 @@ import msgspec
 
 from blixard.security.tls import load_pems
 
-IMAGES = "blixard/image-lane/1"
-TUNNELS = "blixard/tunnel/1"
+IMAGE_ALPN = "blixard/image-lane/1"
+TUNNEL_ALPN = "blixard/tunnel/1"
 """The ALPN names of the data channel protocols. Version 0.10.0 offers ``blixard/image-lane/2``
 before IMAGES and stops using TLS if that name is chosen, so that name must never be used again."""
 
@@ -42,21 +42,21 @@ class Credentials(msgspec.Struct, frozen=True, kw_only=True):
         return "Credentials()"
 
 
-class Contexts:
+class TlsContexts:
     """The client and server TLS contexts, both presenting this node's certificate.
 
-    :param purpose: IMAGES or TUNNELS.
+    :param alpn: IMAGES or TUNNELS.
     """
 
-    def __init__(self, credentials: Credentials, purpose: str = IMAGES) -> None:
-        self.server = _context(ssl.PROTOCOL_TLS_SERVER, credentials, purpose)
+    def __init__(self, credentials: Credentials, alpn: str = IMAGE_ALPN) -> None:
+        self.server = _context(ssl.PROTOCOL_TLS_SERVER, credentials, alpn)
         self.server.verify_mode = ssl.CERT_REQUIRED
         # Each data channel needs its own one-time ticket, so TLS sessions are never resumed.
         self.server.num_tickets = 0
-        self.client = _context(ssl.PROTOCOL_TLS_CLIENT, credentials, purpose)
+        self.client = _context(ssl.PROTOCOL_TLS_CLIENT, credentials, alpn)
 
 
-def uri_of(connection: ssl.SSLSocket) -> str:
+def peer_uri(connection: ssl.SSLSocket) -> str:
     """Return the node URI in the peer's verified certificate, or '' if the peer is not a node.
 
     A node certificate has exactly one URI.
@@ -66,10 +66,10 @@ def uri_of(connection: ssl.SSLSocket) -> str:
     return str(uris[0]) if len(uris) == 1 else ""
 
 
-def _context(protocol: int, credentials: Credentials, purpose: str) -> ssl.SSLContext:
+def _context(protocol: int, credentials: Credentials, alpn: str) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.set_alpn_protocols([purpose])
+    context.set_alpn_protocols([alpn])
     context.load_verify_locations(cadata=credentials.ca.decode())
     load_pems(context, credentials.chain, credentials.key)
     return context

@@ -16,14 +16,14 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from blixard.dataplane.channel.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, LinkBroken, Taken
+from blixard.dataplane.channel.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, LinkBrokenError, SendStats
 from blixard.model.transfer import Carrier
 
 _LENGTHS = struct.Struct(">II")
-_END = _LENGTHS.pack(2**32 - 1, 0)
-_GOODBYE_SECONDS = 5
+_END_FRAME = _LENGTHS.pack(2**32 - 1, 0)
+_CLOSE_TIMEOUT_SECONDS = 5
 """How long `close` waits for a peer that does not read."""
-_LEAST_BYTES = 256 * 1024
+_LOW_WATERMARK_BYTES_MAX = 256 * 1024
 _RECORD_BYTES = 17 * 1024
 """An upper bound for the length of a TLS record (RFC 8446, section 5.2)."""
 _TCP_INFO = struct.Struct("=120xQ20xI16xQQ")
@@ -37,21 +37,21 @@ class SocketLink:
     set ``SO_KEEPALIVE`` and ``TCP_USER_TIMEOUT``.
     """
 
-    def __init__(self, connected: socket.socket, peer: str, carrier: Carrier) -> None:
+    def __init__(self, sock: socket.socket, peer: str, carrier: Carrier) -> None:
         self.peer = peer
         self.carrier = carrier
-        connected.setblocking(False)
-        self._socket = connected
-        self._write: Callable[[memoryview], int] = connected.send
-        self._read: Callable[[memoryview], int] = connected.recv_into
-        self._is_tcp = connected.family != socket.AF_UNIX
-        self._expected = 1
-        self._sent = Taken(0, 0.0)
-        self._using = threading.Lock()  # an OpenSSL connection is not thread-safe
-        self._sending = threading.Lock()
-        self._receiving = threading.Lock()
-        self._ending = threading.Lock()
-        self._ended = False
+        sock.setblocking(False)
+        self._socket = sock
+        self._write: Callable[[memoryview], int] = sock.send
+        self._read: Callable[[memoryview], int] = sock.recv_into
+        self._is_tcp = sock.family != socket.AF_UNIX
+        self._low_watermark = 1
+        self._sent = SendStats(0, 0.0)
+        self._io_lock = threading.Lock()  # an OpenSSL connection is not thread-safe
+        self._send_lock = threading.Lock()
+        self._receive_lock = threading.Lock()
+        self._close_lock = threading.Lock()
+        self._closed = False
         self._lengths = memoryview(bytearray(_LENGTHS.size))
         self._header = memoryview(bytearray(1024))
         self._body = memoryview(bytearray())
@@ -64,7 +64,7 @@ class SocketLink:
                 f"{MAX_HEADER_BYTES}) and the body has {len(body)} bytes (maximum "
                 f"{MAX_BODY_BYTES})"
             )
-        with self._sending:
+        with self._send_lock:
             self._check_open()
             begun = time.monotonic()
             corked = self._is_tcp and len(body) > _RECORD_BYTES
@@ -76,18 +76,18 @@ class SocketLink:
             if corked:
                 self._cork(False)
             sent = self._sent
-            self._sent = Taken(sent.bytes + len(body), sent.seconds + time.monotonic() - begun)
+            self._sent = SendStats(sent.bytes + len(body), sent.seconds + time.monotonic() - begun)
 
-    def receive(self) -> tuple[bytes, memoryview] | None:
+    def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
         """Return the next frame; see `Link`."""
-        with self._receiving:
+        with self._receive_lock:
             self._check_open()
             self._receive_all(self._lengths)
-            if self._lengths == _END:
+            if self._lengths == _END_FRAME:
                 return None
             header_bytes, body_bytes = _LENGTHS.unpack(self._lengths)
             if header_bytes > MAX_HEADER_BYTES or body_bytes > MAX_BODY_BYTES:
-                raise LinkBroken(f"{self.peer} sent an invalid frame")
+                raise LinkBrokenError(f"{self.peer} sent an invalid frame")
             # Most frames are small, so the buffers grow only on demand.
             if header_bytes > len(self._header):
                 self._header = memoryview(bytearray(header_bytes))
@@ -97,33 +97,33 @@ class SocketLink:
             self._receive_all(self._body[:body_bytes])
             return bytes(self._header[:header_bytes]), self._body[:body_bytes]
 
-    def taken(self) -> Taken:
+    def send_stats(self) -> SendStats:
         """Return send statistics; see `Link`. Without TCP_INFO, use the time spent in `send`."""
         if self._is_tcp:
             with suppress(OSError, struct.error):  # the socket is closed, or the kernel is too old
                 info = self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
                 acked, trip, busy, no_room = _TCP_INFO.unpack(info)
-                return Taken(acked, (busy - no_room) / 1e6, trip / 1e6)
+                return SendStats(acked, (busy - no_room) / 1e6, trip / 1e6)
         return self._sent
 
     def close(self) -> None:
         """Close the connection after the frames already sent; see `Link`."""
-        with self._ending:
-            if self._ended:
+        with self._close_lock:
+            if self._closed:
                 return
-            self._ended = True
+            self._closed = True
         # The end frame cannot be inserted into a frame that another thread is sending.
-        if self._sending.acquire(blocking=False):
-            with suppress(LinkBroken):
-                self._send_all(_END, wait_seconds=_GOODBYE_SECONDS)
-            self._sending.release()
+        if self._send_lock.acquire(blocking=False):
+            with suppress(LinkBrokenError):
+                self._send_all(_END_FRAME, wait_seconds=_CLOSE_TIMEOUT_SECONDS)
+            self._send_lock.release()
         with suppress(OSError):  # the peer may have closed the connection
             # Avoid SSLSocket.shutdown: a receiving thread would get ciphertext afterwards.
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
-        with self._sending, self._receiving:
+        with self._send_lock, self._receive_lock:
             self._socket.close()
 
-    def be_patient(self) -> None:
+    def disable_send_timeout(self) -> None:
         """Wait indefinitely for a peer that is alive but does not read.
 
         The caller then needs another way to detect a dead peer.
@@ -142,7 +142,7 @@ class SocketLink:
         left = memoryview(data)
         while left:
             try:
-                with self._using:
+                with self._io_lock:
                     while left:
                         left = left[self._write(left) :]
             except ssl.SSLWantReadError:
@@ -150,49 +150,49 @@ class SocketLink:
             except (BlockingIOError, ssl.SSLWantWriteError):
                 self._wait(select.POLLOUT, wait_seconds)
             except OSError as error:
-                raise self._broken(error) from error
+                raise self._broken_error(error) from error
 
     def _receive_all(self, buffer: memoryview) -> None:
         left = buffer
         while left:
             try:
-                with self._using:
+                with self._io_lock:
                     while left:
                         if not (count := self._read(left)):
-                            raise self._broken("unexpected end of stream")
+                            raise self._broken_error("unexpected end of stream")
                         left = left[count:]
             except ssl.SSLWantWriteError:
                 self._wait(select.POLLOUT)
             except (BlockingIOError, ssl.SSLWantReadError):
-                self._expect(len(left))
+                self._set_low_watermark(len(left))
                 self._wait(select.POLLIN)
             except OSError as error:
-                raise self._broken(error) from error
+                raise self._broken_error(error) from error
 
-    def _expect(self, count: int) -> None:
+    def _set_low_watermark(self, expected_bytes: int) -> None:
         """Avoid wakeups until the bytes that are certain to come have arrived (SO_RCVLOWAT).
 
         Part of a TLS record may already have been read from the socket, so one record length is
-        subtracted from `count`. See socket(7).
+        subtracted from `expected_bytes`. See socket(7).
         """
-        least = max(1, min(count - _RECORD_BYTES, _LEAST_BYTES))
-        if self._is_tcp and least != self._expected:
+        least = max(1, min(expected_bytes - _RECORD_BYTES, _LOW_WATERMARK_BYTES_MAX))
+        if self._is_tcp and least != self._low_watermark:
             with suppress(OSError):  # a closed socket is reported by the next read
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
-                self._expected = least
+                self._low_watermark = least
 
     def _wait(self, event: int, seconds: float | None = None) -> None:
         """Wait until the socket is ready. `close` interrupts the wait by shutting it down."""
         poll = select.poll()
         poll.register(self._socket, event)
         if not poll.poll(None if seconds is None else seconds * 1000):
-            raise self._broken("the peer stopped reading")
+            raise self._broken_error("the peer stopped reading")
 
     def _check_open(self) -> None:
-        if self._ended:
-            raise self._broken("")
+        if self._closed:
+            raise self._broken_error("")
 
-    def _broken(self, why: object) -> LinkBroken:
-        if self._ended:
-            return LinkBroken(f"the connection to {self.peer} was closed")
-        return LinkBroken(f"the connection to {self.peer} failed: {why}")
+    def _broken_error(self, reason: object) -> LinkBrokenError:
+        if self._closed:
+            return LinkBrokenError(f"the connection to {self.peer} was closed")
+        return LinkBrokenError(f"the connection to {self.peer} failed: {reason}")

@@ -8,14 +8,14 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from blixard.dataplane.channel import opening
-from blixard.dataplane.channel.identity import Contexts, uri_of
+from blixard.dataplane.channel.identity import TlsContexts, peer_uri
 from blixard.dataplane.channel.link import SocketLink
-from blixard.dataplane.channel.tickets import TicketRefused, Tickets
+from blixard.dataplane.channel.tickets import TicketRefusedError, TicketIssuer
 from blixard.model.transfer import Carrier
 
-UNPROVED = "unproved"
-CROWDED = "crowded"
-_OPENING_MOST = 100
+REFUSED_UNAUTHENTICATED = "unproved"
+REFUSED_OVERLOADED = "crowded"
+_HANDSHAKES_MAX = 100
 _PAUSE_SECONDS = 0.1
 
 
@@ -23,79 +23,79 @@ class Listener:
     """Accepts data channels on a listening socket and serves each channel in its own thread.
 
     :param serve: called with the link and the channel's subject; blocks while the channel is open.
-    :param refused: called with the reason for a refused connection: UNPROVED (the handshake
+    :param on_refused: called with the reason for a refused connection: UNPROVED (the handshake
         failed), CROWDED (too many handshakes in progress), or a ticket `Refusal` value.
     """
 
     def __init__(
         self,
-        listening: socket.socket,
-        contexts: Contexts,
-        tickets: Tickets,
+        listen_socket: socket.socket,
+        contexts: TlsContexts,
+        tickets: TicketIssuer,
         *,
         serve: Callable[[SocketLink, str], None],
-        refused: Callable[[str], None],
+        on_refused: Callable[[str], None],
     ) -> None:
         self.contexts = contexts
         """May be replaced to present a different certificate on new data channels."""
-        self._listening = listening
+        self._listen_socket = listen_socket
         self._tickets = tickets
         self._serve = serve
-        self._refused = refused
+        self._on_refused = on_refused
         self._closed = threading.Event()
-        self._opening = threading.BoundedSemaphore(_OPENING_MOST)
+        self._handshake_slots = threading.BoundedSemaphore(_HANDSHAKES_MAX)
 
     def start(self) -> None:
         """Accept connections in a background thread until `close` is called."""
-        self._listening.setblocking(True)
+        self._listen_socket.setblocking(True)
         threading.Thread(target=self._accept, name="lanes", daemon=True).start()
 
     def close(self) -> None:
         """Stop accepting connections. Open data channels are not affected."""
         self._closed.set()
         with suppress(OSError):
-            self._listening.shutdown(socket.SHUT_RDWR)
-        self._listening.close()
+            self._listen_socket.shutdown(socket.SHUT_RDWR)
+        self._listen_socket.close()
 
     def _accept(self) -> None:
         while True:
             try:
-                connection, _ = self._listening.accept()
+                connection, _ = self._listen_socket.accept()
             except OSError:
                 if self._closed.wait(_PAUSE_SECONDS):
                     return
                 continue  # the client disconnected immediately, or too many files are open
-            if self._opening.acquire(blocking=False):
+            if self._handshake_slots.acquire(blocking=False):
                 threading.Thread(
-                    target=self._open, args=(connection,), name="lane", daemon=True
+                    target=self._serve_connection, args=(connection,), name="lane", daemon=True
                 ).start()
             else:
                 connection.close()
-                self._refused(CROWDED)
+                self._on_refused(REFUSED_OVERLOADED)
 
-    def _open(self, plain: socket.socket) -> None:
+    def _serve_connection(self, tcp_socket: socket.socket) -> None:
         try:
-            admitted = self._admit(plain)
+            admitted = self._authenticate(tcp_socket)
         finally:
-            self._opening.release()
+            self._handshake_slots.release()
         if admitted is not None:
             self._serve(*admitted)
 
-    def _admit(self, plain: socket.socket) -> tuple[SocketLink, str] | None:
+    def _authenticate(self, tcp_socket: socket.socket) -> tuple[SocketLink, str] | None:
         try:
-            connection, ticket, about = opening.accept(plain, self.contexts.server)
+            connection, ticket, about = opening.accept(tcp_socket, self.contexts.server)
         except OSError:
-            plain.close()
-            self._refused(UNPROVED)
+            tcp_socket.close()
+            self._on_refused(REFUSED_UNAUTHENTICATED)
             return None
         try:
-            name = self._tickets.redeem(ticket, uri_of(connection), about)
-            opening.answer(connection, "")
-        except TicketRefused as error:
+            name = self._tickets.redeem(ticket, peer_uri(connection), about)
+            opening.send_result(connection, "")
+        except TicketRefusedError as error:
             with suppress(OSError):
-                opening.answer(connection, error.why.value)
+                opening.send_result(connection, error.reason.value)
             connection.close()
-            self._refused(error.why.value)
+            self._on_refused(error.reason.value)
             return None
         except OSError:
             connection.close()

@@ -10,27 +10,27 @@ MAX_HEADER_BYTES = 256 << 10
 MAX_BODY_BYTES = 1 << 20
 
 
-class LinkBroken(Exception):
+class LinkBrokenError(Exception):
     """The connection to a peer ended unexpectedly, or the peer sent an invalid frame."""
 
 
-class Taken(NamedTuple):
+class SendStats(NamedTuple):
     """Cumulative send statistics of a link, used to estimate its bandwidth.
 
     :param seconds: the time during which data was in flight and the peer's receive window was open.
-    :param trip_seconds: the minimum round-trip time, or 0 if unknown.
+    :param round_trip_seconds: the minimum round-trip time, or 0 if unknown.
     """
 
     bytes: int
     seconds: float
-    trip_seconds: float = 0.0
+    round_trip_seconds: float = 0.0
 
 
 class Link(Protocol):
     """An authenticated connection to one peer that carries frames for one subject.
 
     All calls block. One thread may send while another receives. Any thread may call `close`, which
-    interrupts both. Frames arrive complete and in order, or `LinkBroken` is raised.
+    interrupts both. Frames arrive complete and in order, or `LinkBrokenError` is raised.
     """
 
     peer: str
@@ -42,20 +42,20 @@ class Link(Protocol):
 
         The call returns only when the frame has been written, so a slow reader slows the sender.
 
-        :raises LinkBroken: if the connection has ended.
+        :raises LinkBrokenError: if the connection has ended.
         """
         ...
 
-    def receive(self) -> tuple[bytes, memoryview] | None:
+    def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
         """Return the next frame's header and body, or None if the peer has closed cleanly.
 
         The body is valid until the next call.
 
-        :raises LinkBroken: if the connection has ended in any other way.
+        :raises LinkBrokenError: if the connection has ended in any other way.
         """
         ...
 
-    def taken(self) -> Taken:
+    def send_stats(self) -> SendStats:
         """Return the send statistics since the link was opened."""
         ...
 

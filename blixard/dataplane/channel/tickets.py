@@ -13,10 +13,10 @@ from blixard.dataplane.channel.identity import Peer
 
 TICKET_SECONDS = 30.0
 TICKET_BYTES = 32
-_MOST = 10_000
+_TICKETS_MAX = 10_000
 
 
-class Refusal(StrEnum):
+class RefusalReason(StrEnum):
     """The reason why a ticket is refused."""
 
     UNKNOWN = "unknown"
@@ -27,72 +27,72 @@ class Refusal(StrEnum):
     OTHER_MIGRATION = "other_migration"
 
 
-class TicketRefused(Exception):
+class TicketRefusedError(Exception):
     """The presented ticket is not valid."""
 
-    def __init__(self, why: Refusal) -> None:
-        super().__init__(f"the ticket was refused: {why.value}")
-        self.why = why
+    def __init__(self, reason: RefusalReason) -> None:
+        super().__init__(f"the ticket was refused: {reason.value}")
+        self.reason = reason
 
 
 @dataclass
-class _Issued:
+class _IssuedTicket:
     bearer: Peer
-    about: str
-    expires: float
+    subject: str
+    expires_at: float
     used: bool = False
 
 
-class Tickets:
+class TicketIssuer:
     """The tickets that this node has issued. Thread-safe.
 
     :param now: a monotonic clock, in seconds.
-    :param other: the refusal for a ticket that was issued for a different subject.
+    :param mismatch_reason: the refusal for a ticket that was issued for a different subject.
     """
 
     def __init__(
-        self, now: Callable[[], float] = time.monotonic, *, other: Refusal = Refusal.OTHER_IMAGE
+        self, now: Callable[[], float] = time.monotonic, *, mismatch_reason: RefusalReason = RefusalReason.OTHER_IMAGE
     ) -> None:
-        self._other = other
+        self._mismatch_reason = mismatch_reason
         self._now = now
-        self._issued: dict[bytes, _Issued] = {}
+        self._issued: dict[bytes, _IssuedTicket] = {}
         self._lock = threading.Lock()
 
-    def issue(self, bearer: Peer, about: str) -> bytes:
-        """Return a new ticket for the node `bearer` and the subject `about`, a SHA-256."""
+    def issue(self, bearer: Peer, subject: str) -> bytes:
+        """Return a new ticket for the node `bearer` and the subject `subject`, a SHA-256."""
         ticket, now = secrets.token_bytes(TICKET_BYTES), self._now()
         with self._lock:
-            self._forget(now)
-            self._issued[ticket] = _Issued(bearer, about, now + TICKET_SECONDS)
+            self._drop_expired(now)
+            self._issued[ticket] = _IssuedTicket(bearer, subject, now + TICKET_SECONDS)
         return ticket
 
-    def redeem(self, ticket: bytes, uri: str, about: str) -> str:
+    def redeem(self, ticket: bytes, uri: str, subject: str) -> str:
         """Consume a ticket and return the name of the node that presented it.
 
         A ticket presented by the wrong node stays valid for the node that it was issued to.
 
         :param uri: the node URI in the certificate of the presenting node.
-        :raises TicketRefused: if the ticket is not valid.
+        :raises TicketRefusedError: if the ticket is not valid.
         """
         with self._lock:
             issued = self._issued.get(ticket)
             if issued is None:
-                raise TicketRefused(Refusal.UNKNOWN)
+                raise TicketRefusedError(RefusalReason.UNKNOWN)
             if issued.bearer.uri != uri:
-                raise TicketRefused(Refusal.STOLEN)
-            if issued.about != about:
-                raise TicketRefused(self._other)
+                raise TicketRefusedError(RefusalReason.STOLEN)
+            if issued.subject != subject:
+                raise TicketRefusedError(self._mismatch_reason)
             if issued.used:
-                raise TicketRefused(Refusal.USED)
-            if self._now() >= issued.expires:
-                raise TicketRefused(Refusal.EXPIRED)
+                raise TicketRefusedError(RefusalReason.USED)
+            if self._now() >= issued.expires_at:
+                raise TicketRefusedError(RefusalReason.EXPIRED)
             issued.used = True
             return issued.bearer.name
 
-    def _forget(self, now: float) -> None:
+    def _drop_expired(self, now: float) -> None:
         """Drop old tickets. Recently expired tickets are kept to give a precise refusal."""
         # The dict is in order of issue, which is also the order of expiry.
         for ticket, issued in tuple(self._issued.items()):
-            if len(self._issued) < _MOST and now < issued.expires + 10 * TICKET_SECONDS:
+            if len(self._issued) < _TICKETS_MAX and now < issued.expires_at + 10 * TICKET_SECONDS:
                 return
             del self._issued[ticket]

@@ -7,9 +7,9 @@ docs/development/decisions/040-image-transfer-process.md.
 
 Start reading at `blixard.dataplane.sidecar.keeper`. A request takes these steps:
 
-1. `Keeper.needed` starts the process (`blixard.dataplane.sidecar.process.start`) if none is
+1. `Keeper.ensure_running` starts the process (`blixard.dataplane.sidecar.process.start`) if none is
 running. 2. The new process reads its first message and drops privileges
-(`blixard.dataplane.sidecar.confinement`). 3. `Keeper.ask` sends a numbered request over a Unix
+(`blixard.dataplane.sidecar.confinement`). 3. `Keeper.request` sends a numbered request over a Unix
 socket and waits for the matching `Answer`. 4. A sidecar without work sends `Idle`. The keeper then
 shuts the socket down, and the sidecar
    exits.

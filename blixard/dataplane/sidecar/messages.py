@@ -11,7 +11,7 @@ import msgspec
 T = TypeVar("T")
 
 MESSAGE_BYTES = 1 << 20
-FILES_MOST = 4
+FILES_MAX = 4
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
@@ -19,7 +19,7 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
 
 class Answer(Message, frozen=True):
-    """A sidecar's reply to the request with the same `call` number; see `Keeper.ask`."""
+    """A sidecar's reply to the request with the same `call` number; see `Keeper.request`."""
 
     call: int
 
@@ -31,13 +31,13 @@ class Idle(Message, frozen=True):
 encode = msgspec.msgpack.Encoder().encode
 
 
-def hear(control: socket.socket, decode: Callable[[bytes], T]) -> tuple[T | None, list[int]]:
+def receive_message(control: socket.socket, decode: Callable[[bytes], T]) -> tuple[T | None, list[int]]:
     """Block until the daemon's next message; return it and the attached file descriptors.
 
     The message is None if the daemon has closed the socket.
     """
     try:
-        data, files, _, _ = socket.recv_fds(control, MESSAGE_BYTES, FILES_MOST)
+        data, files, _, _ = socket.recv_fds(control, MESSAGE_BYTES, FILES_MAX)
     except ConnectionError:  # the daemon closed the socket with unread messages
         return None, []
     return (decode(data) if data else None), files

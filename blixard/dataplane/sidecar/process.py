@@ -17,11 +17,11 @@ import structlog
 
 from blixard.dataplane.sidecar.messages import MESSAGE_BYTES, Message, encode
 
-Heard = TypeVar("Heard")
+MessageT = TypeVar("MessageT")
 
 _log = structlog.get_logger(__name__)
 
-ENDING_SECONDS = 45.0
+EXIT_TIMEOUT_SECONDS = 45.0
 """How long a sidecar may take to exit before it is killed. After a kill, the received part of an
 image has to be hashed again."""
 ABANDON_SECONDS = 1.0
@@ -29,31 +29,31 @@ ABANDON_SECONDS = 1.0
 
 
 @dataclass(frozen=True)
-class Kind(Generic[Heard]):
+class SidecarKind(Generic[MessageT]):
     """Describes a kind of sidecar.
 
     :param module: the Python module to run. Its argument is the control socket's file descriptor.
     :param name: the name used in log and error messages.
-    :param heard: decodes the messages that the sidecar sends.
+    :param decoder: decodes the messages that the sidecar sends.
     :param may_hang: the sidecar uses a mount that can block it in the kernel, where even SIGKILL
         has no effect. Such a sidecar must need no cleanup: it is abandoned if it does not exit.
     """
 
     module: str
     name: str
-    heard: msgspec.msgpack.Decoder[Heard]
+    decoder: msgspec.msgpack.Decoder[MessageT]
     may_hang: bool = False
 
 
-class Sidecar(Generic[Heard]):
-    """A running sidecar, created by `start`. The process exits on `let_go` or with the daemon.
+class Sidecar(Generic[MessageT]):
+    """A running sidecar, created by `start`. The process exits on `request_stop` or with the daemon.
 
     `port` is the port on which the sidecar accepts data channels, or 0 if it accepts none.
     """
 
     def __init__(
         self,
-        kind: Kind[Heard],
+        kind: SidecarKind[MessageT],
         control: socket.socket,
         process: asyncio.subprocess.Process,
         port: int = 0,
@@ -62,32 +62,32 @@ class Sidecar(Generic[Heard]):
         self.port = port
         self._control = control
         self._process = process
-        self._writing = asyncio.Lock()
-        self.is_let_go = False
+        self._write_lock = asyncio.Lock()
+        self.is_stopping = False
 
     @property
     def pid(self) -> int:
         """The process ID."""
         return self._process.pid
 
-    async def say(self, message: Message, files: Sequence[socket.socket] = ()) -> None:
+    async def send(self, message: Message, files: Sequence[socket.socket] = ()) -> None:
         """Send a message. The sidecar receives duplicates of the sockets in `files`.
 
         :raises ConnectionError: if the sidecar has exited.
         """
         data, numbers = [encode(message)], [file.fileno() for file in files]
-        async with self._writing:
+        async with self._write_lock:
             while True:
                 if self._control.fileno() < 0:
                     raise BrokenPipeError(errno.EPIPE, f"{self.kind.name} has exited")
                 try:
                     socket.send_fds(self._control, data, numbers)
                 except BlockingIOError:
-                    await _writable(self._control)
+                    await _wait_writable(self._control)
                 else:
                     return
 
-    async def hear(self) -> Heard | None:
+    async def receive(self) -> MessageT | None:
         """Return the next message, or None if the sidecar has exited.
 
         A sidecar that sends an invalid message is killed, and None is returned.
@@ -99,26 +99,26 @@ class Sidecar(Generic[Heard]):
         if not data:
             return None
         try:
-            return self.kind.heard.decode(data)
+            return self.kind.decoder.decode(data)
         except msgspec.MsgspecError as error:  # it parses untrusted input, so may be compromised
             _log.error(f"killing {self.kind.name}, which sent an invalid message", why=str(error))
             with suppress(ProcessLookupError):
                 self._process.kill()
             return None
 
-    def let_go(self) -> None:
+    def request_stop(self) -> None:
         """Ask the sidecar to shut down cleanly."""
-        self.is_let_go = True
-        # A process that is stuck never closes its end, so `hear` must not wait for that.
+        self.is_stopping = True
+        # A process that is stuck never closes its end, so `receive` must not wait for that.
         with suppress(OSError):  # the sidecar has already exited
             self._control.shutdown(socket.SHUT_RDWR if self.kind.may_hang else socket.SHUT_WR)
 
-    async def ended(self) -> int | None:
+    async def wait_exit(self) -> int | None:
         """Wait for the sidecar to exit. Return its exit code, or None if it was abandoned."""
-        async with self._writing:  # let a blocked sender fail before the socket is closed
+        async with self._write_lock:  # let a blocked sender fail before the socket is closed
             self._control.close()
         try:
-            async with asyncio.timeout(ABANDON_SECONDS if self.kind.may_hang else ENDING_SECONDS):
+            async with asyncio.timeout(ABANDON_SECONDS if self.kind.may_hang else EXIT_TIMEOUT_SECONDS):
                 return await self._process.wait()
         except TimeoutError:
             with suppress(ProcessLookupError):
@@ -130,12 +130,12 @@ class Sidecar(Generic[Heard]):
 
 
 async def start(
-    kind: Kind[Heard], begin: Message, listening: socket.socket | None
-) -> Sidecar[Heard]:
+    kind: SidecarKind[MessageT], begin: Message, listen_socket: socket.socket | None
+) -> Sidecar[MessageT]:
     """Start a sidecar.
 
     :param begin: the first message to send.
-    :param listening: the socket on which the sidecar accepts data channels. The caller closes its
+    :param listen_socket: the socket on which the sidecar accepts data channels. The caller closes its
         own descriptor.
     :raises OSError: if the process cannot be started.
     """
@@ -151,9 +151,9 @@ async def start(
                 env=_environment(),
                 cwd="/",
             )
-            port = 0 if listening is None else listening.getsockname()[1]
+            port = 0 if listen_socket is None else listen_socket.getsockname()[1]
             sidecar = Sidecar(kind, daemon_end, process, port)
-            await sidecar.say(begin, [] if listening is None else [listening])
+            await sidecar.send(begin, [] if listen_socket is None else [listen_socket])
         except BaseException:
             daemon_end.close()
             raise
@@ -166,7 +166,7 @@ def _environment() -> dict[str, str]:
     return {"PYTHONPATH": paths, "MALLOC_ARENA_MAX": "2", "LANG": "C.UTF-8"}
 
 
-async def _writable(file: socket.socket) -> None:
+async def _wait_writable(file: socket.socket) -> None:
     loop, ready = asyncio.get_running_loop(), asyncio.Event()
     loop.add_writer(file, ready.set)
     try:

@@ -12,7 +12,7 @@ import socket
 import sys
 
 from blixard.dataplane.sidecar.confinement import confine
-from blixard.dataplane.sidecar.messages import hear
+from blixard.dataplane.sidecar.messages import receive_message
 from blixard.dataplane.tunnel import messages as m
 from blixard.dataplane.tunnel.worker import Worker
 
@@ -23,7 +23,7 @@ def main() -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     control = socket.socket(fileno=int(sys.argv[1]))
-    begin, files = hear(control, m.to_carrier.decode)
+    begin, files = receive_message(control, m.tunnel_process_decoder.decode)
     if isinstance(begin, m.Begin):
         confine()
         Worker(control, begin, socket.socket(fileno=files[0])).run()

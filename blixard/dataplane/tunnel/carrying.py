@@ -6,13 +6,13 @@ import socket
 import threading
 from contextlib import suppress
 
-from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.dataplane.channel.ports import Link, LinkBrokenError
 
-PIECE_BYTES = 256 * 1024
+BUFFER_BYTES = 256 * 1024
 """Larger than the default buffer of a Unix socket."""
 
 
-class Count:
+class ByteCounter:
     """Thread-safe counters of the bytes sent and received."""
 
     def __init__(self) -> None:
@@ -33,35 +33,35 @@ class Count:
             return taken
 
 
-def carry(local: socket.socket, link: Link, count: Count) -> None:
+def forward(local: socket.socket, link: Link, counter: ByteCounter) -> None:
     """Copy data both ways. Blocks until both directions are finished or one side disconnects.
 
     An empty frame signals a half-close, like `shutdown` on a socket. The caller closes both the
     socket and the link.
     """
-    local.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * PIECE_BYTES)
-    outward = threading.Thread(target=_send, args=(local, link, count), name="outward", daemon=True)
+    local.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * BUFFER_BYTES)
+    outward = threading.Thread(target=_send, args=(local, link, counter), name="outward", daemon=True)
     outward.start()
-    if not _receive(local, link, count):
-        cut(local)
+    if not _receive(local, link, counter):
+        shut_down(local)
     outward.join()
 
 
-def cut(local: socket.socket) -> None:
+def shut_down(local: socket.socket) -> None:
     """Shut down a connection in both directions, or a listening socket, waking blocked threads."""
     with suppress(OSError):  # already closed
         local.shutdown(socket.SHUT_RDWR)
 
 
-def _send(local: socket.socket, link: Link, count: Count) -> None:
-    buffer = memoryview(bytearray(PIECE_BYTES))
+def _send(local: socket.socket, link: Link, counter: ByteCounter) -> None:
+    buffer = memoryview(bytearray(BUFFER_BYTES))
     try:
         while size := _read(local, buffer):
             link.send(b"", buffer[:size])
-            count.add(sent=size)
+            counter.add(sent=size)
         link.send(b"")
-    except LinkBroken:
-        cut(local)
+    except LinkBrokenError:
+        shut_down(local)
 
 
 def _read(local: socket.socket, buffer: memoryview) -> int:
@@ -71,19 +71,19 @@ def _read(local: socket.socket, buffer: memoryview) -> int:
         return 0
 
 
-def _receive(local: socket.socket, link: Link, count: Count) -> bool:
+def _receive(local: socket.socket, link: Link, counter: ByteCounter) -> bool:
     """Copy from the link to the local socket; return False if the link ends before a half-close."""
     try:
-        while (frame := link.receive()) is not None:
+        while (frame := link.receive_snapshot()) is not None:
             if not frame[1]:
                 with suppress(OSError):  # already closed
                     local.shutdown(socket.SHUT_WR)
                 return True
-            count.add(received=len(frame[1]))
+            counter.add(received=len(frame[1]))
             try:
                 local.sendall(frame[1])
             except OSError:
                 return True  # the local program stopped reading; its own output is still forwarded
-    except LinkBroken:
+    except LinkBrokenError:
         pass
     return False

@@ -14,48 +14,48 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.dataplane.channel.identity import Peer
 from blixard.dataplane.sidecar import process
-from blixard.dataplane.sidecar.keeper import Keeper
+from blixard.dataplane.sidecar.keeper import Supervisor
 from blixard.dataplane.sidecar.messages import Answer, Message
-from blixard.dataplane.sidecar.process import Kind, Sidecar
+from blixard.dataplane.sidecar.process import SidecarKind, Sidecar
 from blixard.dataplane.tunnel import messages as m
 from blixard.dataplane.tunnel import names
 from blixard.model.errors import BlixardError, Code
 from blixard.model.tunnel import TunnelOffer
 
-CARRIER = Kind("blixard.dataplane.tunnel", "the tunnel process", m.to_daemon)
-CarrierProcess = Sidecar[m.ToDaemon]
-Answered = TypeVar("Answered", bound=Answer)
+TUNNEL_SIDECAR = SidecarKind("blixard.dataplane.tunnel", "the tunnel process", m.daemon_decoder)
+TunnelProcess = Sidecar[m.ToDaemon]
+AnswerT = TypeVar("AnswerT", bound=Answer)
 
-_REMEDY = (
+_FIREWALL_HINT = (
     ": allow connections from this node to that port on the target node, or choose another port "
     "with migration.bind_address"
 )
 _log = structlog.get_logger(__name__)
 
-Reach = Callable[[str], Awaitable[socket.socket]]
+StreamConnector = Callable[[str], Awaitable[socket.socket]]
 """Connects to the local destination of a stream in `names.STREAMS`. Raises BlixardError."""
 
 
-async def start(begin: m.Begin, listening: socket.socket) -> CarrierProcess:
+async def start(begin: m.Begin, listen_socket: socket.socket) -> TunnelProcess:
     """Start the tunnel process; see `blixard.dataplane.sidecar.process.start`."""
-    return await process.start(CARRIER, begin, listening)
+    return await process.start(TUNNEL_SIDECAR, begin, listen_socket)
 
 
 class Observer(Protocol):
     """Receives events for metrics."""
 
-    def carried(self, sent: int, received: int) -> None:
+    def on_bytes_forwarded(self, sent: int, received: int) -> None:
         """Count additional bytes sent to and received from other nodes."""
         ...
 
-    def lane_refused(self, why: str) -> None:
+    def on_channel_refused(self, reason: str) -> None:
         """Count a refused data channel; see `blixard.dataplane.channel.listener.Listener` for the
         reasons.
         """
         ...
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     pass
 
 
@@ -64,40 +64,40 @@ class TunnelEnd:
 
     Implements `blixard.hypervisor.contract.tunnels.Tunnel`.
 
-    On the target, `reach` connects to the destination of a stream. `on_end` is called when the
-    tunnel ends, before any caller of `ended` resumes.
+    On the target, `connect_stream` connects to the destination of a stream. `on_end` is called when the
+    tunnel ends, before any caller of `wait_ended` resumes.
     """
 
-    def __init__(self, process: CarrierProcess, number: int, peer: str, operation: str) -> None:
+    def __init__(self, process: TunnelProcess, number: int, peer: str, operation: str) -> None:
         self.process = process
         self.number = number
         self.peer = peer
         self.operation = operation
-        self.reach: Reach | None = None
-        self.on_end: Callable[[], None] = _nothing
-        self._why: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self.connect_stream: StreamConnector | None = None
+        self.on_end: Callable[[], None] = _do_nothing
+        self._end_reason: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
-    async def ended(self) -> str:
+    async def wait_ended(self) -> str:
         """Wait for the tunnel to end and return the reason."""
-        return await asyncio.shield(self._why)
+        return await asyncio.shield(self._end_reason)
 
     async def close(self) -> None:
         """Close the tunnel and wait for it to end."""
-        await self.leave()
-        await self.ended()
+        await self.request_close()
+        await self.wait_ended()
 
-    async def leave(self, why: str = "the tunnel was closed") -> None:
+    async def request_close(self, reason: str = "the tunnel was closed") -> None:
         """Ask the tunnel process to close the tunnel, without waiting."""
         with suppress(ConnectionError):  # the process has exited, which closed the tunnel
-            await self.process.say(m.Close(tunnel=self.number, why=why))
+            await self.process.send(m.Close(tunnel=self.number, why=reason))
 
-    def over(self, why: str) -> None:
+    def mark_ended(self, reason: str) -> None:
         """Record that the tunnel has ended."""
         self.on_end()
-        self._why.set_result(why)
+        self._end_reason.set_result(reason)
 
 
-class Carrier:
+class TunnelManager:
     """Manages this node's tunnels in a process that is started on first use.
 
     :param start_process: starts the tunnel process; raises BlixardError if that fails.
@@ -106,31 +106,31 @@ class Carrier:
 
     def __init__(
         self,
-        start_process: Callable[[], Awaitable[CarrierProcess]],
+        start_process: Callable[[], Awaitable[TunnelProcess]],
         *,
         observer: Observer,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._observer = observer
         self._on_failure = on_failure
-        self._numbers = itertools.count()
+        self._tunnel_ids = itertools.count()
         self._ends: dict[int, TunnelEnd] = {}
-        self.keeper = Keeper(
-            CARRIER, start_process, heard=self._heard, died=self._died, on_failure=on_failure
+        self.supervisor = Supervisor(
+            TUNNEL_SIDECAR, start_process, on_message=self._on_message, on_exit=self._on_exit, on_failure=on_failure
         )
 
-    async def admit(self, peer: Peer, operation: str, reach: Reach) -> tuple[int, bytes]:
+    async def admit(self, peer: Peer, operation: str, connect_stream: StreamConnector) -> tuple[int, bytes]:
         """Allow a peer to open one tunnel; return the port and the ticket.
 
         :raises BlixardError: UNAVAILABLE if the process cannot be started or has exited.
         """
-        process = await self.keeper.needed()
+        process = await self.supervisor.ensure_running()
         for before in tuple(self._ends.values()):
-            if before.operation == operation and before.reach is not None:
-                await before.leave("a new attempt replaced the tunnel")
-        end = self._end(process, peer, operation)
-        end.reach = reach
-        answer = await self._ask(
+            if before.operation == operation and before.connect_stream is not None:
+                await before.request_close("a new attempt replaced the tunnel")
+        end = self._new_end(process, peer, operation)
+        end.connect_stream = connect_stream
+        answer = await self._request(
             end,
             lambda call: m.Admit(call=call, tunnel=end.number, peer=peer, operation=operation),
             m.Admitted,
@@ -142,22 +142,22 @@ class Carrier:
         peer: Peer,
         host: str,
         offer: TunnelOffer,
-        listening: Sequence[socket.socket],
+        listen_sockets: Sequence[socket.socket],
         *,
         on_end: Callable[[], None],
     ) -> TunnelEnd:
-        """Open a tunnel that forwards the connections made to the `listening` sockets.
+        """Open a tunnel that forwards the connections made to the `listen_sockets` sockets.
 
         :param host: the IP address to connect to.
-        :param listening: one listening socket for each of `names.STREAMS`, in that order, or a
+        :param listen_sockets: one listening socket for each of `names.STREAMS`, in that order, or a
             single connected socket. The process gets duplicates; the caller closes its own sockets.
         :param on_end: see `TunnelEnd`. If `open` raises, `on_end` may or may not have been called.
         :raises BlixardError: UNAVAILABLE if the peer is unreachable or refuses; also as `admit`.
         """
-        process = await self.keeper.needed()
-        end = self._end(process, peer, offer.operation)
+        process = await self.supervisor.ensure_running()
+        end = self._new_end(process, peer, offer.operation)
         end.on_end = on_end
-        opened = await self._ask(
+        opened = await self._request(
             end,
             lambda call: m.Open(
                 call=call,
@@ -169,70 +169,70 @@ class Carrier:
                 ticket=offer.ticket,
             ),
             m.Opened,
-            listening,
+            listen_sockets,
         )
         if opened.problem:
-            raise BlixardError(Code.UNAVAILABLE, opened.problem + _REMEDY * opened.no_way)
+            raise BlixardError(Code.UNAVAILABLE, opened.problem + _FIREWALL_HINT * opened.no_way)
         return end
 
     async def close(self) -> None:
         """Close all tunnels and stop the process."""
-        await self.keeper.close()
+        await self.supervisor.close()
         for end in tuple(self._ends.values()):
-            self._over(end, "the node is stopping")
+            self._on_ended(end, "the node is stopping")
 
-    def _end(self, process: CarrierProcess, peer: Peer, operation: str) -> TunnelEnd:
-        end = TunnelEnd(process, next(self._numbers), peer.name, operation)
+    def _new_end(self, process: TunnelProcess, peer: Peer, operation: str) -> TunnelEnd:
+        end = TunnelEnd(process, next(self._tunnel_ids), peer.name, operation)
         self._ends[end.number] = end
         return end
 
-    async def _ask(
+    async def _request(
         self,
         end: TunnelEnd,
-        question: Callable[[int], Message],
-        expected: type[Answered],
+        make_request: Callable[[int], Message],
+        expected: type[AnswerT],
         files: Sequence[socket.socket] = (),
-    ) -> Answered:
+    ) -> AnswerT:
         try:
-            return await self.keeper.ask(end.process, question, expected, files)
+            return await self.supervisor.request(end.process, make_request, expected, files)
         except BaseException:  # includes cancellation of the caller
-            end.on_end = _nothing
-            await end.leave()
+            end.on_end = _do_nothing
+            await end.request_close()
             raise
 
-    def _heard(self, process: CarrierProcess, message: m.ToDaemon) -> None:
+    def _on_message(self, process: TunnelProcess, message: m.ToDaemon) -> None:
         match message:
             case m.Reach():
-                spawn(self._reach(process, message), name="tunnel", on_failure=self._on_failure)
+                spawn(self._connect_stream(process, message), name="tunnel", on_failure=self._on_failure)
             case m.Ended(tunnel=number, why=why):
                 if end := self._ends.get(number):
-                    self._over(end, why)
+                    self._on_ended(end, why)
             case m.Carried(sent=sent, received=received):
-                self._observer.carried(sent, received)
+                self._observer.on_bytes_forwarded(sent, received)
             case m.Refused(why=why):
-                self._observer.lane_refused(why)
+                self._observer.on_channel_refused(why)
 
-    def _died(self, process: CarrierProcess) -> None:
+    def _on_exit(self, process: TunnelProcess) -> None:
         for end in tuple(self._ends.values()):
             if end.process is process:
-                self._over(end, f"{CARRIER.name} exited")
+                self._on_ended(end, f"{TUNNEL_SIDECAR.name} exited")
 
-    def _over(self, end: TunnelEnd, why: str) -> None:
+    def _on_ended(self, end: TunnelEnd, reason: str) -> None:
         del self._ends[end.number]
-        log = _log.debug if end.operation.startswith(names.OF_COPY) else _log.info
-        log("tunnel closed", operation=end.operation, node=end.peer, why=why)
-        end.over(why)
+        log = _log.debug if end.operation.startswith(names.REPLICATION_PREFIX) else _log.info
+        log("tunnel closed", operation=end.operation, node=end.peer, why=reason)
+        end.mark_ended(reason)
 
-    async def _reach(self, process: CarrierProcess, asked: m.Reach) -> None:
+    async def _connect_stream(self, process: TunnelProcess, request: m.Reach) -> None:
         """Connect to the destination of a stream and pass the socket to the tunnel process."""
-        end = self._ends.get(asked.tunnel)
+        end = self._ends.get(request.tunnel)
         with suppress(ConnectionError):  # the process has ended
             try:
-                if end is None or end.reach is None:
+                if end is None or end.connect_stream is None:
                     raise BlixardError(Code.UNAVAILABLE, "the tunnel is closed")
-                connection = await end.reach(asked.stream)
+                connection = await end.connect_stream(request.stream)
             except BlixardError as error:
-                await process.say(m.Reached(call=asked.call, problem=error.message))
+                await process.send(m.Reached(call=request.call, problem=error.message))
             else:
                 with connection:
-                    await process.say(m.Reached(call=asked.call), [connection])
+                    await process.send(m.Reached(call=request.call), [connection])

@@ -115,8 +115,8 @@ class Refused(Message, frozen=True):
     why: str
 
 
-ToCarrier = Begin | Present | Forget | Admit | Open | Close | Reached
+ToTunnelProcess = Begin | Present | Forget | Admit | Open | Close | Reached
 ToDaemon = Admitted | Opened | Reach | Ended | Carried | Refused | Idle
 
-to_carrier: msgspec.msgpack.Decoder[ToCarrier] = msgspec.msgpack.Decoder(ToCarrier)
-to_daemon: msgspec.msgpack.Decoder[ToDaemon] = msgspec.msgpack.Decoder(ToDaemon)
+tunnel_process_decoder: msgspec.msgpack.Decoder[ToTunnelProcess] = msgspec.msgpack.Decoder(ToTunnelProcess)
+daemon_decoder: msgspec.msgpack.Decoder[ToDaemon] = msgspec.msgpack.Decoder(ToDaemon)

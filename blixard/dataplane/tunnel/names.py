@@ -5,16 +5,16 @@ from __future__ import annotations
 import hashlib
 
 STREAMS = ("control", "disks", "memory", "files")
-"""The sockets of a migration; see `blixard.hypervisor.contract.migration.Sockets`."""
-OF_COPY = "copy of "
+"""The sockets of a migration; see `blixard.hypervisor.contract.migration.MigrationSockets`."""
+REPLICATION_PREFIX = "copy of "
 """A replication tunnel uses this prefix and the VM's UUID in place of an operation ID."""
 
 
-def of_tunnel(operation: str) -> str:
+def tunnel_subject(operation: str) -> str:
     """Return the subject of the heartbeat channel of an operation's tunnel."""
     return hashlib.sha256(operation.encode()).hexdigest()
 
 
-def of_stream(ticket: bytes, stream: str) -> str:
+def stream_subject(ticket: bytes, stream: str) -> str:
     """Return the subject of one stream of the tunnel that was opened with `ticket`."""
     return hashlib.sha256(ticket + stream.encode()).hexdigest()

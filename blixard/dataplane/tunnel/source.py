@@ -8,78 +8,78 @@ import threading
 from collections.abc import Callable, Sequence
 
 from blixard.dataplane.channel.link import SocketLink
-from blixard.dataplane.channel.opening import OPENING_SECONDS, NoWay
-from blixard.dataplane.channel.ports import LinkBroken
+from blixard.dataplane.channel.opening import HANDSHAKE_SECONDS, PeerUnreachableError
+from blixard.dataplane.channel.ports import LinkBrokenError
 from blixard.dataplane.tunnel import names
-from blixard.dataplane.tunnel.carrying import Count, carry
-from blixard.dataplane.tunnel.tunnel import Tunnel, in_thread
+from blixard.dataplane.tunnel.carrying import ByteCounter, forward
+from blixard.dataplane.tunnel.tunnel import Tunnel, start_thread
 
 Dial = Callable[[str, bytes], SocketLink]
-"""Opens a data channel to the target, given the subject and ticket. Raises NoWay or LinkBroken."""
+"""Opens a data channel to the target, given the subject and ticket. Raises PeerUnreachableError or LinkBrokenError."""
 
 
-class Source:
+class TunnelSource:
     """Accepts local connections and forwards each over its own data channel.
 
-    :param listening: one listening socket for each of `names.STREAMS`, in that order, or a single
+    :param listen_sockets: one listening socket for each of `names.STREAMS`, in that order, or a single
         connected socket, which is forwarded as the first stream.
     """
 
     def __init__(
-        self, tunnel: Tunnel, listening: Sequence[socket.socket], dial: Dial, count: Count
+        self, tunnel: Tunnel, listen_sockets: Sequence[socket.socket], dial: Dial, counter: ByteCounter
     ) -> None:
         self._tunnel = tunnel
-        self._listening = listening
+        self._listen_sockets = listen_sockets
         self._dial = dial
-        self._count = count
-        self._key = b""
+        self._counter = counter
+        self._tunnel_ticket = b""
         self._tickets = {stream: queue.SimpleQueue[bytes]() for stream in names.STREAMS}
 
     def open(self, operation: str, ticket: bytes) -> None:
         """Open the heartbeat channel to the target and start forwarding.
 
-        :raises NoWay: if the target is unreachable.
-        :raises LinkBroken: if the target refuses the tunnel.
+        :raises PeerUnreachableError: if the target is unreachable.
+        :raises LinkBrokenError: if the target refuses the tunnel.
         """
-        self._key = ticket
-        pulse = self._dial(names.of_tunnel(operation), ticket)
-        in_thread("tunnel", self._tunnel.live, pulse, self._said)
-        self._tunnel.met()
-        if len(self._listening) == 1:
-            in_thread("connected", self._carry, names.STREAMS[0], self._listening[0])
+        self._tunnel_ticket = ticket
+        pulse = self._dial(names.tunnel_subject(operation), ticket)
+        start_thread("tunnel", self._tunnel.run, pulse, self._on_message)
+        self._tunnel.wait_for_peer()
+        if len(self._listen_sockets) == 1:
+            start_thread("connected", self._forward, names.STREAMS[0], self._listen_sockets[0])
             return
-        for stream, listening in zip(names.STREAMS, self._listening, strict=True):
-            in_thread(stream, self._accept, stream, listening)
+        for stream, listening in zip(names.STREAMS, self._listen_sockets, strict=True):
+            start_thread(stream, self._accept, stream, listening)
 
-    def _said(self, stream: str, more: bytes) -> None:
+    def _on_message(self, stream: str, payload: bytes) -> None:
         if stream in self._tickets:
-            self._tickets[stream].put(more)
+            self._tickets[stream].put(payload)
 
-    def _accept(self, stream: str, listening: socket.socket) -> None:
-        with self._tunnel.holds(listening):
-            while not self._tunnel.is_over:
+    def _accept(self, stream: str, listen_socket: socket.socket) -> None:
+        with self._tunnel.track(listen_socket):
+            while not self._tunnel.has_ended:
                 try:
-                    local, _ = listening.accept()
+                    local, _ = listen_socket.accept()
                 except OSError as error:
                     self._tunnel.end(f"the tunnel can no longer accept local connections: {error}")
                     return
                 threading.Thread(
-                    target=self._carry, args=(stream, local), name=stream, daemon=True
+                    target=self._forward, args=(stream, local), name=stream, daemon=True
                 ).start()
 
-    def _carry(self, stream: str, local: socket.socket) -> None:
-        with self._tunnel.holds(local):
-            self._tunnel.say(stream)
+    def _forward(self, stream: str, local: socket.socket) -> None:
+        with self._tunnel.track(local):
+            self._tunnel.send(stream)
             try:
-                ticket = self._tickets[stream].get(timeout=OPENING_SECONDS)
-                lane = self._dial(names.of_stream(self._key, stream), ticket)
+                ticket = self._tickets[stream].get(timeout=HANDSHAKE_SECONDS)
+                lane = self._dial(names.stream_subject(self._tunnel_ticket, stream), ticket)
             except queue.Empty:
                 self._tunnel.end(
                     f"{self._tunnel.peer} did not admit a connection for the {stream} stream"
                 )
-            except (NoWay, LinkBroken) as error:
+            except (PeerUnreachableError, LinkBrokenError) as error:
                 self._tunnel.end(f"cannot open a connection for the {stream} stream: {error}")
             else:
-                lane.be_patient()
-                with self._tunnel.holds(lane):
-                    carry(local, lane, self._count)
+                lane.disable_send_timeout()
+                with self._tunnel.track(lane):
+                    forward(local, lane, self._counter)

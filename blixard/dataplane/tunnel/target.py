@@ -8,16 +8,16 @@ from collections.abc import Callable
 
 from blixard.dataplane.channel.identity import Peer
 from blixard.dataplane.channel.link import SocketLink
-from blixard.dataplane.channel.tickets import TICKET_SECONDS, Tickets
+from blixard.dataplane.channel.tickets import TICKET_SECONDS, TicketIssuer
 from blixard.dataplane.tunnel import names
-from blixard.dataplane.tunnel.carrying import Count, carry
+from blixard.dataplane.tunnel.carrying import ByteCounter, forward
 from blixard.dataplane.tunnel.tunnel import Tunnel
 
-Reach = Callable[[str], socket.socket]
+StreamConnector = Callable[[str], socket.socket]
 """Connects to the local destination of a stream. Blocking; raises OSError."""
 
 
-class Target:
+class TunnelTarget:
     """Serves one tunnel's data channels. Ends the tunnel if the source does not open it in time."""
 
     def __init__(
@@ -26,49 +26,49 @@ class Target:
         peer: Peer,
         operation: str,
         *,
-        tickets: Tickets,
-        reach: Reach,
-        count: Count,
+        tickets: TicketIssuer,
+        connect_stream: StreamConnector,
+        counter: ByteCounter,
     ) -> None:
         self.tunnel = tunnel
         self._peer = peer
         self._tickets = tickets
-        self._reach = reach
-        self._count = count
-        self._about = names.of_tunnel(operation)
-        self.ticket = tickets.issue(peer, self._about)
-        self._streams = {names.of_stream(self.ticket, stream): stream for stream in names.STREAMS}
-        self._late = threading.Timer(
+        self._connect_stream = connect_stream
+        self._counter = counter
+        self._subject = names.tunnel_subject(operation)
+        self.ticket = tickets.issue(peer, self._subject)
+        self._streams = {names.stream_subject(self.ticket, stream): stream for stream in names.STREAMS}
+        self._open_timer = threading.Timer(
             TICKET_SECONDS, tunnel.end, ["the tunnel was not opened in time"]
         )
-        self._late.daemon = True
-        self._late.start()
+        self._open_timer.daemon = True
+        self._open_timer.start()
 
-    def serves(self, link: SocketLink, about: str) -> bool:
+    def try_serve(self, link: SocketLink, subject: str) -> bool:
         """Serve a data channel until it ends; return False if it belongs to another tunnel."""
-        if about == self._about:
-            self._late.cancel()
-            self.tunnel.live(link, self._said)
-        elif about in self._streams:
-            self._carry(link, self._streams[about])
+        if subject == self._subject:
+            self._open_timer.cancel()
+            self.tunnel.run(link, self._on_message)
+        elif subject in self._streams:
+            self._forward(link, self._streams[subject])
         else:
             return False
         return True
 
-    def _said(self, stream: str, _: bytes) -> None:
+    def _on_message(self, stream: str, _: bytes) -> None:
         if stream in names.STREAMS:
-            ticket = self._tickets.issue(self._peer, names.of_stream(self.ticket, stream))
-            self.tunnel.say(stream, ticket)
+            ticket = self._tickets.issue(self._peer, names.stream_subject(self.ticket, stream))
+            self.tunnel.send(stream, ticket)
 
-    def _carry(self, link: SocketLink, stream: str) -> None:
-        link.be_patient()
-        with self.tunnel.holds(link):
+    def _forward(self, link: SocketLink, stream: str) -> None:
+        link.disable_send_timeout()
+        with self.tunnel.track(link):
             try:
-                local = self._reach(stream)
+                local = self._connect_stream(stream)
             except OSError as error:
                 self.tunnel.end(
                     f"cannot connect the {stream} stream to its local destination: {error}"
                 )
                 return
-            with self.tunnel.holds(local):
-                carry(local, link, self._count)
+            with self.tunnel.track(local):
+                forward(local, link, self._counter)

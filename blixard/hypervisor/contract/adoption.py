@@ -13,26 +13,26 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
 
-Left = Callable[[str, str], bool]
+OrphanPredicate = Callable[[str, str], bool]
 """Returns whether a Blixard domain is orphaned, given its UUID and its directory.
 
 A domain is orphaned when its VM no longer exists. An orphaned domain counts as foreign.
 """
 
 
-def nothing_left(uuid: str, directory: str) -> bool:
+def never_orphaned(uuid: str, directory: str) -> bool:
     """Treat no domain as orphaned; the default for callers that know of no deleted VM."""
     return False
 
 
-class Adopting(Protocol):
+class AdoptionBackend(Protocol):
     """The adoption part of `Backend`, whose rules on errors apply here too."""
 
-    async def foreign(self, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
+    async def list_foreign(self, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, ...]:
         """Return the host's foreign domains, sorted by name, with any obstacle to adoption."""
         ...
 
-    async def discard_foreign(self, name: str, left: Left) -> None:
+    async def discard_foreign(self, name: str, is_orphaned: OrphanPredicate) -> None:
         """Remove an orphaned domain and its directory, like `undefine` but by name.
 
         Raises NOT_FOUND if the domain does not exist. Raises FAILED_PRECONDITION if the domain is
@@ -40,14 +40,14 @@ class Adopting(Protocol):
         """
         ...
 
-    async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
+    async def describe_foreign(self, name: str, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, Machine]:
         """Describe a foreign domain that can be adopted now, including its disk sizes.
 
         Raises NOT_FOUND and FAILED_PRECONDITION as export_foreign.
         """
         ...
 
-    async def tpm_of(self, uuid: str) -> bytes:
+    async def read_tpm_state(self, uuid: str) -> bytes:
         """Return the TPM state of any stopped domain, foreign or not; empty without a TPM."""
         ...
 
@@ -55,8 +55,8 @@ class Adopting(Protocol):
         self,
         name: str,
         fd: int,
-        proceed: Callable[[int, int], Awaitable[bool]],
-        left: Left = nothing_left,
+        on_progress: Callable[[int, int], Awaitable[bool]],
+        is_orphaned: OrphanPredicate = never_orphaned,
         *,
         disk: int = 0,
     ) -> ImageFormat | None:
@@ -70,7 +70,7 @@ class Adopting(Protocol):
         ...
 
 
-def discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
+def require_discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
     """Return the named domain.
 
     :raises BlixardError: as Adopting.discard_foreign.
@@ -87,7 +87,7 @@ def discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
     raise BlixardError(Code.NOT_FOUND, f"there is no foreign domain {name}", field="domain")
 
 
-def adoptable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
+def require_adoptable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
     """Return the named domain.
 
     :raises BlixardError: as Adopting.export_foreign.

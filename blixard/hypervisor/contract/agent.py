@@ -77,12 +77,12 @@ class GuestFile(msgspec.Struct, frozen=True, kw_only=True):
     verified: bool = False
 
 
-def no_directory(path: str, name: str) -> BlixardError:
+def not_a_directory_error(path: str, name: str) -> BlixardError:
     """Return the error for a path in VM `name` that exists but is not a directory."""
     return invalid("directory", f"{path} in VM {name} is not a directory")
 
 
-class GuestAgents(Protocol):
+class GuestAgentBackend(Protocol):
     """The part of ``Backend`` that uses the guest agent.
 
     A backend never retries these calls. Every method raises BlixardError: NOT_FOUND for an unknown

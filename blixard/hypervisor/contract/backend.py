@@ -13,11 +13,11 @@ from typing import Protocol
 
 import msgspec
 
-from blixard.hypervisor.contract.adoption import Adopting
-from blixard.hypervisor.contract.agent import GuestAgents
-from blixard.hypervisor.contract.checkpoints import Checkpoints
-from blixard.hypervisor.contract.clone_source import Original
-from blixard.hypervisor.contract.display import Displays
+from blixard.hypervisor.contract.adoption import AdoptionBackend
+from blixard.hypervisor.contract.agent import GuestAgentBackend
+from blixard.hypervisor.contract.checkpoints import CheckpointBackend
+from blixard.hypervisor.contract.clone_source import CloneSource
+from blixard.hypervisor.contract.display import DisplayBackend
 from blixard.hypervisor.contract.domain import (
     Cdrom,
     Disk,
@@ -27,14 +27,14 @@ from blixard.hypervisor.contract.domain import (
     Overlay,
     Seed,
 )
-from blixard.hypervisor.contract.migration import Migrating
+from blixard.hypervisor.contract.migration import MigrationBackend
 from blixard.hypervisor.contract.snapshots import SnapshotBackend
-from blixard.hypervisor.contract.volumes import Volumes
+from blixard.hypervisor.contract.volumes import VolumeBackend
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
 
 __all__ = [
-    "ON",
+    "ACTIVE_STATES",
     "Accelerator",
     "Backend",
     "Cdrom",
@@ -48,11 +48,11 @@ __all__ = [
     "Nic",
     "Observation",
     "Overlay",
-    "Proceed",
+    "ProgressCallback",
     "Seed",
 ]
 
-Proceed = Callable[[int, int], Awaitable[bool]]
+ProgressCallback = Callable[[int, int], Awaitable[bool]]
 """Progress callback, given the bytes done and the total. False cancels and undoes the work."""
 
 
@@ -67,7 +67,7 @@ class DomainState(StrEnum):
     UNKNOWN = "unknown"
 
 
-ON = (DomainState.RUNNING, DomainState.PAUSED, DomainState.STOPPING)
+ACTIVE_STATES = (DomainState.RUNNING, DomainState.PAUSED, DomainState.STOPPING)
 """States in which a domain is active, which means that its QEMU process exists."""
 
 
@@ -187,7 +187,7 @@ class ConsoleStream(Protocol):
 
 
 class Backend(
-    GuestAgents, Displays, SnapshotBackend, Volumes, Adopting, Migrating, Checkpoints, Protocol
+    GuestAgentBackend, DisplayBackend, SnapshotBackend, VolumeBackend, AdoptionBackend, MigrationBackend, CheckpointBackend, Protocol
 ):
     """Runs guests on one host.
 
@@ -308,14 +308,14 @@ class Backend(
         """
         ...
 
-    async def copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
+    async def copy_disk(self, domain: Domain, source: str, on_progress: ProgressCallback) -> bool:
         """Copy the root disk of `source` to `domain`, which is not defined yet.
 
         `source` is the uuid of a stopped domain with the same base image. The source cannot start
         and its disk cannot grow during the copy. An existing copy counts as success.
 
-        `proceed` is called several times a second. If it returns False, the partial copy is removed
-        and this method returns False. A cancelled caller must make `proceed` return False.
+        `on_progress` is called several times a second. If it returns False, the partial copy is removed
+        and this method returns False. A cancelled caller must make `on_progress` return False.
 
         Raises FAILED_PRECONDITION if the source is missing, active or saved, or has another base or
         a larger disk; CONFLICT if the source disk changed during the copy; RESOURCE_EXHAUSTED if
@@ -323,7 +323,7 @@ class Backend(
         """
         ...
 
-    async def clone_disks(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+    async def clone_disks(self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback) -> bool:
         """Copy the root disk and volumes of a domain in any state, or of one of its snapshots.
 
         Works like copy_disk. The copies are from one point in time and contain no snapshots, and
@@ -336,11 +336,11 @@ class Backend(
         """
         ...
 
-    async def export_disk(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None:
+    async def export_disk(self, uuid: str, fd: int, on_progress: ProgressCallback) -> ImageFormat | None:
         """Write the root disk of a stopped domain, including its base image, to an empty file.
 
-        Returns the format of the written image, or None if `proceed` returned False. The domain
-        cannot start during the export. A cancelled caller must make `proceed` return False.
+        Returns the format of the written image, or None if `on_progress` returned False. The domain
+        cannot start during the export. A cancelled caller must make `on_progress` return False.
 
         Raises FAILED_PRECONDITION if the domain is missing, active or saved, and RESOURCE_EXHAUSTED
         if the disk is full.
@@ -354,7 +354,7 @@ class Backend(
         """
         ...
 
-    async def name_guests(self, names: Mapping[str, str]) -> None:
+    async def set_dns_names(self, names: Mapping[str, str]) -> None:
         """Replace Blixard's DNS records on ``nat`` with `names`, keyed by IPv4 address.
 
         Does nothing until a guest has needed the network. The caller repeats the call when a guest

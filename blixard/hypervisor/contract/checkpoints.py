@@ -1,7 +1,7 @@
 """Defines the backend calls that read a domain's disks at one point in time.
 
 Each consumer (backup or replication) has a *chain* of checkpoints, and requests the changes since
-the last checkpoint that it stored safely. A domain has one read session (`Reading`) at a time, and
+the last checkpoint that it stored safely. A domain has one read session (`CheckpointExport`) at a time, and
 a session can be preempted. The unread extents then remain pending: at the next checkpoint the
 consumer reads those extents and the new changes. The consumer's data is complete as of the first
 checkpoint that leaves nothing pending.
@@ -71,7 +71,7 @@ class DiskReader(Protocol):
         ...
 
 
-class Reading(Protocol):
+class CheckpointExport(Protocol):
     """A read session: the disks of a domain at one checkpoint."""
 
     @property
@@ -105,7 +105,7 @@ class Reading(Protocol):
         ...
 
     @property
-    def wanted(self) -> Signal:
+    def stop_requested(self) -> Signal:
         """Set when the session should end. The backend ends it by force soon afterwards."""
         ...
 
@@ -133,7 +133,7 @@ class StoredDisk(Protocol):
         """The disk's virtual size."""
         ...
 
-    async def own_extents(self, offset: int, length: int) -> Sequence[Extent]:
+    async def allocated_extents(self, offset: int, length: int) -> Sequence[Extent]:
         """Return the blocks in this range that the file stores, as opposed to its base image."""
         ...
 
@@ -142,14 +142,14 @@ class StoredDisk(Protocol):
         ...
 
 
-class Checkpoints(Protocol):
+class CheckpointBackend(Protocol):
     """The checkpoint part of blixard.hypervisor.contract.backend.Backend, whose common rules apply
     here.
     """
 
     def checkpoint(
         self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
-    ) -> AbstractAsyncContextManager[Reading]:
+    ) -> AbstractAsyncContextManager[CheckpointExport]:
         """Wait for earlier sessions, then take a checkpoint of a running or stopped domain.
 
         A running guest keeps running. A migration, revert, start or any other operation that the
@@ -174,11 +174,11 @@ class Checkpoints(Protocol):
         """Return the chains for which the domain has checkpoints."""
         ...
 
-    async def end_chain(self, uuid: str, chain: str) -> None:
+    async def delete_chain(self, uuid: str, chain: str) -> None:
         """Delete the chain's checkpoints, if there are any."""
         ...
 
-    async def volume_from_image(self, overlay: Overlay) -> None:
+    async def create_volume_from_image(self, overlay: Overlay) -> None:
         """Create the file of a volume at `overlay.path`, with a copy of the base image's data.
 
         The file must not exist. `write_disk` then grows it and makes it durable. After a

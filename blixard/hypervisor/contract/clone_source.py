@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 
 
-class Original(msgspec.Struct, frozen=True, kw_only=True):
+class CloneSource(msgspec.Struct, frozen=True, kw_only=True):
     """A domain whose disks are copied.
 
     :param snapshot: the snapshot to copy from; '' for the current disks.

@@ -31,7 +31,7 @@ class DisplayStream(Protocol):
         ...
 
 
-class Displays(Protocol):
+class DisplayBackend(Protocol):
     """The part of a backend that opens displays."""
 
     async def display(self, uuid: str) -> DisplayStream:

@@ -21,7 +21,7 @@ class EventQueue:
     """
 
     def __init__(self) -> None:
-        self._waiting: dict[Event, None] = {}  # insertion order is delivery order
+        self._pending: dict[Event, None] = {}  # insertion order is delivery order
         self._changed = asyncio.Event()
         self._closed = False
 
@@ -30,9 +30,9 @@ class EventQueue:
         if self._closed:
             return
         if event.resync:
-            self._waiting.clear()  # a resync covers every pending event
-        if RESYNC not in self._waiting:
-            self._waiting[event] = None
+            self._pending.clear()  # a resync covers every pending event
+        if RESYNC not in self._pending:
+            self._pending[event] = None
         self._changed.set()
 
     def close(self) -> None:
@@ -43,9 +43,9 @@ class EventQueue:
     async def __aiter__(self) -> AsyncIterator[Event]:
         while True:
             await self._changed.wait()
-            while self._waiting:
-                event = next(iter(self._waiting))
-                del self._waiting[event]
+            while self._pending:
+                event = next(iter(self._pending))
+                del self._pending[event]
                 yield event
             if self._closed:
                 return

@@ -24,7 +24,7 @@ class _Pause(NamedTuple):
     reason: str
 
 
-def why_slow(seconds: float) -> str:
+def slow_freeze_problem(seconds: float) -> str:
     """Return the problem text for a freeze that took `seconds`; '' if that is acceptable."""
     if seconds <= SLOW_SECONDS:
         return ""
@@ -40,7 +40,7 @@ class FreezeBackoff:
     def __init__(self) -> None:
         self._pauses: dict[tuple[str, str], _Pause] = {}
 
-    def why_paused(self, uuid: str, chain: str, now: float) -> str:
+    def suspension_reason(self, uuid: str, chain: str, now: float) -> str:
         """Return why freezing is currently suspended; '' if the guest may be frozen."""
         pause = self._pauses.get((uuid, chain))
         return pause.reason if pause is not None and now < pause.until else ""

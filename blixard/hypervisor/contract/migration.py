@@ -16,11 +16,11 @@ import msgspec
 from blixard.hypervisor.contract.domain import Domain
 from blixard.model.errors import BlixardError, Code
 
-UNRESPONSIVE = "process"
+UNRESPONSIVE_FIELD = "process"
 """The `field` of errors about a guest whose process hangs."""
 
 
-class Berth(msgspec.Struct, frozen=True, kw_only=True):
+class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     """The host-specific paths and networks that a guest's definition must use on the target.
 
     :param directory: the domain's directory. The files in it keep their names.
@@ -47,7 +47,7 @@ class Berth(msgspec.Struct, frozen=True, kw_only=True):
     drivers_path: str = ""
 
 
-class Sockets(msgspec.Struct, frozen=True, kw_only=True):
+class MigrationSockets(msgspec.Struct, frozen=True, kw_only=True):
     """The Unix sockets of one migration, as absolute paths that are the same on both hosts.
 
     On the source, a tunnel listens on each socket and forwards to the target: `control` to the
@@ -61,7 +61,7 @@ class Sockets(msgspec.Struct, frozen=True, kw_only=True):
     files: str
 
 
-class Stage(StrEnum):
+class MigrationStage(StrEnum):
     """The current phase of an outgoing migration."""
 
     STARTING = "starting"  # the target is starting the guest's process
@@ -70,20 +70,20 @@ class Stage(StrEnum):
     SWITCHING = "switching"  # the guest is paused on the source
 
 
-class Sent(msgspec.Struct, frozen=True, kw_only=True):
+class MigrationProgress(msgspec.Struct, frozen=True, kw_only=True):
     """The progress of an outgoing migration.
 
     `downtime_ms` is the hypervisor's estimate of the downtime for a switchover now; 0 if unknown.
     """
 
-    stage: Stage
+    stage: MigrationStage
     bytes_done: int = 0
     bytes_total: int = 0
     bytes_per_second: int = 0
     downtime_ms: int = 0
 
 
-class Pace(msgspec.Struct, frozen=True, kw_only=True):
+class MigrationLimits(msgspec.Struct, frozen=True, kw_only=True):
     """The bandwidth and downtime limits of a migration.
 
     :param mib_per_second: the bandwidth limit; 0 for unlimited.
@@ -97,17 +97,17 @@ class Pace(msgspec.Struct, frozen=True, kw_only=True):
     longest_ms: int = 10_000
 
 
-class Migrating(Protocol):
+class MigrationBackend(Protocol):
     """The migration part of :class:`Backend`, whose rules on errors apply here too."""
 
     async def receive(
         self,
         domain: Domain,
         volume_bytes: Mapping[str, int],
-        sockets: Sockets,
+        sockets: MigrationSockets,
         *,
         live: bool = True,
-    ) -> Berth:
+    ) -> TargetLayout:
         """Prepare everything that the hypervisor does not migrate. Do not define the domain.
 
         This creates the directory, empty disks of the exact sizes, the seed and the networks.
@@ -124,41 +124,41 @@ class Migrating(Protocol):
     async def send(
         self,
         uuid: str,
-        berth: Berth,
-        sockets: Sockets,
+        layout: TargetLayout,
+        sockets: MigrationSockets,
         *,
-        pace: Pace,
-        told: Callable[[Sent], None],
+        limits: MigrationLimits,
+        on_progress: Callable[[MigrationProgress], None],
     ) -> bool:
-        """Migrate a guest, live or offline as `berth` specifies. The source's files are kept.
+        """Migrate a guest, live or offline as `layout` specifies. The source's files are kept.
 
         Returns True when the guest is gone from this host and complete on the target: either
         paused, or off with its snapshots and saved memory.
 
-        Returns False if `stop_sending` aborted the migration. Cancelling the caller also aborts it.
-        After an abort or any error, use `recall` to find out where the guest is.
+        Returns False if `abort_migration` aborted the migration. Cancelling the caller also aborts it.
+        After an abort or any error, use `reclaim_guest` to find out where the guest is.
 
         :raises BlixardError: FAILED_PRECONDITION if the guest cannot be live-migrated, UNAVAILABLE
             for retryable failures.
         """
         ...
 
-    async def set_pace(self, uuid: str, pace: Pace) -> None:
+    async def set_migration_limits(self, uuid: str, limits: MigrationLimits) -> None:
         """Change the limits of an outgoing migration, if one is running."""
         ...
 
-    async def stop_sending(self, uuid: str) -> bool:
+    async def abort_migration(self, uuid: str) -> bool:
         """Abort an outgoing migration. Return False if it is too late or none is running."""
         ...
 
-    async def recall(self, uuid: str) -> bool:
+    async def reclaim_guest(self, uuid: str) -> bool:
         """Return whether the guest is still here after a `send` that failed or was interrupted.
 
         Waits until the hypervisor has finished the job, and resumes a guest that the attempt left
         paused. A stopped domain also counts as here. False means that only the target has the
         guest.
 
-        The tunnel to the target must already be closed. Raises `unresponsive` for a paused guest
+        The tunnel to the target must already be closed. Raises `unresponsive_error` for a paused guest
         whose process hangs, because the hypervisor may still be about to give that guest up.
         """
         ...
@@ -171,21 +171,21 @@ class Migrating(Protocol):
         """
         ...
 
-    async def why_not_live(self, uuid: str) -> str:
+    async def live_migration_blocker(self, uuid: str) -> str:
         """Return why an active guest cannot be live-migrated; '' if it can.
 
-        Raises `unresponsive` if the guest's process hangs, because it cannot shut down either.
+        Raises `unresponsive_error` if the guest's process hangs, because it cannot shut down either.
         """
         ...
 
 
-def unresponsive(why: str) -> BlixardError:
-    """Return the error for a guest whose process hangs. `why` describes the symptom."""
-    message = f"{why}: get the QEMU process running again, or stop the VM with --force"
-    return BlixardError(Code.FAILED_PRECONDITION, message, field=UNRESPONSIVE)
+def unresponsive_error(reason: str) -> BlixardError:
+    """Return the error for a guest whose process hangs. `reason` describes the symptom."""
+    message = f"{reason}: get the QEMU process running again, or stop the VM with --force"
+    return BlixardError(Code.FAILED_PRECONDITION, message, field=UNRESPONSIVE_FIELD)
 
 
-def runs_here(uuid: str) -> BlixardError:
+def already_running_error(uuid: str) -> BlixardError:
     """Return the error for receiving a guest that is running here and so is not a leftover."""
     return BlixardError(
         Code.FAILED_PRECONDITION,

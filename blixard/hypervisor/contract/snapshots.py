@@ -13,7 +13,7 @@ from blixard.model.vm import Power
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 
 
-class SeenSnapshot(msgspec.Struct, frozen=True, kw_only=True):
+class ObservedSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """A snapshot as the hypervisor reports it.
 
     :param power: the guest's state at the time: RUNNING or PAUSED (the snapshot then includes
@@ -33,7 +33,7 @@ class SnapshotBackend(Protocol):
     memory. Snapshots are stored with the domain and removed with it.
     """
 
-    async def snapshots(self, uuid: str) -> tuple[SeenSnapshot, ...]:
+    async def snapshots(self, uuid: str) -> tuple[ObservedSnapshot, ...]:
         """Return the domain's complete snapshots, sorted by name."""
         ...
 
@@ -49,7 +49,7 @@ class SnapshotBackend(Protocol):
         """Delete a snapshot if it exists. The domain may be in any state."""
         ...
 
-    async def revert_note(self, uuid: str, order: int) -> None:
+    async def record_revert(self, uuid: str, request_number: int) -> None:
         """Store the number of a revert request in the definition.
 
         Observation.reverting reports the number until the next snapshot_revert() or define().
@@ -67,7 +67,7 @@ class SnapshotBackend(Protocol):
         ...
 
 
-def check_snapshot(name: str) -> str:
+def check_snapshot_name(name: str) -> str:
     """Return `name`. Raise INVALID_ARGUMENT for a snapshot name that no backend accepts."""
     if not _NAME.fullmatch(name):
         raise invalid(
@@ -78,7 +78,7 @@ def check_snapshot(name: str) -> str:
     return name
 
 
-def check_order(order: int) -> int:
+def check_request_number(order: int) -> int:
     """Return the request number. Raise INVALID_ARGUMENT unless it is positive."""
     if order < 1:
         raise invalid("order", f"{order} must be at least 1")

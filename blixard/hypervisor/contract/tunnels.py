@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from blixard.hypervisor.contract.migration import Sockets
+from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.model.tunnel import TunnelOffer
 
 
@@ -14,7 +14,7 @@ class Tunnel(Protocol):
     When the tunnel ends, all of its connections close at both ends and its sockets are removed.
     """
 
-    async def ended(self) -> str:
+    async def wait_ended(self) -> str:
         """Wait until the tunnel has ended and return the reason. Callable any number of times."""
         ...
 
@@ -26,14 +26,14 @@ class Tunnel(Protocol):
 class Tunnels(Protocol):
     """The tunnels of one node."""
 
-    async def make_ready(self) -> None:
+    async def prestart(self) -> None:
         """Start the tunnel process in advance, so that the next tunnel opens quickly. Optional.
 
         :raises BlixardError: UNAVAILABLE if tunnels are not available.
         """
         ...
 
-    async def admit(self, peer: str, operation: str, sockets: Sockets) -> TunnelOffer:
+    async def admit(self, peer: str, operation: str, sockets: MigrationSockets) -> TunnelOffer:
         """On the target: allow a node to open one tunnel for an operation within 30 seconds.
 
         The tunnel connects to the hypervisor's socket (`control`), and to the sockets of the
@@ -44,7 +44,7 @@ class Tunnels(Protocol):
         """
         ...
 
-    async def open(self, offer: TunnelOffer, sockets: Sockets) -> Tunnel:
+    async def open(self, offer: TunnelOffer, sockets: MigrationSockets) -> Tunnel:
         """On the source: connect to the target and listen on the sockets.
 
         The sockets' directory is created, and is removed when the tunnel ends.

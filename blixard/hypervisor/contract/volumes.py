@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 
-class Volumes(Protocol):
+class VolumeBackend(Protocol):
     """Manages the files of additional disks, which exist independently of any domain.
 
     Paths are absolute. Calls for one file must not overlap. The domain passed to grow_volume() may

@@ -18,12 +18,12 @@ from pathlib import Path
 from blixard.fileio.qcow2 import HEADER_READ_BYTES, bitmap_directory
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
 from blixard.hypervisor.disks.checkpoint_names import chain_of
-from blixard.hypervisor.disks.qemu_img import lent, lone_qcow2, run_on
+from blixard.hypervisor.disks.qemu_img import lend_to_sandbox, qcow2_without_backing, run_on_file
 from blixard.hypervisor.host.files import fsync_path, translate_os_error
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import image_sandbox
 
-Which = Callable[[str, bool], bool]
+BitmapSelector = Callable[[str, bool], bool]
 """Selects bitmaps by name and by whether they have recorded every write."""
 
 _ENTRY = struct.Struct(">12xI2xHI")  # flags, name length, length of extra data before the name
@@ -31,17 +31,17 @@ _IN_USE, _RECORDING = 1, 2
 _DIRECTORY_BYTES_MAX = 1 << 20
 
 
-def broken(name: str, whole: bool) -> bool:
+def is_inconsistent(name: str, consistent: bool) -> bool:
     """Select inconsistent checkpoint bitmaps, which stop QEMU from growing or migrating a disk."""
-    return not whole and ours(name, whole)
+    return not consistent and is_checkpoint_bitmap(name, consistent)
 
 
-def ours(name: str, whole: bool) -> bool:
+def is_checkpoint_bitmap(name: str, consistent: bool) -> bool:
     """Select the bitmaps of Blixard's checkpoints."""
     return bool(chain_of(name))
 
 
-def bitmaps_in(path: Path) -> dict[str, bool]:
+def list_bitmaps(path: Path) -> dict[str, bool]:
     """Map each bitmap's name to whether it recorded every write; empty without a file. Blocks."""
     try:
         with path.open("rb") as file:
@@ -65,19 +65,19 @@ def bitmaps_in(path: Path) -> dict[str, bool]:
 
 
 async def add(path: Path, name: str) -> None:
-    """Add a bitmap. Raises as blixard.hypervisor.disks.qemu_img.run_on."""
-    await _change(path, name, "--add", "-g", str(BLOCK_BYTES))
+    """Add a bitmap. Raises as blixard.hypervisor.disks.qemu_img.run_on_file."""
+    await _run_bitmap_command(path, name, "--add", "-g", str(BLOCK_BYTES))
 
 
-async def drop(path: Path, which: Which) -> None:
-    """Durably remove the selected bitmaps. Raises as blixard.hypervisor.disks.qemu_img.run_on."""
-    for name, consistent in (await asyncio.to_thread(bitmaps_in, path)).items():
-        if which(name, consistent):
-            await _change(path, name, "--remove")
+async def drop(path: Path, selector: BitmapSelector) -> None:
+    """Durably remove the selected bitmaps. Raises as blixard.hypervisor.disks.qemu_img.run_on_file."""
+    for name, consistent in (await asyncio.to_thread(list_bitmaps, path)).items():
+        if selector(name, consistent):
+            await _run_bitmap_command(path, name, "--remove")
 
 
-async def _change(path: Path, name: str, *options: str) -> None:
-    async with lent(path, image_sandbox()) as fd:
-        arguments = ("bitmap", *options, "--", lone_qcow2(fd), name)
-        await run_on(path, fd, arguments)
+async def _run_bitmap_command(path: Path, name: str, *options: str) -> None:
+    async with lend_to_sandbox(path, image_sandbox()) as fd:
+        arguments = ("bitmap", *options, "--", qcow2_without_backing(fd), name)
+        await run_on_file(path, fd, arguments)
     await asyncio.to_thread(fsync_path, path)

@@ -14,23 +14,23 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.qcow2 import HEADER_READ_BYTES, parse_header
-from blixard.hypervisor.disks.qemu_img import QEMU_IMG, failed, lent, lone_qcow2
+from blixard.hypervisor.disks.qemu_img import QEMU_IMG, exit_error, lend_to_sandbox, qcow2_without_backing
 from blixard.hypervisor.host.files import MEDIA_ERRORS, translate_os_error
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Ended, Limits, fd_path, image_sandbox
+from blixard.security.sandbox import RunResult, Limits, fd_path, image_sandbox
 
 TIMEOUT_SECONDS = 3600
 QUICK_CHECK_BYTES = 128 << 30
 """A file of this length has 16 MiB of tables, which is little enough to check routinely."""
 
-_SOUND, _INCOMPLETE, _CORRUPT, _LEAKS = 0, 1, 2, 3
+_CLEAN, _INCOMPLETE, _CORRUPT, _LEAKS = 0, 1, 2, 3
 _HOST_ERRORS = (errno.ENOMEM, errno.EACCES, errno.EMFILE, errno.ENFILE, errno.EAGAIN)
 _FILE_BYTES_PER_MEMORY_BYTE = 16 << 10
 """qemu-img keeps two bytes for each cluster of 64 KiB; this allows twice that."""
 _DETAIL_CHARACTERS = 120
 
 
-def damaged(path: Path | str, problem: str) -> BlixardError:
+def damaged_disk_error(path: Path | str, problem: str) -> BlixardError:
     """Return the error for a disk that is not read because it failed its check."""
     return BlixardError(Code.FAILED_PRECONDITION, f"the disk {path} {problem}")
 
@@ -43,7 +43,7 @@ async def find_damage(path: Path, *, base_path: str = "", in_use: bool = False) 
     :raises BlixardError: if the check could not run, which implies nothing about the file.
     """
     try:
-        size, head = await in_thread(lambda: _size_and_head(path))
+        size, head = await in_thread(lambda: _read_size_and_header(path))
     except FileNotFoundError:
         return ""
     except OSError as error:
@@ -55,7 +55,7 @@ async def find_damage(path: Path, *, base_path: str = "", in_use: bool = False) 
     return await _table_damage(path, size)
 
 
-def _size_and_head(path: Path) -> tuple[int, bytes]:
+def _read_size_and_header(path: Path) -> tuple[int, bytes]:
     with path.open("rb") as file:
         return os.fstat(file.fileno()).st_size, file.read(HEADER_READ_BYTES)
 
@@ -79,9 +79,9 @@ async def _table_damage(path: Path, size: int) -> str:
         cpu_seconds=TIMEOUT_SECONDS,
         memory_bytes=Limits().memory_bytes + size // _FILE_BYTES_PER_MEMORY_BYTE,
     )
-    async with lent(path, sandbox) as fd:
+    async with lend_to_sandbox(path, sandbox) as fd:
         # -U takes no lock, so a qemu-nbd that is reading the file is no obstacle.
-        arguments = ("check", "-q", "-U", lone_qcow2(fd))
+        arguments = ("check", "-q", "-U", qcow2_without_backing(fd))
         try:
             ended = await sandbox.run(QEMU_IMG, arguments, fds=(fd,), limits=limits)
         except TimeoutError as error:
@@ -89,14 +89,14 @@ async def _table_damage(path: Path, size: int) -> str:
             raise BlixardError(Code.UNAVAILABLE, why) from error
         except OSError as error:
             raise translate_os_error(error, f"starting {QEMU_IMG}") from error
-        return _verdict(ended, lone_qcow2(fd), fd_path(fd))
+        return _describe_check_result(ended, qcow2_without_backing(fd), fd_path(fd))
 
 
-def _verdict(ended: Ended, *file_names: str) -> str:
+def _describe_check_result(ended: RunResult, *file_names: str) -> str:
     # Leaked clusters are normal after a crash and only waste space.
-    if ended.status in {_SOUND, _LEAKS}:
+    if ended.status in {_CLEAN, _LEAKS}:
         return ""
-    stderr = ended.errors.decode("utf-8", "replace").strip()
+    stderr = ended.stderr.decode("utf-8", "replace").strip()
     for name in file_names:
         stderr = stderr.replace(name, "the file")
     blames_file = f"{QEMU_IMG}:" in stderr and not any(
@@ -106,4 +106,4 @@ def _verdict(ended: Ended, *file_names: str) -> str:
         lines = stderr.splitlines() or ["no message"]
         detail = next((line for line in lines if line.startswith("ERROR")), lines[-1])
         return f"fails {QEMU_IMG} check ({detail[:_DETAIL_CHARACTERS]})"
-    raise failed(QEMU_IMG, ended.status, stderr)
+    raise exit_error(QEMU_IMG, ended.status, stderr)

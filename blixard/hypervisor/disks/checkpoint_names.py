@@ -17,15 +17,15 @@ _CHAIN = re.compile(r"[a-z0-9-]{1,40}")
 _CHECKPOINT = re.compile(r"([a-z0-9-]{1,40})\.[0-9a-f]{24}")
 
 
-class Taken(msgspec.Struct, frozen=True, kw_only=True):
-    """An implementation of blixard.hypervisor.contract.checkpoints.Reading."""
+class OpenCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
+    """An implementation of blixard.hypervisor.contract.checkpoints.CheckpointExport."""
 
     checkpoint: str
     quiesced: bool
     root: DiskReader
     volumes: Mapping[str, DiskReader]
     boot_state: BootState
-    wanted: asyncio.Event
+    stop_requested: asyncio.Event
     freeze_problem: str = ""
 
 
@@ -40,17 +40,17 @@ def check_chain(chain: str) -> str:
     return chain
 
 
-def check_part(offset: int, length: int, size_bytes: int, most: int = READ_BYTES_MAX) -> None:
+def check_range(offset: int, length: int, size_bytes: int, max_length: int = READ_BYTES_MAX) -> None:
     """Raise INVALID_ARGUMENT for a range that is too long or lies outside the disk."""
-    if offset < 0 or not 0 <= length <= most or offset + length > size_bytes:
+    if offset < 0 or not 0 <= length <= max_length or offset + length > size_bytes:
         message = (
             f"the range of {length} bytes at offset {offset} is outside the disk of {size_bytes} "
-            f"bytes, or exceeds the limit of {most} bytes"
+            f"bytes, or exceeds the limit of {max_length} bytes"
         )
         raise BlixardError(Code.INVALID_ARGUMENT, message, field="length")
 
 
-def new_checkpoint(chain: str) -> str:
+def new_checkpoint_name(chain: str) -> str:
     """Return a new, unique checkpoint name in `chain`."""
     return f"{chain}.{secrets.token_hex(12)}"
 

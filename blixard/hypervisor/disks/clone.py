@@ -14,74 +14,74 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.hypervisor.contract.backend import Domain, Proceed
-from blixard.hypervisor.contract.clone_source import Original
-from blixard.hypervisor.contract.snapshots import check_snapshot
-from blixard.hypervisor.disks.copy import Inspect
+from blixard.hypervisor.contract.backend import Domain, ProgressCallback
+from blixard.hypervisor.contract.clone_source import CloneSource
+from blixard.hypervisor.contract.snapshots import check_snapshot_name
+from blixard.hypervisor.disks.copy import OverlayInspector
 from blixard.hypervisor.disks.volume_files import remove_volume
 from blixard.hypervisor.host.check import check_path, check_uuid
 from blixard.hypervisor.host.files import make_directory, remove_directory, translate_os_error
 from blixard.model.errors import BlixardError, Code
 
-Step = Callable[[Proceed], Awaitable[bool]]
+CloneStep = Callable[[ProgressCallback], Awaitable[bool]]
 """One step of the work, which reports its progress and returns False if cancelled."""
 
 _MIB = 1 << 20
 
 
-def check_original(original: Original) -> None:
+def check_clone_source(clone_source: CloneSource) -> None:
     """Raise INVALID_ARGUMENT for a clone source that no backend accepts."""
-    check_uuid(original.uuid)
-    if original.snapshot:
-        check_snapshot(original.snapshot)
-    for path in (*original.volumes, *original.volumes.values()):
+    check_uuid(clone_source.uuid)
+    if clone_source.snapshot:
+        check_snapshot_name(clone_source.snapshot)
+    for path in (*clone_source.volumes, *clone_source.volumes.values()):
         check_path("volumes", path)
 
 
-def no_snapshot(original: Original) -> BlixardError:
+def missing_snapshot_error(clone_source: CloneSource) -> BlixardError:
     """Return the error for a snapshot that the hypervisor does not have."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"domain {original.uuid} has no snapshot {original.snapshot!r} to copy",
+        f"domain {clone_source.uuid} has no snapshot {clone_source.snapshot!r} to copy",
         field="snapshot",
     )
 
 
-def check_files(root: Path, domain: Domain, original: Original, inspect: Inspect) -> None:
+def check_files(root: Path, domain: Domain, clone_source: CloneSource, inspect: OverlayInspector) -> None:
     """Raise FAILED_PRECONDITION for a missing source file, or as `inspect` does. Blocks."""
     root_exists = inspect(replace(domain.overlay, path=str(root)))
-    missing = [path for path in original.volumes if not Path(path).exists()]
+    missing = [path for path in clone_source.volumes if not Path(path).exists()]
     if missing or not root_exists:
         path = missing[0] if root_exists else root
         raise BlixardError(Code.FAILED_PRECONDITION, f"the disk to copy, {path}, is missing")
 
 
-def taken_bytes(path: Path) -> int:
+def allocated_bytes(path: Path) -> int:
     """Return the space allocated to a file. Blocks."""
     return path.stat().st_blocks * 512
 
 
-def check_room(directory: Path, needed: int, spare: int) -> None:
-    """Raise RESOURCE_EXHAUSTED if using `needed` bytes would leave less than `spare`. Blocks.
+def check_free_space(directory: Path, needed_bytes: int, reserve_bytes: int) -> None:
+    """Raise RESOURCE_EXHAUSTED if using `needed_bytes` bytes would leave less than `reserve_bytes`. Blocks.
 
     This is checked before copying, because guests pause when a copy fills their file system.
     """
     stats = os.statvfs(directory)
     free = stats.f_bavail * stats.f_frsize
-    if free < needed + spare:
+    if free < needed_bytes + reserve_bytes:
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
-            f"not enough free space to copy the disks: {-(-needed // _MIB)} MiB more are needed, "
-            f"{free // _MIB} MiB are free in {directory}, and {spare // _MIB} MiB must remain free",
+            f"not enough free space to copy the disks: {-(-needed_bytes // _MIB)} MiB more are needed, "
+            f"{free // _MIB} MiB are free in {directory}, and {reserve_bytes // _MIB} MiB must remain free",
         )
 
 
-async def all_or_none(
-    domain: Domain, original: Original, work: Callable[[], Awaitable[bool]]
+async def create_atomically(
+    domain: Domain, clone_source: CloneSource, work: Callable[[], Awaitable[bool]]
 ) -> bool:
     """Run `work` in an empty directory, and remove all of its files unless it returns True."""
     directory = Path(domain.directory)
-    copies = [Path(path) for path in original.volumes.values()]
+    copies = [Path(path) for path in clone_source.volumes.values()]
 
     def clear() -> None:
         for copy in copies:
@@ -98,27 +98,27 @@ async def all_or_none(
         await in_thread(prepare)
         complete = await work()
     except OSError as error:
-        raise translate_os_error(error, f"copying the disks of domain {original.uuid}") from error
+        raise translate_os_error(error, f"copying the disks of domain {clone_source.uuid}") from error
     finally:
         if not complete:
             await in_thread(clear)
     return complete
 
 
-async def in_turn(steps: Sequence[tuple[int, Step]], proceed: Proceed) -> bool:
+async def run_steps(steps: Sequence[tuple[int, CloneStep]], on_progress: ProgressCallback) -> bool:
     """Run the steps, each weighted by its size in bytes, and report overall progress."""
     total, before = sum(size for size, _ in steps), 0
     for size, step in steps:
 
-        async def told(done: int, of: int, size: int = size, before: int = before) -> bool:
-            return await proceed(before + size * min(done, of) // max(of, 1), total)
+        async def report_progress(done: int, of: int, size: int = size, before: int = before) -> bool:
+            return await on_progress(before + size * min(done, of) // max(of, 1), total)
 
-        if not await told(0, 1) or not await step(told):
+        if not await report_progress(0, 1) or not await step(report_progress):
             return False
         before += size
     return True
 
 
-async def is_made(domain: Domain, inspect: Inspect) -> bool:
+async def clone_exists(domain: Domain, inspect: OverlayInspector) -> bool:
     """Return whether the disks of a clone exist."""
     return await asyncio.to_thread(inspect, domain.overlay)

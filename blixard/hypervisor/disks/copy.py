@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.sparse import data_extents
-from blixard.hypervisor.contract.backend import Domain, Overlay, Proceed
+from blixard.hypervisor.contract.backend import Domain, Overlay, ProgressCallback
 from blixard.hypervisor.host.files import (
     PRIVATE_MODE,
     commit_partial,
@@ -29,17 +29,17 @@ SLICE_BYTES = 32 << 20
 _FICLONE = 0x40049409  # linux/fs.h: _IOW(0x94, 9, int)
 _NO_RANGE_COPY = frozenset({errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL})
 
-Inspect = Callable[[Overlay], bool]
+OverlayInspector = Callable[[Overlay], bool]
 """Returns whether the overlay's file exists; raises FAILED_PRECONDITION if it does not match."""
 
 
-IS_ON = "is running: stop it first"
-IS_SAVED = (
+PROBLEM_RUNNING = "is running: stop it first"
+PROBLEM_SAVED = (
     "has saved memory with data that is not yet on its disk: start it, shut it down, and try again"
 )
 
 
-def not_to_copy(source: str, problem: str) -> BlixardError:
+def cannot_copy_error(source: str, problem: str) -> BlixardError:
     """Return the error for a domain whose disk cannot be copied because of `problem`."""
     return BlixardError(
         Code.FAILED_PRECONDITION, f"cannot copy the disk because domain {source} {problem}"
@@ -47,7 +47,7 @@ def not_to_copy(source: str, problem: str) -> BlixardError:
 
 
 async def copy_root_disk(
-    source: Path, domain: Domain, *, inspect: Inspect, proceed: Proceed
+    source: Path, domain: Domain, *, inspect: OverlayInspector, on_progress: ProgressCallback
 ) -> bool:
     """Copy `source` to the root disk of `domain`, which is not defined yet.
 
@@ -65,7 +65,7 @@ async def copy_root_disk(
     created, complete = False, False
     try:
         created = await in_thread(lambda: make_directory(directory))
-        complete = await copy_file(source, Path(domain.overlay.path), proceed)
+        complete = await copy_file(source, Path(domain.overlay.path), on_progress)
     except OSError as error:
         raise translate_os_error(error, f"copying the disk {source}") from error
     finally:
@@ -74,12 +74,12 @@ async def copy_root_disk(
     return complete
 
 
-async def copy_file(source: Path, target: Path, proceed: Proceed, *, quiet: bool = True) -> bool:
-    """Copy a file with DiskCopy. If `proceed` cancels, remove the copy and return False."""
-    copy = await in_thread(lambda: DiskCopy(source, target, quiet=quiet), undo=DiskCopy.discard)
+async def copy_file(source: Path, target: Path, on_progress: ProgressCallback, *, expect_unchanged: bool = True) -> bool:
+    """Copy a file with FileCopier. If `on_progress` cancels, remove the copy and return False."""
+    copy = await in_thread(lambda: FileCopier(source, target, expect_unchanged=expect_unchanged), undo=FileCopier.discard)
     try:
         while await in_thread(copy.step):
-            if not await proceed(copy.done_bytes, copy.total_bytes):
+            if not await on_progress(copy.done_bytes, copy.total_bytes):
                 return False
         await in_thread(copy.finish)
         return True
@@ -87,34 +87,34 @@ async def copy_file(source: Path, target: Path, proceed: Proceed, *, quiet: bool
         await in_thread(copy.discard)
 
 
-class DiskCopy:
+class FileCopier:
     """A copy in progress. Every method blocks and may raise OSError.
 
     Uses a reflink, which takes no time or space, if the file system supports it. Otherwise the data
     is copied and holes are preserved. Progress counts allocated bytes.
 
-    :param quiet: require that the source is not written. If False, only the parts of the source
+    :param expect_unchanged: require that the source is not written. If False, only the parts of the source
         that do not change are valid in the copy.
     :raises BlixardError: RESOURCE_EXHAUSTED if the file system has too little free space.
     """
 
-    def __init__(self, source: Path, target: Path, *, quiet: bool = True) -> None:
-        self._source, self._target, self._quiet = source, target, quiet
-        self._from = os.open(source, os.O_RDONLY | os.O_CLOEXEC)
+    def __init__(self, source: Path, target: Path, *, expect_unchanged: bool = True) -> None:
+        self._source, self._target, self._expect_unchanged = source, target, expect_unchanged
+        self._source_fd = os.open(source, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            self._before = os.fstat(self._from)
+            self._initial_stat = os.fstat(self._source_fd)
             partial = partial_path(target)
             partial.unlink(missing_ok=True)
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-            self._to = os.open(partial, flags, PRIVATE_MODE)
+            self._target_fd = os.open(partial, flags, PRIVATE_MODE)
         except BaseException:
-            os.close(self._from)
+            os.close(self._source_fd)
             raise
         self._offset = 0
         self._data_end = 0
-        self._ranges = True
+        self._use_copy_file_range = True
         self.done_bytes = 0
-        self.total_bytes = min(self._before.st_size, self._before.st_blocks * 512)
+        self.total_bytes = min(self._initial_stat.st_size, self._initial_stat.st_blocks * 512)
         try:
             self._begin()
         except BaseException:
@@ -123,9 +123,9 @@ class DiskCopy:
 
     def _begin(self) -> None:
         try:
-            fcntl.ioctl(self._to, _FICLONE, self._from)
+            fcntl.ioctl(self._target_fd, _FICLONE, self._source_fd)
         except OSError:  # different file systems, or no reflink support
-            stats = os.fstatvfs(self._to)
+            stats = os.fstatvfs(self._target_fd)
             free = stats.f_bavail * stats.f_frsize
             if free < self.total_bytes:
                 raise BlixardError(
@@ -133,42 +133,42 @@ class DiskCopy:
                     f"not enough free space to copy {self._source}: {self.total_bytes} bytes are "
                     f"needed, and {free} are free in {self._target.parent}",
                 ) from None
-            os.ftruncate(self._to, self._before.st_size)
+            os.ftruncate(self._target_fd, self._initial_stat.st_size)
         else:
-            self._offset, self.done_bytes = self._before.st_size, self.total_bytes
+            self._offset, self.done_bytes = self._initial_stat.st_size, self.total_bytes
 
     def step(self) -> bool:
         """Copy one slice, and return whether more remains."""
         left = SLICE_BYTES
-        while left > 0 and self._offset < self._before.st_size:
+        while left > 0 and self._offset < self._initial_stat.st_size:
             if self._offset >= self._data_end and not self._find_data():
-                self._offset = self._before.st_size
+                self._offset = self._initial_stat.st_size
                 break
             count = self._copy(min(left, self._data_end - self._offset))
             if not count:
-                raise self._changed()
+                raise self._source_changed_error()
             self._offset += count
             self.done_bytes += count
             left -= count
-        return self._offset < self._before.st_size
+        return self._offset < self._initial_stat.st_size
 
     def _find_data(self) -> bool:
         """Seek to the next range of data. Return False if only a hole remains."""
-        extent = next(data_extents(self._from, self._before.st_size, self._offset), None)
+        extent = next(data_extents(self._source_fd, self._initial_stat.st_size, self._offset), None)
         if extent is not None:
             self._offset, self._data_end = extent
         return extent is not None
 
     def _copy(self, count: int) -> int:
         at = self._offset
-        if self._ranges:
+        if self._use_copy_file_range:
             try:
-                return os.copy_file_range(self._from, self._to, count, at, at)
+                return os.copy_file_range(self._source_fd, self._target_fd, count, at, at)
             except OSError as error:
                 if error.errno not in _NO_RANGE_COPY:
                     raise
-                self._ranges = False
-        return os.pwrite(self._to, os.pread(self._from, min(count, 1 << 20), at), at)
+                self._use_copy_file_range = False
+        return os.pwrite(self._target_fd, os.pread(self._source_fd, min(count, 1 << 20), at), at)
 
     def finish(self) -> None:
         """Commit the copy durably.
@@ -176,24 +176,24 @@ class DiskCopy:
         :raises BlixardError: CONFLICT if the source changed.
         """
         now = self._source.stat()
-        before = self._before
-        if self._quiet and (now.st_ino, now.st_size, now.st_mtime_ns) != (
+        before = self._initial_stat
+        if self._expect_unchanged and (now.st_ino, now.st_size, now.st_mtime_ns) != (
             before.st_ino,
             before.st_size,
             before.st_mtime_ns,
         ):
-            raise self._changed()
+            raise self._source_changed_error()
         commit_partial(self._target)
 
     def discard(self) -> None:
         """Close the files and remove an unfinished copy. Idempotent."""
-        if self._from >= 0:
+        if self._source_fd >= 0:
             partial_path(self._target).unlink(missing_ok=True)
-            os.close(self._to)
-            os.close(self._from)
-            self._from = self._to = -1
+            os.close(self._target_fd)
+            os.close(self._source_fd)
+            self._source_fd = self._target_fd = -1
 
-    def _changed(self) -> BlixardError:
+    def _source_changed_error(self) -> BlixardError:
         return BlixardError(
             Code.CONFLICT,
             f"the disk {self._source} was modified during the copy: check whether its VM is "

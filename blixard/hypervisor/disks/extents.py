@@ -12,84 +12,84 @@ def total_bytes(extents: Iterable[Extent]) -> int:
     return sum(extent.length for extent in extents)
 
 
-def joined(extents: Iterable[Extent]) -> list[Extent]:
+def merge(extents: Iterable[Extent]) -> list[Extent]:
     """Merge unsorted, possibly overlapping extents into as few extents as possible.
 
     A range is zero only if no extent marks it as data.
     """
     given = sorted(extent for extent in extents if extent.length > 0)
-    data = _runs(extent for extent in given if not extent.zero)
-    zeros = _runs(extent for extent in given if extent.zero)
-    return sorted([*data, *_cut_out(zeros, data)])
+    data = _coalesce(extent for extent in given if not extent.zero)
+    zeros = _coalesce(extent for extent in given if extent.zero)
+    return sorted([*data, *_subtract_sorted(zeros, data)])
 
 
 def union(older: Iterable[Extent], newer: Iterable[Extent]) -> list[Extent]:
     """Return the union. Where extents overlap, `newer` decides whether the range is zero."""
-    winning = joined(newer)
-    return joined([*_cut_out(joined(older), winning), *winning])
+    winning = merge(newer)
+    return merge([*_subtract_sorted(merge(older), winning), *winning])
 
 
-def without(extents: Iterable[Extent], gone: Iterable[Extent]) -> list[Extent]:
-    """Subtract `gone`. After a preempted session, `without(to_read(...), done)` is pending."""
-    return _cut_out(joined(extents), joined(gone))
+def subtract(extents: Iterable[Extent], removed: Iterable[Extent]) -> list[Extent]:
+    """Subtract `removed`. After a preempted session, `subtract(to_read(...), done)` is pending."""
+    return _subtract_sorted(merge(extents), merge(removed))
 
 
-def within(extents: Iterable[Extent], bounds: Iterable[Extent]) -> list[Extent]:
+def intersect(extents: Iterable[Extent], bounds: Iterable[Extent]) -> list[Extent]:
     """Return the parts of `extents` that lie within `bounds`."""
-    merged = joined(extents)
-    return _cut_out(merged, without(merged, bounds))
+    merged = merge(extents)
+    return _subtract_sorted(merged, subtract(merged, bounds))
 
 
-def in_blocks(extents: Iterable[Extent], size_bytes: int) -> list[Extent]:
+def align_to_blocks(extents: Iterable[Extent], size_bytes: int) -> list[Extent]:
     """Round the extents outward to block boundaries, within a disk of `size_bytes`.
 
     A block is zero only where all of it is known to be.
     """
     found = []
-    for offset, length, zero in joined(extents):
+    for offset, length, zero in merge(extents):
         end = min(offset + length, size_bytes)
         if end <= offset:
             break
-        first, last = _down(offset), min(_up(end), size_bytes)
-        inner, inner_end = _up(offset), end if end == size_bytes else _down(end)
+        first, last = _round_down(offset), min(_round_up(end), size_bytes)
+        inner, inner_end = _round_up(offset), end if end == size_bytes else _round_down(end)
         if zero and inner < inner_end:
             found.append(Extent(first, inner - first))
             found.append(Extent(inner, inner_end - inner, zero=True))
             found.append(Extent(inner_end, last - inner_end))
         else:
             found.append(Extent(first, last - first))
-    return joined(found)
+    return merge(found)
 
 
-def to_read(owed: Iterable[Extent], disk: DiskReader) -> list[Extent]:
+def extents_to_read(pending: Iterable[Extent], disk: DiskReader) -> list[Extent]:
     """Return the extents to read at this checkpoint, given those still pending from `since`."""
     if not disk.incremental:
         return list(disk.extents)
-    return in_blocks(union(owed, disk.extents), disk.size_bytes)
+    return align_to_blocks(union(pending, disk.extents), disk.size_bytes)
 
 
-def reads(extents: Iterable[Extent], most_bytes: int = READ_BYTES_MAX) -> Iterator[Extent]:
-    """Split data extents at multiples of `most_bytes`. Zero extents need no read or split."""
+def split_for_reading(extents: Iterable[Extent], max_bytes: int = READ_BYTES_MAX) -> Iterator[Extent]:
+    """Split data extents at multiples of `max_bytes`. Zero extents need no read or split."""
     for extent in extents:
         if extent.zero:
             yield extent
             continue
         offset, end = extent.offset, extent.offset + extent.length
         while offset < end:
-            length = min(end - offset, most_bytes - offset % most_bytes)
+            length = min(end - offset, max_bytes - offset % max_bytes)
             yield Extent(offset, length)
             offset += length
 
 
-def _down(offset: int) -> int:
+def _round_down(offset: int) -> int:
     return offset - offset % BLOCK_BYTES
 
 
-def _up(offset: int) -> int:
-    return _down(offset + BLOCK_BYTES - 1)
+def _round_up(offset: int) -> int:
+    return _round_down(offset + BLOCK_BYTES - 1)
 
 
-def _runs(ordered: Iterable[Extent]) -> list[Extent]:
+def _coalesce(ordered: Iterable[Extent]) -> list[Extent]:
     """Merge adjacent and overlapping extents, which must be sorted and of one kind."""
     runs: list[Extent] = []
     for extent in ordered:
@@ -101,7 +101,7 @@ def _runs(ordered: Iterable[Extent]) -> list[Extent]:
     return runs
 
 
-def _cut_out(extents: Sequence[Extent], holes: Sequence[Extent]) -> list[Extent]:
+def _subtract_sorted(extents: Sequence[Extent], holes: Sequence[Extent]) -> list[Extent]:
     """Subtract `holes` from `extents`. Both must be sorted and non-overlapping."""
     left = []
     index = 0

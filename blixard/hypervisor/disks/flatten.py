@@ -13,19 +13,19 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait
-from blixard.hypervisor.contract.backend import Proceed
+from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.disks.overlay import read_header
-from blixard.hypervisor.disks.qemu_img import lent
+from blixard.hypervisor.disks.qemu_img import lend_to_sandbox
 from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Ended, Limits, Sandbox, fd_path, image_sandbox
+from blixard.security.sandbox import RunResult, Limits, Sandbox, fd_path, image_sandbox
 
 QEMU_IMG = "qemu-img"
 POLL_SECONDS = 0.25
 CHAIN_MAX = 64
 _MESSAGE_CHARACTERS = 500
 _TABLES_BYTES = 1 << 30
-_SECONDS = 86_400  # only a backstop: `proceed` normally cancels the work
+_TIMEOUT_SECONDS = 86_400  # only a backstop: `on_progress` normally cancels the work
 _WORLD_READABLE = 0o004
 
 
@@ -34,10 +34,10 @@ async def flatten(
     size_bytes: int,
     fd: int,
     *,
-    proceed: Proceed,
+    on_progress: ProgressCallback,
     format_: str = "qcow2",
-    own: bool = False,
-    to: str = "qcow2",
+    is_own_disk: bool = False,
+    target_format: str = "qcow2",
 ) -> bool:
     """Write a standalone image, qcow2 by default, to an empty file. Return False if cancelled.
 
@@ -46,22 +46,22 @@ async def flatten(
     these files, each in an explicit format that is never probed.
 
     :param source: a disk that is not being written.
-    :param size_bytes: the upper bound of the work, reported to `proceed` as the total.
-    :param own: the disk belongs to this node, so the sandbox user temporarily owns it. A foreign
+    :param size_bytes: the upper bound of the work, reported to `on_progress` as the total.
+    :param is_own_disk: the disk belongs to this node, so the sandbox user temporarily owns it. A foreign
         domain's disk keeps its owner, because a crash would leave the wrong owner; only the
         resource limits then apply.
-    :param to: the output format.
+    :param target_format: the output format.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
         qemu-img's message, or if a file of the chain cannot be opened.
     """
-    sandbox = image_sandbox() if own else Sandbox(None)
+    sandbox = image_sandbox() if is_own_disk else Sandbox(None)
     async with AsyncExitStack() as stack:
-        fds, image = await _chain(stack, source, format_, sandbox)
-        await stack.enter_async_context(_given(fd, sandbox))
-        arguments = ("convert", "-q", "-O", to, f"json:{json.dumps(image)}", fd_path(fd))
+        fds, image = await _open_chain(stack, source, format_, sandbox)
+        await stack.enter_async_context(_lend_to_sandbox(fd, sandbox))
+        arguments = ("convert", "-q", "-O", target_format, f"json:{json.dumps(image)}", fd_path(fd))
         limits = Limits(
-            wall_seconds=_SECONDS,
-            cpu_seconds=_SECONDS,
+            wall_seconds=_TIMEOUT_SECONDS,
+            cpu_seconds=_TIMEOUT_SECONDS,
             file_bytes=size_bytes + size_bytes // 64 + _TABLES_BYTES,
         )
         # A plain create_task is safe here: every path awaits the task, so no failure is lost.
@@ -69,40 +69,40 @@ async def flatten(
         work = asyncio.get_running_loop().create_task(run)
         try:
             while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:
-                if not await proceed(os.fstat(fd).st_blocks * 512, size_bytes):
+                if not await on_progress(os.fstat(fd).st_blocks * 512, size_bytes):
                     return False
-            ended = await _outcome(work)
+            ended = await _await_result(work)
         finally:
             await cancel_and_wait(work)
     if ended.status:
-        stderr = ended.errors.decode("utf-8", "replace")
-        raise _failed(ended.status, stderr.replace(fd_path(fds[0]), str(source)))
+        stderr = ended.stderr.decode("utf-8", "replace")
+        raise _exit_error(ended.status, stderr.replace(fd_path(fds[0]), str(source)))
     return True
 
 
 async def flatten_into(path: Path, source: Path, format_: str, size_bytes: int) -> None:
     """Flatten one of this node's disks or images into a new file at `path`."""
 
-    async def proceed(_done_bytes: int, _total_bytes: int) -> bool:
+    async def ignore_progress(_done_bytes: int, _total_bytes: int) -> bool:
         return True
 
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     with file_errors(f"creating {path}"):
         fd = await in_thread(lambda: os.open(path, flags, 0o600), undo=os.close)
     try:
-        await flatten(source, size_bytes, fd, proceed=proceed, format_=format_, own=True)
+        await flatten(source, size_bytes, fd, on_progress=ignore_progress, format_=format_, is_own_disk=True)
     finally:
         await in_thread(lambda: os.close(fd))
 
 
-async def _chain(
+async def _open_chain(
     stack: AsyncExitStack, path: Path, format_: str, sandbox: Sandbox
 ) -> tuple[tuple[int, ...], dict[str, object]]:
     """Open a disk and its backing chain on `stack`. Return the descriptors and QEMU's options."""
     fds: list[int] = []
     formats: list[str] = []
     while len(fds) < CHAIN_MAX:
-        fds.append(await stack.enter_async_context(_opened(path, sandbox)))
+        fds.append(await stack.enter_async_context(_open_for_sandbox(path, sandbox)))
         formats.append(format_)
         opened = Path(f"/proc/self/fd/{fds[-1]}")
         header = await in_thread(partial(read_header, opened)) if format_ == "qcow2" else None
@@ -118,12 +118,12 @@ async def _chain(
             return tuple(fds), image
         path, format_ = path.parent / header.backing_path, header.backing_format
         if format_ not in {"raw", "qcow2"}:
-            raise _unusable(path, f"has an unsupported format ({format_ or 'unknown'})")
-    raise _unusable(path, f"has a backing chain of more than {CHAIN_MAX} files")
+            raise _unusable_error(path, f"has an unsupported format ({format_ or 'unknown'})")
+    raise _unusable_error(path, f"has a backing chain of more than {CHAIN_MAX} files")
 
 
 @asynccontextmanager
-async def _opened(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
+async def _open_for_sandbox(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
     flags = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC
     with file_errors(f"opening {path}"):
         fd = await in_thread(lambda: os.open(path, flags), undo=os.close)
@@ -131,14 +131,14 @@ async def _opened(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
         if sandbox.identity is None or os.fstat(fd).st_mode & _WORLD_READABLE:
             yield fd
         else:
-            async with lent(path, sandbox) as own:
+            async with lend_to_sandbox(path, sandbox) as own:
                 yield own
     finally:
         await in_thread(lambda: os.close(fd))
 
 
 @asynccontextmanager
-async def _given(fd: int, sandbox: Sandbox) -> AsyncIterator[None]:
+async def _lend_to_sandbox(fd: int, sandbox: Sandbox) -> AsyncIterator[None]:
     """Temporarily give the target file to the sandbox user, because qemu-img reopens it."""
     if sandbox.identity is None:
         yield
@@ -151,7 +151,7 @@ async def _given(fd: int, sandbox: Sandbox) -> AsyncIterator[None]:
         await in_thread(lambda: os.fchown(fd, before.st_uid, before.st_gid))
 
 
-async def _outcome(work: asyncio.Task[Ended]) -> Ended:
+async def _await_result(work: asyncio.Task[RunResult]) -> RunResult:
     try:
         return await work
     except FileNotFoundError as error:
@@ -159,15 +159,15 @@ async def _outcome(work: asyncio.Task[Ended]) -> Ended:
         raise BlixardError(Code.FAILED_PRECONDITION, message) from error
     except TimeoutError as error:
         raise BlixardError(
-            Code.UNAVAILABLE, f"{QEMU_IMG} did not finish within {_SECONDS} s"
+            Code.UNAVAILABLE, f"{QEMU_IMG} did not finish within {_TIMEOUT_SECONDS} s"
         ) from error
 
 
-def _unusable(path: Path, problem: str) -> BlixardError:
+def _unusable_error(path: Path, problem: str) -> BlixardError:
     return BlixardError(Code.FAILED_PRECONDITION, f"{path} {problem}")
 
 
-def _failed(status: int, stderr: str) -> BlixardError:
+def _exit_error(status: int, stderr: str) -> BlixardError:
     message = " ".join(stderr.split())[-_MESSAGE_CHARACTERS:]
     # qemu-img reports the cause only as strerror text.
     full = any(os.strerror(number) in message for number in (errno.ENOSPC, errno.EDQUOT))

@@ -1,6 +1,6 @@
 """Transfers the files of a stopped VM to another host over one connected socket.
 
-The source sends a manifest (`Letter`), then each file without its holes. The target replies once it
+The source sends a manifest (`TransferManifest`), then each file without its holes. The target replies once it
 has accepted the files. The tunnel that carries the socket provides encryption and detects dead
 peers. Every function blocks; shut the socket down to abort a transfer.
 """
@@ -22,18 +22,18 @@ from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host.files import PRIVATE_MODE, file_errors
 from blixard.model.errors import BlixardError, Code
 
-LETTER_BYTES_MAX = 64 << 20
+MANIFEST_BYTES_MAX = 64 << 20
 SLICE_BYTES = 4 << 20
 """The amount sent between two checks for cancellation."""
 _BUFFER_BYTES = 1 << 20
 _LENGTH = struct.Struct(">Q")
-_RUN = struct.Struct(">QQ")  # offset and length of data; length 0 ends the file
+_RANGE_HEADER = struct.Struct(">QQ")  # offset and length of data; length 0 ends the file
 
-Going = Callable[[int, int], bool]
+BlockingProgressCallback = Callable[[int, int], bool]
 """Progress callback, given the bytes done and the total. False cancels the transfer."""
 
 
-class Packed(msgspec.Struct, frozen=True):
+class FileEntry(msgspec.Struct, frozen=True):
     """A manifest entry: the name that both ends use for a file, and the file's size.
 
     :param same_as: the name of an earlier entry of which this file is a hard link.
@@ -44,14 +44,14 @@ class Packed(msgspec.Struct, frozen=True):
     same_as: str = ""
 
 
-class Letter(msgspec.Struct, frozen=True, kw_only=True):
+class TransferManifest(msgspec.Struct, frozen=True, kw_only=True):
     """The manifest of a transfer. `notes` is opaque data for the backend."""
 
-    files: tuple[Packed, ...]
+    files: tuple[FileEntry, ...]
     notes: bytes = b""
 
 
-class _Answer(msgspec.Struct, frozen=True, kw_only=True):
+class _Reply(msgspec.Struct, frozen=True, kw_only=True):
     """The target's reply. An empty `code` means that all files are stored durably."""
 
     code: str = ""
@@ -59,92 +59,92 @@ class _Answer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def send(
-    way: socket.socket,
+    sock: socket.socket,
     files: Mapping[str, Path],
     notes: bytes,
     *,
-    going: Going,
+    on_progress: BlockingProgressCallback,
     bytes_per_second: int = 0,
 ) -> bool:
-    """Send files and wait for the target's reply. Return False if `going` cancelled.
+    """Send files and wait for the target's reply. Return False if `on_progress` cancelled.
 
     :raises BlixardError: UNAVAILABLE if the connection is lost, or the target's error.
     """
-    letter = Letter(files=_packed(files), notes=notes)
+    letter = TransferManifest(files=_file_entries(files), notes=notes)
     unique_files = [packed for packed in letter.files if not packed.same_as]
-    total = sum(_allocated(files[packed.name]) for packed in unique_files)
+    total = sum(_allocated_bytes(files[packed.name]) for packed in unique_files)
     done, begun = 0, time.monotonic()
     try:
-        _put(way, msgspec.msgpack.encode(letter))
+        _send_message(sock, msgspec.msgpack.encode(letter))
         for packed in unique_files:
             with files[packed.name].open("rb") as file:
                 for offset, length in _slices(file.fileno(), packed.size_bytes):
-                    if not going(done, max(total, done)):
+                    if not on_progress(done, max(total, done)):
                         return False
-                    if _is_answered(way):  # an early reply is an error
-                        return _heed(way)
-                    way.sendall(_RUN.pack(offset, length))
-                    _send_run(way, file.fileno(), offset, length)
+                    if _has_reply(sock):  # an early reply is an error
+                        return _read_reply(sock)
+                    sock.sendall(_RANGE_HEADER.pack(offset, length))
+                    _send_range(sock, file.fileno(), offset, length)
                     done += length
                     if bytes_per_second:
                         time.sleep(max(0.0, begun + done / bytes_per_second - time.monotonic()))
-            way.sendall(_RUN.pack(0, 0))
-        return _heed(way) and going(done, done)
+            sock.sendall(_RANGE_HEADER.pack(0, 0))
+        return _read_reply(sock) and on_progress(done, done)
     except (OSError, EOFError, msgspec.MsgspecError) as error:
-        raise _cut(error) from error
+        raise _transfer_error(error) from error
 
 
-def take(way: socket.socket, place: Callable[[str], Path]) -> Letter:
-    """Receive files and store them durably. The source then waits for `answer`.
+def receive(sock: socket.socket, path_for: Callable[[str], Path]) -> TransferManifest:
+    """Receive files and store them durably. The source then waits for `send_reply`.
 
-    :param place: returns the path for a file name; raises BlixardError for an unexpected name.
+    :param path_for: returns the path for a file name; raises BlixardError for an unexpected name.
     :raises BlixardError: if the transfer is incomplete.
     """
     try:
-        letter = msgspec.msgpack.decode(_get(way), type=Letter)
+        letter = msgspec.msgpack.decode(_receive_message(sock), type=TransferManifest)
         for packed in letter.files:
             if packed.same_as:
-                _link(place(packed.same_as), place(packed.name))
+                _link(path_for(packed.same_as), path_for(packed.name))
             else:
-                _write(way, place(packed.name), packed.size_bytes)
+                _receive_file(sock, path_for(packed.name), packed.size_bytes)
     except (OSError, EOFError, msgspec.MsgspecError) as error:
-        raise _cut(error) from error
+        raise _transfer_error(error) from error
     return letter
 
 
-def answer(way: socket.socket, problem: BlixardError | None) -> None:
+def send_reply(sock: socket.socket, problem: BlixardError | None) -> None:
     """Send the result to the source, and wait until the source disconnects."""
-    reply = _Answer()
+    reply = _Reply()
     if problem is not None:
-        reply = _Answer(code=problem.code.value, message=problem.message)
+        reply = _Reply(code=problem.code.value, message=problem.message)
     try:
-        _put(way, msgspec.msgpack.encode(reply))
-        while way.recv(_BUFFER_BYTES):
+        _send_message(sock, msgspec.msgpack.encode(reply))
+        while sock.recv(_BUFFER_BYTES):
             pass  # discard data that was already in flight
     except OSError as error:
-        raise _cut(error) from error
+        raise _transfer_error(error) from error
 
 
-def _is_answered(way: socket.socket) -> bool:
+def _has_reply(sock: socket.socket) -> bool:
     poll = select.poll()
-    poll.register(way, select.POLLIN)
+    poll.register(sock, select.POLLIN)
     return bool(poll.poll(0))
 
 
-def _heed(way: socket.socket) -> bool:
-    reply = msgspec.msgpack.decode(_get(way), type=_Answer)
+def _read_reply(sock: socket.socket) -> bool:
+    reply = msgspec.msgpack.decode(_receive_message(sock), type=_Reply)
     if reply.code:
         raise BlixardError(Code(reply.code), f"the target node reported an error: {reply.message}")
     return True
 
 
-def _packed(files: Mapping[str, Path]) -> tuple[Packed, ...]:
+def _file_entries(files: Mapping[str, Path]) -> tuple[FileEntry, ...]:
     known: dict[tuple[int, int], str] = {}
     packed = []
     for name, path in files.items():
         found = path.stat()
         first = known.setdefault((found.st_dev, found.st_ino), name)
-        packed.append(Packed(name, found.st_size, "" if first == name else first))
+        packed.append(FileEntry(name, found.st_size, "" if first == name else first))
     return tuple(packed)
 
 
@@ -154,7 +154,7 @@ def _link(file: Path, other: Path) -> None:
         os.link(file, other)
 
 
-def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
+def _receive_file(sock: socket.socket, path: Path, size_bytes: int) -> None:
     """Receive one file. Translate disk errors, so they do not look like a lost connection."""
     buffer = memoryview(bytearray(_BUFFER_BYTES))
     with file_errors(f"creating {path}"):
@@ -163,7 +163,7 @@ def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
     try:
         os.ftruncate(fd, size_bytes)
         while True:
-            offset, left = _RUN.unpack(_exactly(way, _RUN.size))
+            offset, left = _RANGE_HEADER.unpack(_receive_exactly(sock, _RANGE_HEADER.size))
             if not left:
                 break
             if offset + left > size_bytes:
@@ -172,7 +172,7 @@ def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
                     f"{path.name} is larger than the size in the transfer manifest",
                 )
             while left:
-                count = way.recv_into(buffer, min(left, len(buffer)))
+                count = sock.recv_into(buffer, min(left, len(buffer)))
                 if not count:
                     raise EOFError("the connection closed in the middle of a file")
                 _pwrite(fd, buffer[:count], offset, path)
@@ -195,39 +195,39 @@ def _slices(fd: int, size_bytes: int) -> Iterator[tuple[int, int]]:
             yield offset, min(SLICE_BYTES, end - offset)
 
 
-def _send_run(way: socket.socket, fd: int, offset: int, length: int) -> None:
+def _send_range(sock: socket.socket, fd: int, offset: int, length: int) -> None:
     while length:
-        count = os.sendfile(way.fileno(), fd, offset, length)
+        count = os.sendfile(sock.fileno(), fd, offset, length)
         if not count:
             raise EOFError("a file was truncated while it was being sent")
         offset, length = offset + count, length - count
 
 
-def _put(way: socket.socket, message: bytes) -> None:
-    way.sendall(_LENGTH.pack(len(message)) + message)
+def _send_message(sock: socket.socket, message: bytes) -> None:
+    sock.sendall(_LENGTH.pack(len(message)) + message)
 
 
-def _get(way: socket.socket) -> bytes:
-    (length,) = _LENGTH.unpack(_exactly(way, _LENGTH.size))
-    if length > LETTER_BYTES_MAX:
+def _receive_message(sock: socket.socket) -> bytes:
+    (length,) = _LENGTH.unpack(_receive_exactly(sock, _LENGTH.size))
+    if length > MANIFEST_BYTES_MAX:
         raise EOFError(f"a message of {length} bytes exceeds the size limit")
-    return _exactly(way, length)
+    return _receive_exactly(sock, length)
 
 
-def _exactly(way: socket.socket, count: int) -> bytes:
+def _receive_exactly(sock: socket.socket, count: int) -> bytes:
     data = bytearray()
     while len(data) < count:
-        part = way.recv(min(count - len(data), _BUFFER_BYTES))
+        part = sock.recv(min(count - len(data), _BUFFER_BYTES))
         if not part:
             raise EOFError("the peer closed the connection")
         data += part
     return bytes(data)
 
 
-def _allocated(path: Path) -> int:
+def _allocated_bytes(path: Path) -> int:
     found = path.stat()
     return min(found.st_size, found.st_blocks * 512)
 
 
-def _cut(error: Exception) -> BlixardError:
+def _transfer_error(error: Exception) -> BlixardError:
     return BlixardError(Code.UNAVAILABLE, f"the file transfer failed: {error}", retry_after=1.0)

@@ -18,22 +18,22 @@ from blixard.hypervisor.host.files import (
 )
 from blixard.hypervisor.host.layout import Layout
 
-_BLOCK = 512  # the unit of st_blocks, whatever the file system's is
+_STAT_BLOCK_BYTES = 512  # the unit of st_blocks, whatever the file system's is
 
 
-class Kept(NamedTuple):
+class OldDisks(NamedTuple):
     """The paths of the kept disks, and the space used by all files in their directories."""
 
     paths: tuple[str, ...]
     size_bytes: int
 
 
-def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -> Kept:
+def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -> OldDisks:
     """Durably set the disks aside. Safe to repeat after a crash. Without a disk, keep nothing.
 
     :param volumes: the name of each volume, by UUID.
     """
-    vm_directory, volume_directory = layout.old_disk(key)
+    vm_directory, volume_directory = layout.old_disk_directories(key)
     with file_errors("setting old disks aside"):
         _rename(layout.vm(uuid).directory, vm_directory)
         for volume, name in volumes.items():
@@ -44,23 +44,23 @@ def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -
         paths = tuple(str(path) for path in files if path.suffix == ".qcow2")
         if not paths:
             remove(layout, key)
-            return Kept((), 0)
-        return Kept(paths, sum(path.lstat().st_blocks for path in files) * _BLOCK)
+            return OldDisks((), 0)
+        return OldDisks(paths, sum(path.lstat().st_blocks for path in files) * _STAT_BLOCK_BYTES)
 
 
 def remove(layout: Layout, key: str) -> None:
     """Durably remove the disks that were set aside under `key`, if any."""
     with file_errors("removing old disks"):
-        for directory in layout.old_disk(key):
+        for directory in layout.old_disk_directories(key):
             remove_directory(directory)
 
 
-def _rename(source: Path, place: Path) -> None:
+def _rename(source: Path, destination: Path) -> None:
     """Rename without overwriting; rename(2) protects only non-empty directories."""
     if source.exists():
-        if place.exists():
-            raise FileExistsError(0, "the destination already exists:", str(place))
-        source.rename(place)
-    for directory in {source.parent, place.parent}:
+        if destination.exists():
+            raise FileExistsError(0, "the destination already exists:", str(destination))
+        source.rename(destination)
+    for directory in {source.parent, destination.parent}:
         if directory.exists():
             sync_directory(directory)

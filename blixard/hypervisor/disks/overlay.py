@@ -92,15 +92,15 @@ def check_base(overlay: Overlay) -> None:
     """Raise FAILED_PRECONDITION unless the base is standalone and no larger than the overlay."""
     base = Path(overlay.base_path)
     if not base.is_file():
-        raise _unusable(overlay, "is missing or not a regular file")
+        raise _unusable_base_error(overlay, "is missing or not a regular file")
     if overlay.base_format == "raw":
         size = base.stat().st_size
     else:
         header = read_header(base)
         if header is None:
-            raise _unusable(overlay, "is missing")
+            raise _unusable_base_error(overlay, "is missing")
         if header.backing_path:
-            raise _unusable(overlay, f"has a backing file of its own, {header.backing_path!r}")
+            raise _unusable_base_error(overlay, f"has a backing file of its own, {header.backing_path!r}")
         size = header.size_bytes
     if size > overlay.size_bytes:
         raise BlixardError(
@@ -128,7 +128,7 @@ def check_existing(overlay: Overlay, header: Qcow2Header) -> None:
             )
 
 
-def _unusable(overlay: Overlay, problem: str) -> BlixardError:
+def _unusable_base_error(overlay: Overlay, problem: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"the base image {overlay.base_path} {problem}",

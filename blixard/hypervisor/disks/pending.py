@@ -23,14 +23,14 @@ class PendingFile:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._nameless = True
+        self._is_unnamed = True
         make_directory(path.parent)
         try:
             self.fd = os.open(path.parent, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, PRIVATE_MODE)
         except OSError as error:
             if error.errno not in {errno.EOPNOTSUPP, errno.EISDIR}:
                 raise
-            self._nameless = False
+            self._is_unnamed = False
             flags = os.O_CREAT | os.O_EXCL | os.O_RDWR | os.O_CLOEXEC
             self.fd = os.open(partial_path(path), flags, PRIVATE_MODE)
 
@@ -40,7 +40,7 @@ class PendingFile:
 
     def publish(self) -> None:
         """Durably link the file at its path. Call `flush` first."""
-        if not self._nameless:
+        if not self._is_unnamed:
             commit_partial(self.path)
             return
         directory = os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)

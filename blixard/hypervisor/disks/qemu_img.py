@@ -27,7 +27,7 @@ docs/interop/qcow2.txt).
 _COMMANDS_PER_RUN = 16
 """Keeps a run of qemu-io within the limits for time and file growth."""
 _MESSAGE_CHARACTERS = 500
-_LOCKED = "Is another process using the image"
+_LOCK_ERROR_TEXT = "Is another process using the image"
 
 
 async def create_qcow2(path: Path, size_bytes: int, *options: str) -> None:
@@ -35,58 +35,58 @@ async def create_qcow2(path: Path, size_bytes: int, *options: str) -> None:
 
     :param options: arguments for ``qemu-img create``. With a base image, include ``-u``, because
         the sandbox cannot reach the base.
-    :raises BlixardError: as `run_on`.
+    :raises BlixardError: as `run_on_file`.
     :raises OSError: if the file cannot be created.
     """
     await in_thread(lambda: _make_empty(path))
-    async with lent(path, image_sandbox()) as fd:
+    async with lend_to_sandbox(path, image_sandbox()) as fd:
         arguments = ("create", "-q", "-f", "qcow2", *options, fd_path(fd), str(size_bytes))
-        await run_on(path, fd, arguments)
+        await run_on_file(path, fd, arguments)
 
 
 async def create_qcow2_in(fd: int, path: Path, size_bytes: int) -> None:
     """Create an image in a new, open file. The sandbox user owns the file afterwards."""
     await in_thread(lambda: _lend(fd, image_sandbox()))
     arguments = ("create", "-q", "-f", "qcow2", fd_path(fd), str(size_bytes))
-    await run_on(path, fd, arguments)
+    await run_on_file(path, fd, arguments)
 
 
 async def resize_qcow2(path: Path, size_bytes: int) -> None:
     """Grow an image without opening any file that its header names.
 
-    :raises BlixardError: as `run_on`, and as `lent`.
+    :raises BlixardError: as `run_on_file`, and as `lend_to_sandbox`.
     """
-    async with lent(path, image_sandbox()) as fd:
-        arguments = ("resize", "-q", lone_qcow2(fd), str(size_bytes))
-        await run_on(path, fd, arguments)
+    async with lend_to_sandbox(path, image_sandbox()) as fd:
+        arguments = ("resize", "-q", qcow2_without_backing(fd), str(size_bytes))
+        await run_on_file(path, fd, arguments)
 
 
 async def write_qcow2(path: Path, commands: list[str]) -> None:
     """Run qemu-io commands that write at most 16 MiB each, without opening backing files.
 
-    :raises BlixardError: as `run_on`, and as `lent`.
+    :raises BlixardError: as `run_on_file`, and as `lend_to_sandbox`.
     """
-    async with lent(path, image_sandbox()) as fd:
+    async with lend_to_sandbox(path, image_sandbox()) as fd:
         for first in range(0, len(commands), _COMMANDS_PER_RUN):
             batch = commands[first : first + _COMMANDS_PER_RUN]
             arguments = (
                 *(f"--cmd={command}" for command in batch),
                 "-t",
                 "writeback",
-                lone_qcow2(fd),
+                qcow2_without_backing(fd),
             )
-            await run_on(path, fd, arguments, program="qemu-io")
+            await run_on_file(path, fd, arguments, program="qemu-io")
 
 
 async def rebase_qcow2(path: Path, base_path: str, base_format: str) -> None:
     """Update the path of the base image in an image's header, without opening the base.
 
-    Raises as `run_on`.
+    Raises as `run_on_file`.
     """
-    async with lent(path, image_sandbox()) as fd:
+    async with lend_to_sandbox(path, image_sandbox()) as fd:
         base = ("-u", "-F", base_format, "-b", base_path)
         arguments = ("rebase", "-q", "-f", "qcow2", *base, fd_path(fd))
-        await run_on(path, fd, arguments)
+        await run_on_file(path, fd, arguments)
 
 
 def _make_empty(path: Path) -> None:
@@ -95,7 +95,7 @@ def _make_empty(path: Path) -> None:
 
 
 @asynccontextmanager
-async def lent(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
+async def lend_to_sandbox(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
     """Open a file and make the sandbox user its owner for the duration of the context.
 
     QEMU reopens /dev/fd/N, which needs permission on the file but not on its directory. After a
@@ -113,7 +113,7 @@ async def lent(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
         try:
             yield fd
         finally:
-            await in_thread(lambda: _take_back(fd, before, sandbox))
+            await in_thread(lambda: _restore_owner(fd, before, sandbox))
     finally:
         await in_thread(lambda: os.close(fd))
 
@@ -124,7 +124,7 @@ def _lend(fd: int, sandbox: Sandbox) -> None:
         os.fchmod(fd, PRIVATE_MODE)
 
 
-def _take_back(fd: int, before: os.stat_result, sandbox: Sandbox) -> None:
+def _restore_owner(fd: int, before: os.stat_result, sandbox: Sandbox) -> None:
     if sandbox.identity is not None:
         left_by_crash = before.st_uid == sandbox.identity.uid
         uid = os.geteuid() if left_by_crash else before.st_uid
@@ -132,13 +132,13 @@ def _take_back(fd: int, before: os.stat_result, sandbox: Sandbox) -> None:
     os.fchmod(fd, PRIVATE_MODE)
 
 
-def lone_qcow2(fd: int) -> str:
+def qcow2_without_backing(fd: int) -> str:
     """Return a QEMU file name that opens `fd` as qcow2 and ignores its backing file."""
     file = {"driver": "file", "filename": fd_path(fd)}
     return "json:" + json.dumps({"driver": "qcow2", "backing": None, "file": file})
 
 
-async def run_on(path: Path, fd: int, arguments: tuple[str, ...], *, program: str = "") -> None:
+async def run_on_file(path: Path, fd: int, arguments: tuple[str, ...], *, program: str = "") -> None:
     """Run qemu-img, or another `program` of QEMU, in the sandbox with one descriptor.
 
     Raises FAILED_PRECONDITION when it fails or is not installed, RESOURCE_EXHAUSTED when the disk
@@ -161,17 +161,17 @@ async def run_on(path: Path, fd: int, arguments: tuple[str, ...], *, program: st
             Code.UNAVAILABLE, f"{program} did not finish within {timeout_seconds:g} s"
         ) from error
     if ended.status != 0:
-        stderr = ended.errors.decode("utf-8", "replace").replace(fd_path(fd), str(path))
-        raise failed(program, ended.status, stderr)
+        stderr = ended.stderr.decode("utf-8", "replace").replace(fd_path(fd), str(path))
+        raise exit_error(program, ended.status, stderr)
 
 
-def failed(program: str, status: int, stderr: str) -> BlixardError:
+def exit_error(program: str, status: int, stderr: str) -> BlixardError:
     """Return the error for a run that ended with this status and error output."""
     message = " ".join(stderr.split())[-_MESSAGE_CHARACTERS:]
     # qemu-img reports the cause only as strerror text.
     full = any(os.strerror(number) in message for number in (errno.ENOSPC, errno.EDQUOT))
     code = Code.RESOURCE_EXHAUSTED if full else Code.FAILED_PRECONDITION
     return BlixardError(
-        Code.UNAVAILABLE if _LOCKED in message else code,
+        Code.UNAVAILABLE if _LOCK_ERROR_TEXT in message else code,
         f"{program} exited with status {status}: {message or 'no message'}",
     )

@@ -6,59 +6,59 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
-from blixard.hypervisor.host.keyed_queue import uninterrupted
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model.errors import BlixardError, Code
 
-SHARE_SECONDS = 20.0
+TIME_SLICE_SECONDS = 20.0
 """The minimum time that a read session runs before it is asked to yield to another."""
 GRACE_SECONDS = 10.0
 """The time that a session has to yield before it is ended by force."""
 
 
-class Turn:
-    """One reader's hold on the lock. `undo` is unwound at its end, before the next reader runs."""
+class ReaderHold:
+    """One reader's hold on the lock. `cleanup` is unwound at its end, before the next reader runs."""
 
     def __init__(self) -> None:
-        self.wanted = asyncio.Event()
-        self.undo = AsyncExitStack()
-        self.began = asyncio.Event()
-        self.over = asyncio.Event()
-        self._why = ""
+        self.stop_requested = asyncio.Event()
+        self.cleanup = AsyncExitStack()
+        self.started = asyncio.Event()
+        self.ended = asyncio.Event()
+        self._end_reason = ""
 
     def check(self) -> None:
         """Raise CONFLICT if the session has been ended."""
-        if self._why:
-            raise BlixardError(Code.CONFLICT, f"reading the disks was interrupted: {self._why}")
+        if self._end_reason:
+            raise BlixardError(Code.CONFLICT, f"reading the disks was interrupted: {self._end_reason}")
 
-    async def end(self, why: str) -> None:
+    async def end(self, reason: str) -> None:
         """End the session and wait for its cleanup. Idempotent."""
-        await uninterrupted(self._end(why))
+        await run_uninterrupted(self._end(reason))
 
-    async def _end(self, why: str) -> None:
-        if self._why:
-            await self.over.wait()
+    async def _end(self, reason: str) -> None:
+        if self._end_reason:
+            await self.ended.wait()
             return
-        self._why = why
-        self.wanted.set()
+        self._end_reason = reason
+        self.stop_requested.set()
         try:
-            await self.undo.aclose()
+            await self.cleanup.aclose()
         finally:
-            self.began.set()
-            self.over.set()
+            self.started.set()
+            self.ended.set()
 
 
-class Turns:
+class ReaderLock:
     """A first-in, first-out reader lock for each domain."""
 
     def __init__(self) -> None:
-        self.share_seconds = SHARE_SECONDS
+        self.time_slice_seconds = TIME_SLICE_SECONDS
         self.grace_seconds = GRACE_SECONDS
-        self._lines: dict[str, asyncio.Lock] = {}
-        self._waiting: dict[str, int] = {}
-        self._current: dict[str, tuple[Turn, float | None]] = {}
+        self._queues: dict[str, asyncio.Lock] = {}
+        self._waiter_counts: dict[str, int] = {}
+        self._current: dict[str, tuple[ReaderHold, float | None]] = {}
 
     @asynccontextmanager
-    async def take(self, uuid: str) -> AsyncIterator[Turn]:
+    async def acquire(self, uuid: str) -> AsyncIterator[ReaderHold]:
         """Acquire the domain's reader lock. A reader is not preempted before it calls begin()."""
         turn = await self._wait(uuid)
         try:
@@ -68,51 +68,51 @@ class Turns:
             if self._current.get(uuid, (None,))[0] is turn:
                 del self._current[uuid]
 
-    def begin(self, uuid: str, turn: Turn, *, gives_way: bool = True) -> None:
+    def begin(self, uuid: str, hold: ReaderHold, *, preemptible: bool = True) -> None:
         """Mark the session as started: its time slice begins, and end() can now end it.
 
-        :param gives_way: False for a reader that cannot resume, and so might never finish if it
+        :param preemptible: False for a reader that cannot resume, and so might never finish if it
             were preempted.
         """
-        self._current[uuid] = (turn, asyncio.get_running_loop().time() if gives_way else None)
-        turn.began.set()
+        self._current[uuid] = (hold, asyncio.get_running_loop().time() if preemptible else None)
+        hold.started.set()
 
-    async def end(self, uuid: str, why: str) -> None:
+    async def end(self, uuid: str, reason: str) -> None:
         """End the domain's read session now, if one has begun.
 
-        The caller must hold the domain's SerialWork lock, which keeps the next session from
+        The caller must hold the domain's KeyedQueue lock, which keeps the next session from
         beginning.
         """
-        if (current := self._current.get(uuid)) and current[0].began.is_set():
-            await current[0].end(why)
+        if (current := self._current.get(uuid)) and current[0].started.is_set():
+            await current[0].end(reason)
 
-    async def end_all(self, why: str) -> None:
+    async def end_all(self, reason: str) -> None:
         """End the read sessions of all domains."""
-        await asyncio.gather(*(self.end(uuid, why) for uuid in list(self._current)))
+        await asyncio.gather(*(self.end(uuid, reason) for uuid in list(self._current)))
 
-    async def _wait(self, uuid: str) -> Turn:
-        queue = self._lines.setdefault(uuid, asyncio.Lock())
-        self._waiting[uuid] = self._waiting.get(uuid, 0) + 1
+    async def _wait(self, uuid: str) -> ReaderHold:
+        queue = self._queues.setdefault(uuid, asyncio.Lock())
+        self._waiter_counts[uuid] = self._waiter_counts.get(uuid, 0) + 1
         try:
             async with queue:  # held by the first waiter
                 if current := self._current.get(uuid):
-                    await self._after(uuid, current[0])
-                turn = Turn()
+                    await self._preempt(uuid, current[0])
+                turn = ReaderHold()
                 self._current[uuid] = (turn, None)
                 return turn
         finally:
-            self._waiting[uuid] -= 1
-            if not self._waiting[uuid]:
-                del self._waiting[uuid], self._lines[uuid]
+            self._waiter_counts[uuid] -= 1
+            if not self._waiter_counts[uuid]:
+                del self._waiter_counts[uuid], self._queues[uuid]
 
-    async def _after(self, uuid: str, turn: Turn) -> None:
-        await turn.began.wait()
-        _, since = self._current.get(uuid, (turn, None))
+    async def _preempt(self, uuid: str, hold: ReaderHold) -> None:
+        await hold.started.wait()
+        _, since = self._current.get(uuid, (hold, None))
         with suppress(TimeoutError):
-            async with asyncio.timeout_at(None if since is None else since + self.share_seconds):
-                await turn.over.wait()
-        turn.wanted.set()
+            async with asyncio.timeout_at(None if since is None else since + self.time_slice_seconds):
+                await hold.ended.wait()
+        hold.stop_requested.set()
         with suppress(TimeoutError):
             async with asyncio.timeout(self.grace_seconds):
-                await turn.over.wait()
-        await turn.end("another reader was waiting for the disks")
+                await hold.ended.wait()
+        await hold.end("another reader was waiting for the disks")

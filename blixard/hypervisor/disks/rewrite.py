@@ -15,84 +15,84 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait
-from blixard.hypervisor.contract.backend import Overlay, Proceed
+from blixard.hypervisor.contract.backend import Overlay, ProgressCallback
 from blixard.hypervisor.disks.flatten import POLL_SECONDS
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.qemu_img import (
     METADATA_BYTES,
     QEMU_IMG,
     create_qcow2,
-    failed,
-    lent,
+    exit_error,
+    lend_to_sandbox,
     rebase_qcow2,
 )
 from blixard.hypervisor.host.files import commit_partial, partial_path
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, fd_path, image_sandbox
 
-_SECONDS = 86_400  # only a backstop: `proceed` normally cancels the work
+_TIMEOUT_SECONDS = 86_400  # only a backstop: `on_progress` normally cancels the work
 
-_Node = dict[str, object]
+_BlockNode = dict[str, object]
 
 
 async def extract(
-    copy: Path, target: Path, proceed: Proceed, *, snapshot: str, on: Overlay | None
+    copy: Path, target: Path, on_progress: ProgressCallback, *, snapshot: str, base_path: Overlay | None
 ) -> bool:
     """Write the content of a snapshot in `copy` ('' for the current state) to `target`.
 
     `target` contains no snapshots. `copy` is deleted on success. Returns False if cancelled.
 
-    :param on: for a root disk, the base image of both files; None for a volume.
+    :param base_path: for a root disk, the base image of both files; None for a volume.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
         qemu-img's message.
     """
     async with AsyncExitStack() as stack:
-        size, old, new = await _begin(stack, copy, target, on)
+        size, old, new = await _open_files(stack, copy, target, base_path)
         arguments = ["convert", "-q", "-n", "-O", "qcow2"]
         fds, base = [old, new], None
-        if on is not None:
-            fds.append(await stack.enter_async_context(_read_only(on.base_path)))
-            base = _node(fds[-1], on.base_format)
-            arguments += ["-B", fd_path(fds[-1]), "-F", on.base_format]
+        if base_path is not None:
+            fds.append(await stack.enter_async_context(_open_read_only(base_path.base_path)))
+            base = _block_node(fds[-1], base_path.base_format)
+            arguments += ["-B", fd_path(fds[-1]), "-F", base_path.base_format]
         if snapshot:
             arguments += ["-l", f"snapshot.name={snapshot}"]
-        arguments += [_named(_node(fd, "qcow2", base)) for fd in (old, new)]
-        if not await _run(arguments, fds, size, proceed):
+        arguments += [_json_filename(_block_node(fd, "qcow2", base)) for fd in (old, new)]
+        if not await _run(arguments, fds, size, on_progress):
             return False
     await in_thread(lambda: _finish(copy, target))
     return True
 
 
-async def thin(copy: Path, on: Overlay, proceed: Proceed) -> bool:
+async def create_thin_overlay(copy: Path, base_path: Overlay, on_progress: ProgressCallback) -> bool:
     """Create a root disk that stores the differences between standalone `copy` and the base.
 
     The result and errors are as for `extract`.
     """
-    target = Path(on.path)
+    target = Path(base_path.path)
     async with AsyncExitStack() as stack:
-        size, old, new = await _begin(stack, copy, target, on)
-        base = await stack.enter_async_context(_read_only(on.base_path))
+        size, old, new = await _open_files(stack, copy, target, base_path)
+        base = await stack.enter_async_context(_open_read_only(base_path.base_path))
         # An empty overlay reads like the copy, and a safe rebase preserves that content.
-        above = _named(_node(new, "qcow2", _node(old, "qcow2")))
-        arguments = ["rebase", "-q", "-b", fd_path(base), "-F", on.base_format, above]
-        if not await _run(arguments, [old, new, base], size, proceed):
+        above = _json_filename(_block_node(new, "qcow2", _block_node(old, "qcow2")))
+        arguments = ["rebase", "-q", "-b", fd_path(base), "-F", base_path.base_format, above]
+        if not await _run(arguments, [old, new, base], size, on_progress):
             return False
-    await rebase_qcow2(partial_path(target), on.base_path, on.base_format)
+    await rebase_qcow2(partial_path(target), base_path.base_path, base_path.base_format)
     await in_thread(lambda: _finish(copy, target))
     return True
 
 
-async def _begin(
-    stack: AsyncExitStack, copy: Path, target: Path, on: Overlay | None
+async def _open_files(
+    stack: AsyncExitStack, copy: Path, target: Path, base_path: Overlay | None
 ) -> tuple[int, int, int]:
     """Return the virtual size, and descriptors of the copy and of a new disk of that size."""
     header = await asyncio.to_thread(read_header, copy)
     if header is None:
         raise BlixardError(Code.CONFLICT, f"{copy} was removed while a disk was being copied")
-    base = () if on is None else ("-u", "-F", on.base_format, "-b", on.base_path)
+    base = () if base_path is None else ("-u", "-F", base_path.base_format, "-b", base_path.base_path)
     await create_qcow2(partial_path(target), header.size_bytes, *base)
-    old = await stack.enter_async_context(lent(copy, image_sandbox()))
-    new = await stack.enter_async_context(lent(partial_path(target), image_sandbox()))
+    old = await stack.enter_async_context(lend_to_sandbox(copy, image_sandbox()))
+    new = await stack.enter_async_context(lend_to_sandbox(partial_path(target), image_sandbox()))
     return header.size_bytes, old, new
 
 
@@ -102,7 +102,7 @@ def _finish(copy: Path, target: Path) -> None:
 
 
 @asynccontextmanager
-async def _read_only(path: str) -> AsyncIterator[int]:
+async def _open_read_only(path: str) -> AsyncIterator[int]:
     fd = await in_thread(lambda: os.open(path, os.O_RDONLY | os.O_CLOEXEC), undo=os.close)
     try:
         yield fd
@@ -110,20 +110,20 @@ async def _read_only(path: str) -> AsyncIterator[int]:
         os.close(fd)
 
 
-def _node(fd: int, format_: str, backing: _Node | None = None) -> _Node:
+def _block_node(fd: int, format_: str, backing: _BlockNode | None = None) -> _BlockNode:
     """Return QEMU options that open `fd` in `format_`, ignoring files named in its header."""
-    node: _Node = {"driver": format_, "file": {"driver": "file", "filename": fd_path(fd)}}
+    node: _BlockNode = {"driver": format_, "file": {"driver": "file", "filename": fd_path(fd)}}
     return node | {"backing": backing} if format_ == "qcow2" else node
 
 
-def _named(node: _Node) -> str:
+def _json_filename(node: _BlockNode) -> str:
     return f"json:{json.dumps(node)}"
 
 
-async def _run(arguments: list[str], fds: list[int], size: int, proceed: Proceed) -> bool:
+async def _run(arguments: list[str], fds: list[int], size: int, on_progress: ProgressCallback) -> bool:
     """Run qemu-img and report progress. `fds` holds the input, the output, then other files."""
     limits = Limits(
-        wall_seconds=_SECONDS, cpu_seconds=_SECONDS, file_bytes=size + size // 64 + METADATA_BYTES
+        wall_seconds=_TIMEOUT_SECONDS, cpu_seconds=_TIMEOUT_SECONDS, file_bytes=size + size // 64 + METADATA_BYTES
     )
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
     run = image_sandbox().run(QEMU_IMG, arguments, fds=fds, limits=limits)
@@ -131,14 +131,14 @@ async def _run(arguments: list[str], fds: list[int], size: int, proceed: Proceed
     try:
         while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:
             read, written = (os.fstat(fd).st_blocks * 512 for fd in fds[:2])
-            if not await proceed(written, read):
+            if not await on_progress(written, read):
                 return False
         ended = await work
     except TimeoutError as error:
-        message = f"{QEMU_IMG} did not finish within {_SECONDS} s"
+        message = f"{QEMU_IMG} did not finish within {_TIMEOUT_SECONDS} s"
         raise BlixardError(Code.UNAVAILABLE, message) from error
     finally:
         await cancel_and_wait(work)
     if ended.status:
-        raise failed(QEMU_IMG, ended.status, ended.errors.decode("utf-8", "replace"))
+        raise exit_error(QEMU_IMG, ended.status, ended.stderr.decode("utf-8", "replace"))
     return True

@@ -66,16 +66,16 @@ def _saved_clusters(fd: int) -> Iterator[tuple[int, int]]:
     table_span = cluster_bytes * (cluster_bytes // _ENTRY.size)
     first = -(-header.size_bytes // table_span)  # the saved memory starts with the next L2 table
     zeros = bytes(cluster_bytes)
-    tables = _entries(fd, header.l1_offset + first * _ENTRY.size, max(0, l1_entries - first))
+    tables = _read_table(fd, header.l1_offset + first * _ENTRY.size, max(0, l1_entries - first))
     for table_index, table in enumerate(tables):
         if not table & _OFFSET_MASK:
             continue
-        entries = _entries(fd, table & _OFFSET_MASK, cluster_bytes // _ENTRY.size)
+        entries = _read_table(fd, table & _OFFSET_MASK, cluster_bytes // _ENTRY.size)
         for index, entry in enumerate(entries):
             place = 0 if entry & _READS_AS_ZERO else entry & _OFFSET_MASK
             if place and not zeros.startswith(os.pread(fd, cluster_bytes, place)):
                 yield table_index * table_span + index * cluster_bytes, cluster_bytes
 
 
-def _entries(fd: int, offset: int, count: int) -> list[int]:
+def _read_table(fd: int, offset: int, count: int) -> list[int]:
     return [entry for (entry,) in _ENTRY.iter_unpack(os.pread(fd, count * _ENTRY.size, offset))]

@@ -41,11 +41,11 @@ class Staging:
 
     def add_volume(self, uuid: str) -> Path:
         """Record a volume, and return the path to write it to."""
-        write_private(self._note(uuid), b"")
+        write_private(self._volume_marker(uuid), b"")
         make_directory(self._layout.volumes)
         return partial_path(self._layout.volume(uuid))
 
-    def make(self) -> None:
+    def create(self) -> None:
         """Create the staging directory."""
         make_directory(self.files.directory)
 
@@ -55,30 +55,30 @@ class Staging:
             commit_partial(self._layout.volume(uuid))
         write_private(self.files.directory / _MARK, self.id.encode())
 
-    def discard(self, known: Collection[str] = ()) -> None:
-        """Remove all staged files, except the volumes whose UUIDs are in `known`."""
+    def discard(self, keep_uuids: Collection[str] = ()) -> None:
+        """Remove all staged files, except the volumes whose UUIDs are in `keep_uuids`."""
         for uuid in self._volumes(self.files):
-            if uuid not in known:
+            if uuid not in keep_uuids:
                 remove_volume(self._layout.volume(uuid))
         remove_directory(self.files.directory)
 
-    def is_waiting(self) -> bool:
+    def is_awaiting_handover(self) -> bool:
         """Return whether the files are complete but not yet handed over to the VM."""
         return (self.files.directory / _MARK).exists()
 
-    def hand_over(self, to: VmFiles) -> None:
+    def hand_over(self, vm_files: VmFiles) -> None:
         """Rename the staging directory to the directory of a VM that has no files yet."""
         for uuid in self._volumes(self.files):
-            self._note(uuid).unlink()
-        self.files.directory.rename(to.directory)
-        sync_directory(to.directory.parent)
+            self._volume_marker(uuid).unlink()
+        self.files.directory.rename(vm_files.directory)
+        sync_directory(vm_files.directory.parent)
 
-    def was_handed_over(self, to: VmFiles) -> bool:
+    def was_handed_over(self, vm_files: VmFiles) -> bool:
         """Return whether the VM's directory came from this restore."""
-        mark = to.directory / _MARK
+        mark = vm_files.directory / _MARK
         return mark.exists() and mark.read_bytes() == self.id.encode()
 
-    def _note(self, uuid: str) -> Path:
+    def _volume_marker(self, uuid: str) -> Path:
         return self.files.directory / f"{_VOLUME}{uuid}.qcow2"
 
     @staticmethod
@@ -87,7 +87,7 @@ class Staging:
         return [path.stem.removeprefix(_VOLUME) for path in found]
 
 
-def stale(vms: Path) -> list[Staging]:
+def find_stale(vms: Path) -> list[Staging]:
     """Return staging directories that are incomplete or old. Some may still be written to."""
     found = []
     for path in vms.glob(f"{_PREFIX}*"):

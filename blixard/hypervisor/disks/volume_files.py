@@ -56,7 +56,7 @@ def volume_size(path: Path) -> int | None:
     return header.size_bytes
 
 
-def usable_size(path: Path) -> int:
+def require_size(path: Path) -> int:
     """Return the size like volume_size, but raise FAILED_PRECONDITION for a missing file."""
     size = volume_size(path)
     if size is None:

@@ -20,13 +20,13 @@ from blixard.hypervisor.contract.agent import (
     GuestExit,
     GuestFile,
     GuestOutput,
-    no_directory,
+    not_a_directory_error,
 )
-from blixard.hypervisor.qga.link import not_connected, not_running
+from blixard.hypervisor.qga.link import not_connected_error, not_running_error
 from blixard.model.errors import BlixardError, Code
 
 ENVIRONMENT = {"PATH": "/usr/bin:/bin", "HOME": "/root"}
-PIECE_BYTES = 64 * 1024
+READ_BYTES = 64 * 1024
 
 _DIRECTORIES = {"/", "/bin", "/dev", "/etc", "/root", "/tmp", "/usr", "/var"}  # noqa: S108
 _SPECIAL = {"/dev/null", "/dev/zero"}
@@ -40,7 +40,7 @@ class _File(NamedTuple):
 
 
 class FakeAgents:
-    """The guest agents of all fake domains, by UUID. Implements `GuestAgents`.
+    """The guest agents of all fake domains, by UUID. Implements `GuestAgentBackend`.
 
     :param check: returns the VM's name, or raises if its guest agent is unavailable.
     """
@@ -56,7 +56,7 @@ class FakeAgents:
     async def run_in_guest(
         self, uuid: str, command: GuestCommand
     ) -> AsyncGenerator[GuestOutput | GuestExit, None]:
-        """See GuestAgents."""
+        """See GuestAgentBackend."""
         name = self._check(uuid)
         program = _PROGRAMS.get(posixpath.basename(command.argv[0]))
         if program is None:
@@ -93,53 +93,53 @@ class FakeAgents:
     async def write_to_guest(
         self, uuid: str, path: str, mode: int, body: AsyncIterator[bytes]
     ) -> GuestFile:
-        """See GuestAgents."""
+        """See GuestAgentBackend."""
         name = self._check(uuid)
         if self._is_directory(uuid, path):
-            raise _problem(
+            raise _path_error(
                 path, name, "is a directory: name a file, or copy it as a directory (-r)"
             )
         if not self._is_directory(uuid, posixpath.dirname(path)):
-            raise _problem(path, name, "is in a directory that does not exist")
+            raise _path_error(path, name, "is in a directory that does not exist")
         content = b"".join([data async for data in body])
         self._check(uuid)
         self._files.setdefault(uuid, {})[path] = _File(content, mode)
-        return _described(self._files[uuid][path])
+        return _file_metadata(self._files[uuid][path])
 
     async def read_from_guest(
         self, uuid: str, path: str
     ) -> AsyncGenerator[GuestFile | bytes, None]:
-        """See GuestAgents."""
+        """See GuestAgentBackend."""
         name = self._check(uuid)
         if self._is_directory(uuid, path):
-            raise _problem(
+            raise _path_error(
                 path, name, "is a directory: name a file, or copy it as a directory (-r)"
             )
         if path in _SPECIAL:
-            raise _problem(path, name, "is not a regular file")
+            raise _path_error(path, name, "is not a regular file")
         file = self._files.get(uuid, {}).get(path)
         if file is None:
-            raise _problem(path, name, "does not exist", Code.NOT_FOUND)
+            raise _path_error(path, name, "does not exist", Code.NOT_FOUND)
         yield GuestFile(size_bytes=len(file.content), mode=file.mode)
-        for at in range(0, len(file.content), PIECE_BYTES):
+        for at in range(0, len(file.content), READ_BYTES):
             self._check(uuid)
-            yield file.content[at : at + PIECE_BYTES]
-        yield _described(file)
+            yield file.content[at : at + READ_BYTES]
+        yield _file_metadata(file)
 
     async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
-        """See GuestAgents."""
+        """See GuestAgentBackend."""
         name = self._check(uuid)
         files = self._files.setdefault(uuid, {})
         if path in _SPECIAL or (path in files and not self._is_directory(uuid, path)):
-            raise no_directory(path, name)
+            raise not_a_directory_error(path, name)
         if not self._is_directory(uuid, posixpath.dirname(path)):
-            raise _problem(path, name, "is in a directory that does not exist", field="directory")
+            raise _path_error(path, name, "is in a directory that does not exist", field="directory")
         archive = b"".join([data async for data in body])
         self._check(uuid)
         try:
-            new = _unpacked(archive, path)
+            new = _unpack_archive(archive, path)
         except tarfile.TarError as error:
-            raise _problem(path, name, f"cannot be copied: {error}", field="directory") from error
+            raise _path_error(path, name, f"cannot be copied: {error}", field="directory") from error
         for at, file in new.items():
             exists = at in files or at in _DIRECTORIES
             if exists and self._is_directory(uuid, at) != (file.kind == tarfile.DIRTYPE):
@@ -147,31 +147,31 @@ class FakeAgents:
                     f"was not changed: {at} is a directory on one side of the copy but not on the "
                     "other"
                 )
-                raise _problem(path, name, text, field="directory")
+                raise _path_error(path, name, text, field="directory")
         files.update({at: file for at, file in new.items() if not self._is_directory(uuid, at)})
-        return _described(_File(archive, 0o600))
+        return _file_metadata(_File(archive, 0o600))
 
     async def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
-        """See GuestAgents."""
+        """See GuestAgentBackend."""
         name = self._check(uuid)
         files = self._files.get(uuid, {})
         if not self._is_directory(uuid, path):
             if path in files or path in _SPECIAL:
-                raise no_directory(path, name)
-            raise _problem(path, name, "does not exist", Code.NOT_FOUND, field="directory")
-        archive = _File(_packed(files, path), 0o600)
+                raise not_a_directory_error(path, name)
+            raise _path_error(path, name, "does not exist", Code.NOT_FOUND, field="directory")
+        archive = _File(_pack_archive(files, path), 0o600)
         yield GuestFile(size_bytes=len(archive.content), mode=archive.mode)
-        for at in range(0, len(archive.content), PIECE_BYTES):
+        for at in range(0, len(archive.content), READ_BYTES):
             self._check(uuid)
-            yield archive.content[at : at + PIECE_BYTES]
-        yield _described(archive)
+            yield archive.content[at : at + READ_BYTES]
+        yield _file_metadata(archive)
 
     def _is_directory(self, uuid: str, path: str) -> bool:
         file = self._files.get(uuid, {}).get(path)
         return path in _DIRECTORIES or (file is not None and file.kind == tarfile.DIRTYPE)
 
 
-def _unpacked(archive: bytes, path: str) -> dict[str, _File]:
+def _unpack_archive(archive: bytes, path: str) -> dict[str, _File]:
     found = {path: _File(b"", 0o755, tarfile.DIRTYPE)}
     with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
         for member in tar:
@@ -184,7 +184,7 @@ def _unpacked(archive: bytes, path: str) -> dict[str, _File]:
     return found
 
 
-def _packed(files: Mapping[str, _File], path: str) -> bytes:
+def _pack_archive(files: Mapping[str, _File], path: str) -> bytes:
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for at, file in sorted(files.items()):
@@ -196,7 +196,7 @@ def _packed(files: Mapping[str, _File], path: str) -> bytes:
     return archive.getvalue()
 
 
-def _described(file: _File) -> GuestFile:
+def _file_metadata(file: _File) -> GuestFile:
     return GuestFile(
         size_bytes=len(file.content),
         mode=file.mode,
@@ -205,7 +205,7 @@ def _described(file: _File) -> GuestFile:
     )
 
 
-def _problem(
+def _path_error(
     path: str, name: str, text: str, code: Code = Code.FAILED_PRECONDITION, *, field: str = "path"
 ) -> BlixardError:
     return BlixardError(code, f"{path} in VM {name} {text}", field=field)
@@ -214,9 +214,9 @@ def _problem(
 def check_agent(name: str, *, running: bool, present: bool) -> str:
     """Return `name`, or raise FAILED_PRECONDITION if the guest agent is unavailable."""
     if not running:
-        raise not_running(name)
+        raise not_running_error(name)
     if not present:
-        raise not_connected(name)
+        raise not_connected_error(name)
     return name
 
 

@@ -13,25 +13,25 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import ON, Domain, DomainState, Overlay
-from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent, Reading, StoredDisk
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState, Overlay
+from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent, CheckpointExport, StoredDisk
 from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED
 from blixard.hypervisor.disks import extents
-from blixard.hypervisor.disks.check import damaged
+from blixard.hypervisor.disks.check import damaged_disk_error
 from blixard.hypervisor.disks.checkpoint_names import (
-    Taken,
+    OpenCheckpoint,
     chain_of,
     check_chain,
-    check_part,
-    new_checkpoint,
+    check_range,
+    new_checkpoint_name,
 )
-from blixard.hypervisor.disks.reader_lock import Turn
+from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.fake import volumes as fake_volumes
-from blixard.hypervisor.fake.content import Content, Mark
+from blixard.hypervisor.fake.content import DiskContent, LogPosition
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.overlay import is_placeholder, placeholder_bytes, write_placeholder
-from blixard.hypervisor.fake.store import Record
+from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.check import check_path, check_size, check_uuid
 from blixard.hypervisor.host.files import make_directory
@@ -40,18 +40,18 @@ from blixard.model.boot_state import BootState
 
 
 class _Reader:
-    def __init__(self, disk: Content, since: Mark | None, check: Callable[[], None]) -> None:
+    def __init__(self, disk: DiskContent, since: LogPosition | None, check: Callable[[], None]) -> None:
         self._disk = disk
         self._check = check
         self.size_bytes = disk.size_bytes
-        self.incremental = since is not None and disk.follows(since)
-        self.extents = disk.written(since if self.incremental else None)
+        self.incremental = since is not None and disk.is_continuation_of(since)
+        self.extents = disk.written_extents(since if self.incremental else None)
 
-    async def own_extents(self, offset: int, length: int) -> Sequence[Extent]:
-        return extents.within(self.extents, [Extent(offset, length)])
+    async def allocated_extents(self, offset: int, length: int) -> Sequence[Extent]:
+        return extents.intersect(self.extents, [Extent(offset, length)])
 
     async def read(self, offset: int, length: int) -> bytes:
-        check_part(offset, length, self.size_bytes)
+        check_range(offset, length, self.size_bytes)
         self._check()
         return await asyncio.to_thread(self._disk.read, offset, length)
 
@@ -63,12 +63,12 @@ class _Writer:
         self._check = check
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
-        check_part(offset, len(data), self._size_bytes)
+        check_range(offset, len(data), self._size_bytes)
         self._check()
         await asyncio.to_thread(content.write, self._path, offset, data)
 
     async def zero(self, offset: int, length: int) -> None:
-        check_part(offset, length, self._size_bytes, most=self._size_bytes)
+        check_range(offset, length, self._size_bytes, max_length=self._size_bytes)
         self._check()
         await asyncio.to_thread(content.zero, self._path, offset, length)
 
@@ -84,25 +84,25 @@ class FakeCheckpoints(FakeDomains):
     @asynccontextmanager
     async def checkpoint(
         self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
-    ) -> AsyncIterator[Reading]:
+    ) -> AsyncIterator[CheckpointExport]:
         check_chain(chain)
-        self._enter("checkpoint", check_uuid(uuid))
-        async with self.turns.take(uuid) as turn:
-            yield await self._serial.run(uuid, self._take(uuid, chain, since, quiesce, turn))
+        self._begin_call("checkpoint", check_uuid(uuid))
+        async with self.reader_lock.acquire(uuid) as turn:
+            yield await self._serial.run(uuid, self._take_checkpoint(uuid, chain, since, quiesce, turn))
 
     async def chains(self, uuid: str) -> frozenset[str]:
-        self._enter("chains", check_uuid(uuid))
-        return frozenset(map(chain_of, self._record(uuid).checkpoints))
+        self._begin_call("chains", check_uuid(uuid))
+        return frozenset(map(chain_of, self._require_record(uuid).checkpoints))
 
-    async def end_chain(self, uuid: str, chain: str) -> None:
+    async def delete_chain(self, uuid: str, chain: str) -> None:
         check_chain(chain)
-        self._enter("end_chain", check_uuid(uuid))
-        async with self.turns.take(uuid):
-            await self._serial.run(uuid, self._end_chain(uuid, chain))
+        self._begin_call("end_chain", check_uuid(uuid))
+        async with self.reader_lock.acquire(uuid):
+            await self._serial.run(uuid, self._delete_chain(uuid, chain))
 
-    async def volume_from_image(self, overlay: Overlay) -> None:
+    async def create_volume_from_image(self, overlay: Overlay) -> None:
         path = Path(check_path("path", overlay.path))
-        self._enter("volume_from_image", overlay.path)
+        self._begin_call("volume_from_image", overlay.path)
 
         def copy() -> None:
             fake_volumes.create_volume(path, overlay.size_bytes)
@@ -116,89 +116,89 @@ class FakeCheckpoints(FakeDomains):
     ) -> AsyncIterator[DiskWriter]:
         check_path("path", path)
         check_size("size_bytes", size_bytes)
-        self._enter("write_disk", path)
-        size = await asyncio.to_thread(_opened, Path(path), size_bytes, base)
-        yield _Writer(path, size, partial(self._inject, "write_disk:write", path))
-        self._inject("write_disk:close", path)
+        self._begin_call("write_disk", path)
+        size = await asyncio.to_thread(_prepare_for_writing, Path(path), size_bytes, base)
+        yield _Writer(path, size, partial(self._inject_fault, "write_disk:write", path))
+        self._inject_fault("write_disk:close", path)
 
     @asynccontextmanager
     async def read_disk(self, path: str) -> AsyncIterator[StoredDisk]:
         check_path("path", path)
-        self._enter("read_disk", path)
-        disk = await asyncio.to_thread(Content, path)
-        yield _Reader(disk, None, partial(self._inject, "read_disk:read", path))
+        self._begin_call("read_disk", path)
+        disk = await asyncio.to_thread(DiskContent, path)
+        yield _Reader(disk, None, partial(self._inject_fault, "read_disk:read", path))
 
     async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:
         check_path("path", path)
-        self._enter("check_disk", uuid or path)
+        self._begin_call("check_disk", uuid or path)
         return await asyncio.to_thread(content.find_damage, path, base_path)
 
-    async def _take(self, uuid: str, chain: str, since: str, quiesce: bool, turn: Turn) -> Reading:
-        record = self._record(uuid)
-        domain = (record.state in ON and record.booted) or record.domain
+    async def _take_checkpoint(self, uuid: str, chain: str, since: str, quiesce: bool, hold: ReaderHold) -> CheckpointExport:
+        record = self._require_record(uuid)
+        domain = (record.state in ACTIVE_STATES and record.booted) or record.domain
         paths = [domain.overlay.path, *(disk.path for disk in domain.disks)]
-        for path in () if record.state in ON else paths:
+        for path in () if record.state in ACTIVE_STATES else paths:
             if problem := await asyncio.to_thread(content.find_damage, path):
-                raise damaged(path, problem)
-        disks = await asyncio.to_thread(lambda: {path: Content(path) for path in paths})
+                raise damaged_disk_error(path, problem)
+        disks = await asyncio.to_thread(lambda: {path: DiskContent(path) for path in paths})
         known = {} if self.faults.loses_checkpoints(uuid) else record.checkpoints
         marks = known.get(since, {}) if chain_of(since) == chain else {}
-        name = new_checkpoint(chain)
+        name = new_checkpoint_name(chain)
         kept = {
             checkpoint: disk_marks
             for checkpoint, disk_marks in known.items()
             if chain_of(checkpoint) != chain or checkpoint == since
         }
-        kept[name] = {Path(path).name: (*disk.mark,) for path, disk in disks.items()}
-        await self._keep(replace(record, checkpoints=kept))
+        kept[name] = {Path(path).name: (*disk.position,) for path, disk in disks.items()}
+        await self._save_silently(replace(record, checkpoints=kept))
 
         def check() -> None:
-            turn.check()
-            self._inject("checkpoint:read", uuid)
+            hold.check()
+            self._inject_fault("checkpoint:read", uuid)
 
         def reader(path: str) -> _Reader:
             mark = marks.get(Path(path).name)
-            return _Reader(disks[path], None if mark is None else Mark(*mark), check)
+            return _Reader(disks[path], None if mark is None else LogPosition(*mark), check)
 
         has_agent = record.state is DomainState.RUNNING and not self.faults.lacks_agent(uuid)
         freezes = quiesce and has_agent
         failure = self.faults.failure("checkpoint:freeze", uuid) if freezes else None
-        state = await asyncio.to_thread(_boot_state, domain)
-        self.turns.begin(uuid, turn)
-        return Taken(
+        state = await asyncio.to_thread(_read_boot_state, domain)
+        self.reader_lock.begin(uuid, hold)
+        return OpenCheckpoint(
             checkpoint=name,
-            quiesced=(freezes and failure is None) or record.state not in ON,
+            quiesced=(freezes and failure is None) or record.state not in ACTIVE_STATES,
             freeze_problem="" if failure is None else FREEZE_FAILED,
             root=reader(paths[0]),
             volumes={path: reader(path) for path in paths[1:]},
             boot_state=state,
-            wanted=turn.wanted,
+            stop_requested=hold.stop_requested,
         )
 
-    async def _end_chain(self, uuid: str, chain: str) -> None:
-        record = self._record(uuid)
+    async def _delete_chain(self, uuid: str, chain: str) -> None:
+        record = self._require_record(uuid)
         kept = {
             checkpoint: disk_marks
             for checkpoint, disk_marks in record.checkpoints.items()
             if chain_of(checkpoint) != chain
         }
-        await self._keep(replace(record, checkpoints=kept))
+        await self._save_silently(replace(record, checkpoints=kept))
 
-    async def _keep(self, record: Record) -> None:
+    async def _save_silently(self, record: DomainRecord) -> None:
         """Save a record without emitting an event, because the observed state is unchanged."""
         await asyncio.to_thread(self._store.save, record)
         self._records[record.domain.uuid] = record
 
 
-def _boot_state(domain: Domain) -> BootState:
+def _read_boot_state(domain: Domain) -> BootState:
     files = VmFiles(Path(domain.directory))
     return BootState(
-        variables=nvram_tpm.read(files.variables(secure_boot=domain.secure_boot)),
+        variables=nvram_tpm.read(files.uefi_variables(secure_boot=domain.secure_boot)),
         tpm=nvram_tpm.read(files.tpm_state),
     )
 
 
-def _opened(path: Path, size_bytes: int, base: Overlay | None) -> int:
+def _prepare_for_writing(path: Path, size_bytes: int, base: Overlay | None) -> int:
     """Create or grow a disk file for writing, and return the size of the disk."""
     if base is None:
         fake_volumes.create_volume(path, size_bytes)
@@ -209,5 +209,5 @@ def _opened(path: Path, size_bytes: int, base: Overlay | None) -> int:
         overlay = replace(base, path=str(path), size_bytes=max(had, size_bytes))
         if not is_placeholder(overlay) or had < size_bytes:
             write_placeholder(overlay)
-    content.drop_torn(path)
-    return Content(path).size_bytes
+    content.truncate_torn_record(path)
+    return DiskContent(path).size_bytes

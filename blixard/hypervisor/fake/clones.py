@@ -6,10 +6,10 @@ import asyncio
 from functools import partial
 from pathlib import Path
 
-from blixard.hypervisor.contract.backend import Domain, Proceed
-from blixard.hypervisor.contract.clone_source import Original
-from blixard.hypervisor.disks import clone as cloning
-from blixard.hypervisor.disks.copy import not_to_copy
+from blixard.hypervisor.contract.backend import Domain, ProgressCallback
+from blixard.hypervisor.contract.clone_source import CloneSource
+from blixard.hypervisor.disks import clone as disk_clone
+from blixard.hypervisor.disks.copy import cannot_copy_error
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.overlay import is_placeholder
 from blixard.hypervisor.host.check import check_domain
@@ -19,42 +19,42 @@ from blixard.hypervisor.host.files import write_private
 class FakeClones(FakeDomains):
     """The cloning method of `FakeBackend`."""
 
-    async def clone_disks(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+    async def clone_disks(self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback) -> bool:
         check_domain(domain, self._networks.names)
-        cloning.check_original(original)
-        self._enter("clone_disks", original.uuid)
-        if await cloning.is_made(domain, is_placeholder):
+        disk_clone.check_clone_source(clone_source)
+        self._begin_call("clone_disks", clone_source.uuid)
+        if await disk_clone.clone_exists(domain, is_placeholder):
             return True
-        async with self.turns.take(original.uuid):
-            contents = await self._serial.run(original.uuid, self._contents(domain, original))
+        async with self.reader_lock.acquire(clone_source.uuid):
+            contents = await self._serial.run(clone_source.uuid, self._contents(domain, clone_source))
 
-        async def write(path: str, _: Proceed) -> bool:
-            self._inject("clone_disks:write", original.uuid)
+        async def write(path: str, _: ProgressCallback) -> bool:
+            self._inject_fault("clone_disks:write", clone_source.uuid)
             await asyncio.to_thread(write_private, Path(path), contents[path])
             return True
 
         async def work() -> bool:
             needed, directory = sum(map(len, contents.values())), Path(domain.directory)
-            await asyncio.to_thread(cloning.check_room, directory, needed, original.spare_bytes)
+            await asyncio.to_thread(disk_clone.check_free_space, directory, needed, clone_source.spare_bytes)
             steps = [(len(text), partial(write, path)) for path, text in contents.items()]
-            return await cloning.in_turn(steps, proceed)
+            return await disk_clone.run_steps(steps, on_progress)
 
-        return await self._serial.run(domain.uuid, cloning.all_or_none(domain, original, work))
+        return await self._serial.run(domain.uuid, disk_clone.create_atomically(domain, clone_source, work))
 
-    async def _contents(self, domain: Domain, original: Original) -> dict[str, bytes]:
+    async def _contents(self, domain: Domain, clone_source: CloneSource) -> dict[str, bytes]:
         """Return the content of each cloned disk by target path, with the root disk last."""
-        record = self._records.get(original.uuid)
+        record = self._records.get(clone_source.uuid)
         if record is None:
-            raise not_to_copy(original.uuid, "does not exist")
+            raise cannot_copy_error(clone_source.uuid, "does not exist")
         root = record.domain.overlay.path
-        await asyncio.to_thread(cloning.check_files, Path(root), domain, original, is_placeholder)
+        await asyncio.to_thread(disk_clone.check_files, Path(root), domain, clone_source, is_placeholder)
         held: dict[str, bytes] = {}
-        if original.snapshot:
-            snapshots = await asyncio.to_thread(self._snapshot_files.load, original.uuid)
-            if (kept := snapshots.get(original.snapshot)) is None:
-                raise cloning.no_snapshot(original)
+        if clone_source.snapshot:
+            snapshots = await asyncio.to_thread(self._snapshot_files.load, clone_source.uuid)
+            if (kept := snapshots.get(clone_source.snapshot)) is None:
+                raise disk_clone.missing_snapshot_error(clone_source)
             held = {**kept.volumes, root: kept.overlay}
-        files = {**original.volumes, root: domain.overlay.path}
+        files = {**clone_source.volumes, root: domain.overlay.path}
         return await asyncio.to_thread(
             lambda: {
                 copy: held.get(path) or Path(path).read_bytes() for path, copy in files.items()

@@ -23,7 +23,7 @@ class Shell:
         for at in range(len(data)):
             key = data[at : at + 1]
             if key in {b"\r", b"\n"}:
-                printed += b"\r\n" + _answer(self._line.decode(errors="replace")) + PROMPT
+                printed += b"\r\n" + _run_line(self._line.decode(errors="replace")) + PROMPT
                 self._line = b""
             elif len(self._line) < _LINE_MAX:
                 self._line += key
@@ -31,7 +31,7 @@ class Shell:
         return printed
 
 
-def _answer(line: str) -> bytes:
+def _run_line(line: str) -> bytes:
     name, _, rest = line.strip().partition(" ")
     if not name:
         return b""
@@ -50,13 +50,13 @@ class FakeConsole:
         self._log = log
         self._shell = Shell()
         self._output = OutputBuffer()
-        self.ended = False
+        self.wait_ended = False
 
     async def read(self) -> bytes:
         return await self._output.read()
 
     async def write(self, data: bytes) -> None:
-        if self.ended:
+        if self.wait_ended:
             raise BlixardError(
                 Code.FAILED_PRECONDITION, f"the console of domain {self._uuid} is closed"
             )
@@ -69,5 +69,5 @@ class FakeConsole:
 
     def end(self) -> None:
         """End the session, because the guest has stopped or another client has taken over."""
-        self.ended = True
+        self.wait_ended = True
         self._output.end()

@@ -16,14 +16,14 @@ from typing import NamedTuple
 
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.disks import extents
-from blixard.hypervisor.fake.volumes import usable_size
+from blixard.hypervisor.fake.volumes import require_size
 from blixard.hypervisor.host.files import file_errors, translate_os_error
 
 _MAGIC = b"\0\xfewrite\0"
 _RECORD = struct.Struct(">8sQQ?")  # magic, offset, length, zeros; then the data
 
 
-class Mark(NamedTuple):
+class LogPosition(NamedTuple):
     """A position in a disk's write log, with a CRC that distinguishes the log from other disks."""
 
     length: int
@@ -32,14 +32,14 @@ class Mark(NamedTuple):
 
 class _Write(NamedTuple):
     extent: Extent
-    at: int  # the offset of the write's data in the body
+    data_offset: int  # the offset of the write's data in the body
 
     @property
     def end(self) -> int:
-        return self.at + (0 if self.extent.zero else self.extent.length)
+        return self.data_offset + (0 if self.extent.zero else self.extent.length)
 
 
-class Content:
+class DiskContent:
     """An in-memory view of a disk as of the time of construction."""
 
     def __init__(self, path: Path | str) -> None:
@@ -52,32 +52,32 @@ class Content:
             self.size_bytes = int(line.split()[3])
             self._base = line.decode().partition(" bytes on ")[2]
         else:
-            self.size_bytes = usable_size(Path(path))
-        self._writes = _writes(self._body)
+            self.size_bytes = require_size(Path(path))
+        self._writes = _parse_writes(self._body)
         last = self._writes[-1] if self._writes else _Write(Extent(0, 0), 0)
         self.torn_bytes = len(self._body) - last.end
         self._body = self._body[: last.end]
 
     @property
-    def mark(self) -> Mark:
+    def position(self) -> LogPosition:
         """The current position in the write log."""
-        return Mark(len(self._body), zlib.crc32(self._body))
+        return LogPosition(len(self._body), zlib.crc32(self._body))
 
-    def follows(self, mark: Mark) -> bool:
+    def is_continuation_of(self, mark: LogPosition) -> bool:
         """Return whether this disk results from the disk at `mark` by further writes only."""
         return len(self._body) >= mark.length and zlib.crc32(self._body[: mark.length]) == mark.crc
 
-    def written(self, since: Mark | None = None) -> list[Extent]:
+    def written_extents(self, since: LogPosition | None = None) -> list[Extent]:
         """Return the blocks written after `since`, or all written blocks if `since` is None."""
         found: list[Extent] = []
         for logged_write in self._writes:
             if since is None or logged_write.end > since.length:
                 found = extents.union(found, [logged_write.extent])
-        return extents.in_blocks(found, self.size_bytes)
+        return extents.align_to_blocks(found, self.size_bytes)
 
     def read(self, offset: int, length: int) -> bytes:
         """Read bytes as a guest would see them. A root disk's base image is treated as raw."""
-        data = bytearray(self._under(offset, length))
+        data = bytearray(self._read_base(offset, length))
         for extent, at in self._writes:
             start = max(offset, extent.offset)
             count = min(offset + length, extent.offset + extent.length) - start
@@ -96,19 +96,19 @@ class Content:
         if self._base:
             with suppress(FileNotFoundError):
                 image_bytes = Path(self._base).stat().st_size
-        written = self.written()
+        written = self.written_extents()
         looked_at = [
             *(extent for extent in written if not extent.zero),
-            *extents.within(written, extents.in_blocks([Extent(0, image_bytes)], self.size_bytes)),
+            *extents.intersect(written, extents.align_to_blocks([Extent(0, image_bytes)], self.size_bytes)),
         ]
         found = {}
-        candidates = extents.joined(Extent(extent.offset, extent.length) for extent in looked_at)
-        for offset, length, _ in extents.reads(candidates, BLOCK_BYTES):
-            if (block := self.read(offset, length)) != self._under(offset, length):
+        candidates = extents.merge(Extent(extent.offset, extent.length) for extent in looked_at)
+        for offset, length, _ in extents.split_for_reading(candidates, BLOCK_BYTES):
+            if (block := self.read(offset, length)) != self._read_base(offset, length):
                 found[offset] = block if block.strip(b"\0") else b""
         return found
 
-    def _under(self, offset: int, length: int) -> bytes:
+    def _read_base(self, offset: int, length: int) -> bytes:
         found = b""
         if self._base:
             with suppress(FileNotFoundError), Path(self._base).open("rb") as image:
@@ -127,7 +127,7 @@ def zero(path: Path | str, offset: int, length: int) -> None:
 
 
 def find_damage(path: Path | str, base_path: str = "") -> str:
-    """Implement `Checkpoints.check_disk`. Only the first line of a disk file is checked."""
+    """Implement `CheckpointBackend.check_disk`. Only the first line of a disk file is checked."""
     try:
         with Path(path).open("rb") as file:
             line = file.readline(BLOCK_BYTES)
@@ -142,9 +142,9 @@ def find_damage(path: Path | str, base_path: str = "") -> str:
     return ""
 
 
-def drop_torn(path: Path | str) -> None:
+def truncate_torn_record(path: Path | str) -> None:
     """Truncate the incomplete record that a killed process left at the end of the file."""
-    if torn := Content(path).torn_bytes:
+    if torn := DiskContent(path).torn_bytes:
         os.truncate(path, Path(path).stat().st_size - torn)
 
 
@@ -157,7 +157,7 @@ def _append(path: Path | str, record: bytes) -> None:
             os.close(descriptor)
 
 
-def _writes(body: bytes) -> list[_Write]:
+def _parse_writes(body: bytes) -> list[_Write]:
     at = body.find(_MAGIC)
     at = len(body) if at < 0 else at
     found = [_Write(Extent(0, at), 0)] if at else []

@@ -27,10 +27,10 @@ def _serve(name: str) -> Generator[tuple[bytes, int], bytes, bytes]:
     """Run the protocol. Yield each reply and the next byte count to read; return the last reply."""
     version = yield VERSION, len(VERSION)
     if version != VERSION:
-        return b"\0" + _reason(f"this display supports only {VERSION.decode().strip()}")
+        return b"\0" + _encode_reason(f"this display supports only {VERSION.decode().strip()}")
     chosen = yield b"\x01" + _SECURITY_NONE, 1
     if chosen != _SECURITY_NONE:
-        return struct.pack(">I", 1) + _reason("this display does not support the security type")
+        return struct.pack(">I", 1) + _encode_reason("this display does not support the security type")
     yield _OK, 1
     size = struct.pack(">HH", WIDTH, HEIGHT)
     answer = size + _PIXEL_FORMAT + struct.pack(">I", len(name)) + name.encode("ascii")
@@ -50,7 +50,7 @@ def _serve(name: str) -> Generator[tuple[bytes, int], bytes, bytes]:
             yield b"", struct.unpack(">xxxI", rest)[0]
 
 
-def _reason(text: str) -> bytes:
+def _encode_reason(text: str) -> bytes:
     return struct.pack(">I", len(text)) + text.encode("ascii")
 
 
@@ -63,19 +63,19 @@ class RfbServer:
     """
 
     def __init__(self, name: str) -> None:
-        self._conversation = _serve(name)
-        self._said = b""
-        self.greeting, self._wanted = next(self._conversation)
+        self._protocol = _serve(name)
+        self._received = b""
+        self.greeting, self._bytes_needed = next(self._protocol)
         self.ended = False
 
     def feed(self, data: bytes) -> bytes:
         """Process bytes from the viewer and return the server's reply."""
-        self._said += data
+        self._received += data
         answers = b""
-        while not self.ended and len(self._said) >= self._wanted:
-            part, self._said = self._said[: self._wanted], self._said[self._wanted :]
+        while not self.ended and len(self._received) >= self._bytes_needed:
+            part, self._received = self._received[: self._bytes_needed], self._received[self._bytes_needed :]
             try:
-                answer, self._wanted = self._conversation.send(part)
+                answer, self._bytes_needed = self._protocol.send(part)
             except StopIteration as last:
                 answer, self.ended = last.value, True
             answers += answer
@@ -89,13 +89,13 @@ class FakeDisplay:
         self._server = RfbServer(name)
         self._output = asyncio.StreamReader()
         self._output.feed_data(self._server.greeting)
-        self.ended = False
+        self.wait_ended = False
 
     async def read(self) -> bytes:
         return await self._output.read(READ_BYTES)
 
     async def write(self, data: bytes) -> None:
-        if self.ended:
+        if self.wait_ended:
             raise BlixardError(Code.FAILED_PRECONDITION, "the connection to the display is closed")
         self._output.feed_data(self._server.feed(data))
         if self._server.ended:
@@ -106,6 +106,6 @@ class FakeDisplay:
 
     def end(self) -> None:
         """End the session, because the guest has stopped or one side has disconnected."""
-        if not self.ended:
-            self.ended = True
+        if not self.wait_ended:
+            self.wait_ended = True
             self._output.feed_eof()

@@ -9,7 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import (
-    ON,
+    ACTIVE_STATES,
     Accelerator,
     Domain,
     DomainState,
@@ -18,18 +18,18 @@ from blixard.hypervisor.contract.backend import (
     Observation,
 )
 from blixard.hypervisor.contract.events import EventQueue
-from blixard.hypervisor.contract.migration import Pace
-from blixard.hypervisor.disks.reader_lock import Turns
+from blixard.hypervisor.contract.migration import MigrationLimits
+from blixard.hypervisor.disks.reader_lock import ReaderLock
 from blixard.hypervisor.fake.agent import FakeAgents, check_agent
 from blixard.hypervisor.fake.console import FakeConsole
 from blixard.hypervisor.fake.display import FakeDisplay
 from blixard.hypervisor.fake.faults import Faults
 from blixard.hypervisor.fake.networks import guest_addresses, leases, mtus
 from blixard.hypervisor.fake.snapshot_files import SnapshotFiles
-from blixard.hypervisor.fake.store import FakeStore, Record
+from blixard.hypervisor.fake.store import FakeStore, DomainRecord
 from blixard.hypervisor.host.check import check_uuid
-from blixard.hypervisor.host.keyed_queue import SerialWork
-from blixard.hypervisor.networks.table import BUILT_IN_ALONE, NetworkTable
+from blixard.hypervisor.host.keyed_queue import KeyedQueue
+from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.host_cpu import HostCpu, HostOffer
@@ -65,7 +65,7 @@ class FakeDomains:
         faults: Faults | None = None,
         shutdown_seconds: float = 0.0,
         stage_seconds: float = 0.0,
-        networks: NetworkTable = BUILT_IN_ALONE,
+        networks: NetworkTable = BUILT_IN_ONLY,
     ) -> None:
         self.faults = faults or Faults()
         self._store = FakeStore(root)
@@ -74,28 +74,28 @@ class FakeDomains:
         self._facts = facts
         self._shutdown_seconds = shutdown_seconds
         self._stage_seconds = stage_seconds
-        self._records: dict[str, Record] = {}
+        self._records: dict[str, DomainRecord] = {}
         self._events = EventQueue()
-        self._serial = SerialWork()
-        self.turns = Turns()
-        self._naming = asyncio.Lock()  # two new domains must not take one name at once
-        self._guests: set[asyncio.Task[None]] = set()
+        self._serial = KeyedQueue()
+        self.reader_lock = ReaderLock()
+        self._name_lock = asyncio.Lock()  # two new domains must not take one name at once
+        self._shutdown_tasks: set[asyncio.Task[None]] = set()
         self._consoles: dict[str, FakeConsole] = {}
         self._agents = FakeAgents(self._check_agent)
         self._displays: list[tuple[str, FakeDisplay]] = []
-        self._expected: dict[str, Domain] = {}  # incoming migrations
-        self._paces: dict[str, Pace] = {}  # the limits of outgoing migrations
-        self._ended: set[str] = set()  # outgoing migrations that were cancelled
+        self._incoming: dict[str, Domain] = {}  # incoming migrations
+        self._migration_limits: dict[str, MigrationLimits] = {}  # the limits of outgoing migrations
+        self._aborted_migrations: set[str] = set()  # outgoing migrations that were cancelled
         self._opened = False
-        self.names: dict[str, str] = {}  # the DNS names on the nat network, by address
-        self.foreigners: list[ForeignDomain] = []  # simulated foreign domains with raw disk files
+        self.dns_names: dict[str, str] = {}  # the DNS names on the nat network, by address
+        self.foreign_domains: list[ForeignDomain] = []  # simulated foreign domains with raw disk files
 
     @property
     def name(self) -> str:
         return "fake"
 
     async def facts(self) -> HostFacts:
-        self._enter("facts")
+        self._begin_call("facts")
         table = self._networks
         return replace(
             self._facts,
@@ -104,24 +104,24 @@ class FakeDomains:
         )
 
     async def observe(self, uuid: str) -> Observation | None:
-        self._enter("observe", check_uuid(uuid))
+        self._begin_call("observe", check_uuid(uuid))
         record = self._records.get(uuid)
         return None if record is None else self._observation(record)
 
     async def observe_all(self) -> tuple[Observation, ...]:
-        self._enter("observe_all")
+        self._begin_call("observe_all")
         return tuple(self._observation(record) for _, record in sorted(self._records.items()))
 
     async def events(self) -> AsyncIterator[Event]:
         async for event in self._events:
             yield event
 
-    def _enter(self, operation: str, uuid: str = "") -> None:
+    def _begin_call(self, operation: str, uuid: str = "") -> None:
         if not self._opened:
             raise BlixardError(Code.UNAVAILABLE, "the backend is not open")
-        self._inject(operation, uuid)
+        self._inject_fault(operation, uuid)
 
-    def _inject(self, operation: str, uuid: str = "") -> None:
+    def _inject_fault(self, operation: str, uuid: str = "") -> None:
         error = self.faults.failure(operation, uuid)
         if error is not None:
             raise error
@@ -135,22 +135,22 @@ class FakeDomains:
                     field="name",
                 )
 
-    async def _save(self, record: Record) -> None:
+    async def _save(self, record: DomainRecord) -> None:
         await asyncio.to_thread(self._store.save, record)
         self._records[record.domain.uuid] = record
         self._events.put(Event(uuid=record.domain.uuid))
 
-    def _observation(self, record: Record) -> Observation:
+    def _observation(self, record: DomainRecord) -> Observation:
         lacks_agent = self.faults.lacks_agent(record.domain.uuid)
         return _observation(record, self._networks, has_agent=not lacks_agent)
 
     def _check_agent(self, uuid: str) -> str:
-        record = self._record(uuid)
+        record = self._require_record(uuid)
         running = record.state is DomainState.RUNNING
         present = not self.faults.lacks_agent(uuid)
         return check_agent(record.domain.name, running=running, present=present)
 
-    def _record(self, uuid: str) -> Record:
+    def _require_record(self, uuid: str) -> DomainRecord:
         record = self._records.get(uuid)
         if record is None:
             raise BlixardError(Code.NOT_FOUND, f"there is no domain {uuid}", field="uuid")
@@ -166,8 +166,8 @@ class FakeDomains:
         return not self.faults.ignores_balloon(uuid)
 
 
-def _observation(record: Record, networks: NetworkTable, *, has_agent: bool) -> Observation:
-    on = record.state in ON
+def _observation(record: DomainRecord, networks: NetworkTable, *, has_agent: bool) -> Observation:
+    on = record.state in ACTIVE_STATES
     booted = record.booted or record.domain
     platform = booted.platform
     cards = record.domain.nics + (booted.nics if on else ())

@@ -18,7 +18,7 @@ def _no_guest(uuid: str) -> bool:
     return False
 
 
-def _running(uuid: str) -> DomainState:
+def _always_running(uuid: str) -> DomainState:
     return DomainState.RUNNING
 
 
@@ -40,7 +40,7 @@ class Faults(msgspec.Struct, kw_only=True):
         lacks the bridge.
     :param ignores_balloon: True lets the guest keep its maximum memory.
     :param keeps_disks: True makes the running guest ignore requests to unplug a disk.
-    :param leaves: returns the guest's state on the source after a failed migration. RUNNING: the
+    :param state_after_failed_migration: returns the guest's state on the source after a failed migration. RUNNING: the
         guest continues, as with libvirt. PAUSED: the guest stays paused, as if libvirtd had been
         killed. FAILED: the guest's process was killed.
     :param loses_checkpoints: called at each checkpoint. True discards the earlier checkpoints.
@@ -52,5 +52,5 @@ class Faults(msgspec.Struct, kw_only=True):
     has_bridge: Callable[[str], bool] = _every_bridge
     ignores_balloon: Callable[[str], bool] = _no_guest
     keeps_disks: Callable[[str], bool] = _no_guest
-    leaves: Callable[[str], DomainState] = _running
+    state_after_failed_migration: Callable[[str], DomainState] = _always_running
     loses_checkpoints: Callable[[str], bool] = _no_guest

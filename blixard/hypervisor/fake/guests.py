@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
-from blixard.hypervisor.contract.backend import ON, ConsoleStream
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, ConsoleStream
 from blixard.hypervisor.contract.display import DisplayStream
 from blixard.hypervisor.fake.console import FakeConsole
 from blixard.hypervisor.fake.display import FakeDisplay
@@ -20,14 +20,14 @@ class FakeGuests(FakeDomains):
     """The console, display and guest agent methods of `FakeBackend`."""
 
     async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
-        self._enter("console", check_uuid(uuid))
-        record = self._record(uuid)
-        if record.state not in ON:
+        self._begin_call("console", check_uuid(uuid))
+        record = self._require_record(uuid)
+        if record.state not in ACTIVE_STATES:
             raise BlixardError(
                 Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no console"
             )
         existing = self._consoles.get(uuid)
-        if existing is not None and not existing.ended:
+        if existing is not None and not existing.wait_ended:
             if not force:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION, f"the console of domain {uuid} is already open"
@@ -42,9 +42,9 @@ class FakeGuests(FakeDomains):
         return console
 
     async def display(self, uuid: str) -> DisplayStream:
-        self._enter("display", check_uuid(uuid))
-        record = self._record(uuid)
-        if record.state not in ON:
+        self._begin_call("display", check_uuid(uuid))
+        record = self._require_record(uuid)
+        if record.state not in ACTIVE_STATES:
             raise BlixardError(
                 Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no display"
             )
@@ -54,30 +54,30 @@ class FakeGuests(FakeDomains):
                 f"domain {uuid} was started without a display",
                 field="graphics",
             )
-        self._displays = [entry for entry in self._displays if not entry[1].ended]
+        self._displays = [entry for entry in self._displays if not entry[1].wait_ended]
         self._displays.append((uuid, display := FakeDisplay(record.domain.name)))
         return display
 
     def run_in_guest(
         self, uuid: str, command: GuestCommand
     ) -> AsyncGenerator[GuestOutput | GuestExit, None]:
-        self._enter("run_in_guest", check_uuid(uuid))
+        self._begin_call("run_in_guest", check_uuid(uuid))
         return self._agents.run_in_guest(uuid, command)
 
     async def write_to_guest(
         self, uuid: str, path: str, mode: int, body: AsyncIterator[bytes]
     ) -> GuestFile:
-        self._enter("write_to_guest", check_uuid(uuid))
+        self._begin_call("write_to_guest", check_uuid(uuid))
         return await self._agents.write_to_guest(uuid, path, mode, body)
 
     def read_from_guest(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
-        self._enter("read_from_guest", check_uuid(uuid))
+        self._begin_call("read_from_guest", check_uuid(uuid))
         return self._agents.read_from_guest(uuid, path)
 
     async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
-        self._enter("write_directory", check_uuid(uuid))
+        self._begin_call("write_directory", check_uuid(uuid))
         return await self._agents.write_directory(uuid, path, body)
 
     def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
-        self._enter("read_directory", check_uuid(uuid))
+        self._begin_call("read_directory", check_uuid(uuid))
         return self._agents.read_directory(uuid, path)

@@ -7,20 +7,20 @@ from msgspec.structs import replace
 from blixard.hypervisor.contract.backend import Domain
 
 
-def at_boot(domain: Domain, *, has_balloon: bool) -> Domain:
+def booted_domain(domain: Domain, *, has_balloon: bool) -> Domain:
     """Return the domain as booted. Without a balloon driver, the guest has its maximum memory."""
     if has_balloon or not domain.max_memory_mib:
         return domain
     return replace(domain, memory_mib=domain.max_memory_mib)
 
 
-def resized(booted: Domain, wanted: Domain, *, has_balloon: bool) -> Domain:
-    """Return the running domain with CPUs and memory changed to `wanted`, as far as possible.
+def apply_resize(booted: Domain, desired: Domain, *, has_balloon: bool) -> Domain:
+    """Return the running domain with CPUs and memory changed to `desired`, as far as possible.
 
     :param booted: the running domain, with the limits that it was started with.
     """
-    vcpus = min(wanted.vcpus, booted.max_vcpus) if wanted.max_vcpus else 0
+    vcpus = min(desired.vcpus, booted.max_vcpus) if desired.max_vcpus else 0
     memory_mib = booted.memory_mib
-    if has_balloon and wanted.max_memory_mib:
-        memory_mib = min(wanted.memory_mib, booted.max_memory_mib or booted.memory_mib)
+    if has_balloon and desired.max_memory_mib:
+        memory_mib = min(desired.memory_mib, booted.max_memory_mib or booted.memory_mib)
     return replace(booted, vcpus=max(booted.vcpus, vcpus), memory_mib=memory_mib)

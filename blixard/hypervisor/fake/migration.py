@@ -3,7 +3,7 @@
 The target backend registers itself under the path of the migration's control socket, and the source
 looks it up there. No socket is connected. Each stage is a fault injection point, such as
 ``send:disks``. At ``send:answered``, the target has the complete guest but the source does not know
-that yet. After a failure, ``Faults.leaves`` decides the guest's state on the source.
+that yet. After a failure, ``Faults.state_after_failed_migration`` decides the guest's state on the source.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import ON, Domain, DomainState
-from blixard.hypervisor.contract.migration import Berth, Pace, Sent, Sockets, Stage, runs_here
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState
+from blixard.hypervisor.contract.migration import TargetLayout, MigrationLimits, MigrationProgress, MigrationSockets, MigrationStage, already_running_error
 from blixard.hypervisor.fake import volumes as fake_volumes
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.overlay import make_placeholder
-from blixard.hypervisor.fake.snapshot_files import Kept
-from blixard.hypervisor.fake.store import Record
+from blixard.hypervisor.fake.snapshot_files import StoredSnapshot
+from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.check import check_domain, check_uuid
-from blixard.hypervisor.host.domain_dir import prepared_storage, remove_storage
-from blixard.hypervisor.host.keyed_queue import uninterrupted
+from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model.errors import BlixardError, Code
 
-ON_ITS_WAY = "migrating to another host"
-ARRIVED = "arrived from another host"
-RATE = 100 * 1024 * 1024
+REASON_MIGRATING = "migrating to another host"
+REASON_ARRIVED = "arrived from another host"
+BYTES_PER_SECOND = 100 * 1024 * 1024
 """The migration speed to report, in bytes per second."""
 
-_receiving: dict[str, FakeMigration] = {}
+_targets_by_socket: dict[str, FakeMigration] = {}
 
 
 class FakeMigration(FakeDomains):
@@ -41,16 +41,16 @@ class FakeMigration(FakeDomains):
         self,
         domain: Domain,
         volume_bytes: Mapping[str, int],
-        sockets: Sockets,
+        sockets: MigrationSockets,
         *,
         live: bool = True,
-    ) -> Berth:
+    ) -> TargetLayout:
         check_domain(domain, self._networks.names)
-        self._enter("receive", domain.uuid)
+        self._begin_call("receive", domain.uuid)
         await self._serial.run(domain.uuid, self._receive(domain, volume_bytes))
-        self._expected[domain.uuid] = domain
-        _receiving[sockets.control] = self
-        return Berth(
+        self._incoming[domain.uuid] = domain
+        _targets_by_socket[sockets.control] = self
+        return TargetLayout(
             name=domain.name,
             directory=domain.directory,
             base_path=domain.overlay.base_path,
@@ -62,131 +62,131 @@ class FakeMigration(FakeDomains):
     async def send(
         self,
         uuid: str,
-        berth: Berth,
-        sockets: Sockets,
+        layout: TargetLayout,
+        sockets: MigrationSockets,
         *,
-        pace: Pace,
-        told: Callable[[Sent], None],
+        limits: MigrationLimits,
+        on_progress: Callable[[MigrationProgress], None],
     ) -> bool:
-        self._enter("send", check_uuid(uuid))
-        self._ended.discard(uuid)
-        self._paces[uuid] = pace
-        target = _receiving.get(sockets.control)
-        if target is None or uuid not in target._expected:
+        self._begin_call("send", check_uuid(uuid))
+        self._aborted_migrations.discard(uuid)
+        self._migration_limits[uuid] = limits
+        target = _targets_by_socket.get(sockets.control)
+        if target is None or uuid not in target._incoming:
             raise BlixardError(Code.UNAVAILABLE, "no target is ready to receive the migration")
-        send = self._send if berth.live else self._send_off
-        sending = self._serial.run(uuid, send(uuid, target, told))
+        send = self._send_live if layout.live else self._send_offline
+        sending = self._serial.run(uuid, send(uuid, target, on_progress))
         task = asyncio.get_running_loop().create_task(sending)
         try:
             return await asyncio.shield(task)
         except asyncio.CancelledError:
-            self._ended.add(uuid)
-            await uninterrupted(_wait(task))
+            self._aborted_migrations.add(uuid)
+            await run_uninterrupted(_wait(task))
             raise
 
-    async def set_pace(self, uuid: str, pace: Pace) -> None:
-        self._enter("set_pace", check_uuid(uuid))
-        if uuid in self._paces:
-            self._paces[uuid] = pace
+    async def set_migration_limits(self, uuid: str, limits: MigrationLimits) -> None:
+        self._begin_call("set_pace", check_uuid(uuid))
+        if uuid in self._migration_limits:
+            self._migration_limits[uuid] = limits
 
-    async def stop_sending(self, uuid: str) -> bool:
-        self._enter("stop_sending", check_uuid(uuid))
+    async def abort_migration(self, uuid: str) -> bool:
+        self._begin_call("stop_sending", check_uuid(uuid))
         record = self._records.get(uuid)
-        if record is None or uuid not in self._paces:
+        if record is None or uuid not in self._migration_limits:
             return False
-        self._ended.add(uuid)
+        self._aborted_migrations.add(uuid)
         return True
 
-    async def recall(self, uuid: str) -> bool:
-        self._enter("recall", check_uuid(uuid))
-        return await self._serial.run(uuid, self._recall(uuid))
+    async def reclaim_guest(self, uuid: str) -> bool:
+        self._begin_call("recall", check_uuid(uuid))
+        return await self._serial.run(uuid, self._reclaim_guest(uuid))
 
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
-        self._enter("has_arrived", check_uuid(uuid))
+        self._begin_call("has_arrived", check_uuid(uuid))
         record = self._records.get(uuid)
-        return record is not None and record.reason == ARRIVED
+        return record is not None and record.reason == REASON_ARRIVED
 
-    async def why_not_live(self, uuid: str) -> str:
-        self._enter("why_not_live", check_uuid(uuid))
-        record = self._record(uuid)
+    async def live_migration_blocker(self, uuid: str) -> str:
+        self._begin_call("why_not_live", check_uuid(uuid))
+        record = self._require_record(uuid)
         kept = await asyncio.to_thread(self._snapshot_files.load, uuid)
         return f"{record.domain.name} has the snapshots {', '.join(kept)}" if kept else ""
 
     async def _receive(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
         if (known := self._records.get(domain.uuid)) is not None:
             if known.state is DomainState.RUNNING:
-                raise runs_here(domain.uuid)
+                raise already_running_error(domain.uuid)
             await asyncio.to_thread(self._store.remove, domain.uuid)
             del self._records[domain.uuid]
         await remove_storage(domain.directory)
-        async with prepared_storage(domain, make_placeholder):
+        async with prepare_storage(domain, make_placeholder):
             for disk in domain.disks:
                 path = Path(disk.path)
                 await asyncio.to_thread(path.unlink, missing_ok=True)
                 await asyncio.to_thread(fake_volumes.create_volume, path, volume_bytes[disk.name])
 
-    async def _send(self, uuid: str, target: FakeMigration, told: Callable[[Sent], None]) -> bool:
-        record = self._record(uuid)
-        if record.state not in ON:
-            del self._paces[uuid]
+    async def _send_live(self, uuid: str, target: FakeMigration, on_progress: Callable[[MigrationProgress], None]) -> bool:
+        record = self._require_record(uuid)
+        if record.state not in ACTIVE_STATES:
+            del self._migration_limits[uuid]
             raise BlixardError(Code.FAILED_PRECONDITION, f"{record.domain.name} is not running")
-        expected = target._expected[uuid]
+        expected = target._incoming[uuid]
         try:
-            await self.turns.end(uuid, "the guest is migrating to another host")
-            for stage in (Stage.STARTING, Stage.DISKS, Stage.MEMORY):
-                told(Sent(stage=stage, bytes_total=record.disk_bytes, bytes_per_second=RATE))
+            await self.reader_lock.end(uuid, "the guest is migrating to another host")
+            for stage in (MigrationStage.STARTING, MigrationStage.DISKS, MigrationStage.MEMORY):
+                on_progress(MigrationProgress(stage=stage, bytes_total=record.disk_bytes, bytes_per_second=BYTES_PER_SECOND))
                 await asyncio.sleep(self._stage_seconds)
-                self._inject(f"send:{stage.value}", uuid)
-                if uuid in self._ended:
+                self._inject_fault(f"send:{stage.value}", uuid)
+                if uuid in self._aborted_migrations:
                     return False
-            while not self._paces[uuid].downtime_ms:
+            while not self._migration_limits[uuid].downtime_ms:
                 await asyncio.sleep(self._stage_seconds or 0.01)
-                self._inject("send:waiting", uuid)
-                if uuid in self._ended:
+                self._inject_fault("send:waiting", uuid)
+                if uuid in self._aborted_migrations:
                     return False
-            return await self._switch(record, target, expected, told)
+            return await self._switch_over(record, target, expected, on_progress)
         except BlixardError:
-            await self._leave(uuid)
+            await self._apply_failure_state(uuid)
             raise
         finally:
-            del self._paces[uuid]
+            del self._migration_limits[uuid]
 
-    async def _switch(
+    async def _switch_over(
         self,
-        record: Record,
+        record: DomainRecord,
         target: FakeMigration,
         expected: Domain,
-        told: Callable[[Sent], None],
+        on_progress: Callable[[MigrationProgress], None],
     ) -> bool:
         uuid, total = record.domain.uuid, record.disk_bytes
-        standing = replace(record, state=DomainState.PAUSED, reason=ON_ITS_WAY)
+        standing = replace(record, state=DomainState.PAUSED, reason=REASON_MIGRATING)
         if record.state is DomainState.RUNNING:
             await self._save(standing)
-        told(Sent(stage=Stage.SWITCHING, bytes_done=total, bytes_total=total))
+        on_progress(MigrationProgress(stage=MigrationStage.SWITCHING, bytes_done=total, bytes_total=total))
         await asyncio.sleep(self._stage_seconds)
-        self._inject("send:switching", uuid)
-        await target._serial.run(uuid, target._take_over(record, expected))
+        self._inject_fault("send:switching", uuid)
+        await target._serial.run(uuid, target._accept_live(record, expected))
         await asyncio.sleep(self._stage_seconds)
-        self._inject("send:answered", uuid)
+        self._inject_fault("send:answered", uuid)
         await asyncio.to_thread(self._store.remove, uuid)
         del self._records[uuid]
         self._end_console(uuid)
         return True
 
-    async def _leave(self, uuid: str) -> None:
+    async def _apply_failure_state(self, uuid: str) -> None:
         """Simulate the hypervisor's automatic handling of a guest after a failed migration."""
-        record, state = self._record(uuid), self.faults.leaves(uuid)
+        record, state = self._require_record(uuid), self.faults.state_after_failed_migration(uuid)
         if state is DomainState.FAILED:
             await self._save(replace(record, state=state, reason="crashed", checkpoints={}))
-        elif record.reason == ON_ITS_WAY and state is DomainState.RUNNING:
+        elif record.reason == REASON_MIGRATING and state is DomainState.RUNNING:
             await self._save(replace(record, state=state, reason=""))
 
-    async def _take_over(self, record: Record, domain: Domain) -> None:
+    async def _accept_live(self, record: DomainRecord, domain: Domain) -> None:
         """Create the migrated guest on the target, paused, with the source's state and disks."""
-        self._inject("take_over", domain.uuid)
-        if self._expected.get(domain.uuid) is not domain:
+        self._inject_fault("take_over", domain.uuid)
+        if self._incoming.get(domain.uuid) is not domain:
             raise BlixardError(Code.UNAVAILABLE, "the target is no longer receiving the migration")
-        del self._expected[domain.uuid]
+        del self._incoming[domain.uuid]
         booted = record.booted or record.domain
         running = replace(domain, vcpus=booted.vcpus, memory_mib=booted.memory_mib)
         await asyncio.to_thread(_copy_disks, record.domain, domain)
@@ -196,78 +196,78 @@ class FakeMigration(FakeDomains):
                 domain=domain,
                 booted=replace(running, revision=booted.revision),
                 state=DomainState.PAUSED,
-                reason=ARRIVED,
+                reason=REASON_ARRIVED,
             )
         )
 
-    async def _send_off(
-        self, uuid: str, target: FakeMigration, told: Callable[[Sent], None]
+    async def _send_offline(
+        self, uuid: str, target: FakeMigration, on_progress: Callable[[MigrationProgress], None]
     ) -> bool:
         """Migrate a stopped domain and its snapshots to the target (offline migration)."""
         try:
-            record = self._record(uuid)
-            if record.state in ON:
+            record = self._require_record(uuid)
+            if record.state in ACTIVE_STATES:
                 raise BlixardError(Code.FAILED_PRECONDITION, f"{record.domain.name} is running")
-            await self.turns.end(uuid, "the domain is migrating to another host")
+            await self.reader_lock.end(uuid, "the domain is migrating to another host")
             total = record.disk_bytes
-            told(Sent(stage=Stage.DISKS, bytes_done=0, bytes_total=total))
+            on_progress(MigrationProgress(stage=MigrationStage.DISKS, bytes_done=0, bytes_total=total))
             await asyncio.sleep(0)
-            self._inject("send:disks", uuid)
-            if uuid in self._ended:
+            self._inject_fault("send:disks", uuid)
+            if uuid in self._aborted_migrations:
                 return False
             kept = await asyncio.to_thread(self._snapshot_files.load, uuid)
-            await target._take_in(record, kept)
-            self._inject("send:answered", uuid)
-            told(Sent(stage=Stage.DISKS, bytes_done=total, bytes_total=total))
+            await target._accept_offline(record, kept)
+            self._inject_fault("send:answered", uuid)
+            on_progress(MigrationProgress(stage=MigrationStage.DISKS, bytes_done=total, bytes_total=total))
         finally:
-            del self._paces[uuid]
+            del self._migration_limits[uuid]
         await asyncio.to_thread(self._snapshot_files.remove_all, uuid)
         await asyncio.to_thread(self._store.remove, uuid)
         del self._records[uuid]
         return True
 
-    async def _take_in(self, record: Record, snapshots: Mapping[str, Kept]) -> None:
-        domain = self._expected.pop(record.domain.uuid)
+    async def _accept_offline(self, record: DomainRecord, snapshots: Mapping[str, StoredSnapshot]) -> None:
+        domain = self._incoming.pop(record.domain.uuid)
         await asyncio.to_thread(_copy_disks, record.domain, domain)
         for kept in snapshots.values():
-            relocated = settled(kept, domain)
+            relocated = relocate_snapshot(kept, domain)
             await asyncio.to_thread(self._snapshot_files.save, domain.uuid, relocated)
-        await self._save(replace(record, domain=domain, booted=None, reason=ARRIVED))
+        await self._save(replace(record, domain=domain, booted=None, reason=REASON_ARRIVED))
 
-    async def _recall(self, uuid: str) -> bool:
+    async def _reclaim_guest(self, uuid: str) -> bool:
         record = self._records.get(uuid)
         if record is None:
             return False
-        if record.reason == ON_ITS_WAY:
+        if record.reason == REASON_MIGRATING:
             await self._save(replace(record, state=DomainState.RUNNING, reason=""))
         return True
 
 
-def settled(kept: Kept, here: Domain) -> Kept:
+def relocate_snapshot(snapshot: StoredSnapshot, target: Domain) -> StoredSnapshot:
     """Return a snapshot with its paths rewritten for the domain on the target host. No I/O."""
-    old = kept.record.domain
-    volumes = {disk.name: disk.path for disk in here.disks}
+    old = snapshot.record.domain
+    volumes = {disk.name: disk.path for disk in target.disks}
     moved = {disk.path: volumes.get(disk.name, disk.path) for disk in old.disks}
-    overlay = replace(old.overlay, path=here.overlay.path, base_path=here.overlay.base_path)
+    overlay = replace(old.overlay, path=target.overlay.path, base_path=target.overlay.base_path)
     domain = replace(
         old,
-        name=here.name,
-        directory=here.directory,
+        name=target.name,
+        directory=target.directory,
         overlay=overlay,
-        seed=here.seed,
-        console_log=here.console_log,
+        seed=target.seed,
+        console_log=target.console_log,
         disks=tuple(replace(disk, path=moved[disk.path]) for disk in old.disks),
-        cdrom=here.cdrom,
-        drivers=here.drivers,
+        cdrom=target.cdrom,
+        drivers=target.drivers,
     )
-    booted = None if kept.record.booted is None else domain
-    line, _, written = kept.overlay.partition(b"\n")
-    line = line.replace(old.overlay.base_path.encode(), here.overlay.base_path.encode())
+    booted = None if snapshot.record.booted is None else domain
+    line, _, written = snapshot.overlay.partition(b"\n")
+    line = line.replace(old.overlay.base_path.encode(), target.overlay.base_path.encode())
     return replace(
-        kept,
-        record=replace(kept.record, domain=domain, booted=booted),
+        snapshot,
+        record=replace(snapshot.record, domain=domain, booted=booted),
         overlay=line + b"\n" + written,
-        volumes={moved.get(path, path): text for path, text in kept.volumes.items()},
+        volumes={moved.get(path, path): text for path, text in snapshot.volumes.items()},
     )
 
 
@@ -275,15 +275,15 @@ async def _wait(task: asyncio.Task[bool]) -> None:
     await asyncio.wait({task})
 
 
-def _copy_disks(there: Domain, here: Domain) -> None:
-    _copy_written(Path(there.overlay.path), Path(here.overlay.path))
-    sources = {disk.name: Path(disk.path) for disk in there.disks}
-    for disk in here.disks:
+def _copy_disks(source_domain: Domain, target_domain: Domain) -> None:
+    _copy_guest_writes(Path(source_domain.overlay.path), Path(target_domain.overlay.path))
+    sources = {disk.name: Path(disk.path) for disk in source_domain.disks}
+    for disk in target_domain.disks:
         if (source := sources.get(disk.name)) is not None and source.exists():
             Path(disk.path).write_bytes(source.read_bytes())
 
 
-def _copy_written(source: Path, copy: Path) -> None:
+def _copy_guest_writes(source: Path, copy: Path) -> None:
     """Copy the guest's writes but not the first line, which contains host-specific paths."""
     written = source.read_bytes().partition(b"\n")[2]
     own = copy.read_bytes().partition(b"\n")[0]

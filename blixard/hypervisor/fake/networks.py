@@ -33,14 +33,14 @@ def guest_addresses(nics: Sequence[Nic], networks: NetworkTable) -> tuple[str, .
         if nic.network == USER_NETWORK:
             found.append(USER_NETWORK_ADDRESS)
         elif nic.network == NAT_NETWORK:
-            found.append(_leased(nic, networks.nat_subnet))
+            found.append(_lease_address(nic, networks.nat_subnet))
     return tuple(dict.fromkeys(found))
 
 
 def leases(nics: Sequence[Nic], networks: NetworkTable) -> dict[str, str]:
     """Return the leased address of each NIC on the nat network, by MAC."""
     on_nat = (nic for nic in nics if nic.network == NAT_NETWORK)
-    return {nic.mac: _leased(nic, networks.nat_subnet) for nic in on_nat}
+    return {nic.mac: _lease_address(nic, networks.nat_subnet) for nic in on_nat}
 
 
 def mtus(networks: NetworkTable, has_bridge: Callable[[str], bool]) -> dict[str, int]:
@@ -48,7 +48,7 @@ def mtus(networks: NetworkTable, has_bridge: Callable[[str], bool]) -> dict[str,
     return {name: 1500 for name, bridge in networks.bridges.items() if has_bridge(bridge)}
 
 
-def _leased(nic: Nic, subnet: str) -> str:
+def _lease_address(nic: Nic, subnet: str) -> str:
     """Return the address that dnsmasq would lease, assuming that no other guest has it."""
     if nic.address and is_guests(subnet, nic.address):
         return nic.address

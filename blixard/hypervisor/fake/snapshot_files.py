@@ -10,7 +10,7 @@ import msgspec
 
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.fake.store import Record
+from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.files import (
     file_errors,
     make_directory,
@@ -18,7 +18,7 @@ from blixard.hypervisor.host.files import (
 )
 from blixard.model.vm import Power
 
-POWERS = {
+POWER_BY_STATE = {
     DomainState.RUNNING: Power.RUNNING,
     DomainState.STOPPING: Power.RUNNING,
     DomainState.PAUSED: Power.PAUSED,
@@ -26,7 +26,7 @@ POWERS = {
 """The power state for each domain state. All other domain states mean stopped."""
 
 
-class Kept(msgspec.Struct, frozen=True, kw_only=True):
+class StoredSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """A stored snapshot: its creation time (Unix ms), the domain's record and the disk contents.
 
     :param volumes: the contents of the writable volumes, by path.
@@ -35,14 +35,14 @@ class Kept(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     description: str
     created_at_ms: int
-    record: Record
+    record: DomainRecord
     overlay: bytes
     volumes: dict[str, bytes] = {}
 
     @property
     def power(self) -> Power:
         """The guest's power state when the snapshot was taken."""
-        return POWERS.get(self.record.state, Power.STOPPED)
+        return POWER_BY_STATE.get(self.record.state, Power.STOPPED)
 
 
 class SnapshotFiles:
@@ -51,21 +51,21 @@ class SnapshotFiles:
     def __init__(self, root: Path) -> None:
         self._root = root
 
-    def load(self, uuid: str) -> dict[str, Kept]:
+    def load(self, uuid: str) -> dict[str, StoredSnapshot]:
         """Return a domain's snapshots by name, skipping any that are removed concurrently."""
         kept = []
         # The domain's directory is missing while the domain is being removed.
         with file_errors("reading fake snapshots"), suppress(FileNotFoundError):
             for file in sorted(self._directory(uuid).glob("*.json")):
                 with suppress(FileNotFoundError):
-                    kept.append(msgspec.json.decode(file.read_bytes(), type=Kept))
+                    kept.append(msgspec.json.decode(file.read_bytes(), type=StoredSnapshot))
         return {snapshot.name: snapshot for snapshot in kept}
 
-    def save(self, uuid: str, kept: Kept) -> None:
+    def save(self, uuid: str, snapshot: StoredSnapshot) -> None:
         """Save a snapshot atomically."""
         with file_errors("saving a fake snapshot"):
             make_directory(self._directory(uuid))
-            write_private(self._path(uuid, kept.name), msgspec.json.encode(kept))
+            write_private(self._path(uuid, snapshot.name), msgspec.json.encode(snapshot))
 
     def remove(self, uuid: str, name: str) -> None:
         """Delete a snapshot durably, if it exists."""

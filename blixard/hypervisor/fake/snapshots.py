@@ -9,10 +9,10 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.contract.snapshots import SeenSnapshot, check_order, check_snapshot
+from blixard.hypervisor.contract.snapshots import ObservedSnapshot, check_request_number, check_snapshot_name
 from blixard.hypervisor.fake.domains import FakeDomains
-from blixard.hypervisor.fake.snapshot_files import POWERS, Kept
-from blixard.hypervisor.fake.store import Record
+from blixard.hypervisor.fake.snapshot_files import POWER_BY_STATE, StoredSnapshot
+from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.files import write_private
 from blixard.model.errors import BlixardError, Code
@@ -22,95 +22,95 @@ from blixard.model.vm import Power
 class FakeSnapshots(FakeDomains):
     """The snapshot methods of `FakeBackend`."""
 
-    async def snapshots(self, uuid: str) -> tuple[SeenSnapshot, ...]:
-        self._enter("snapshots", check_uuid(uuid))
-        self._record(uuid)
+    async def snapshots(self, uuid: str) -> tuple[ObservedSnapshot, ...]:
+        self._begin_call("snapshots", check_uuid(uuid))
+        self._require_record(uuid)
         kept = await asyncio.to_thread(self._snapshot_files.load, uuid)
         return tuple(
-            SeenSnapshot(
+            ObservedSnapshot(
                 name=snapshot.name, power=snapshot.power, created_at_ms=snapshot.created_at_ms
             )
             for _, snapshot in sorted(kept.items())
         )
 
     async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
-        check_snapshot(name)
-        self._enter("snapshot_create", check_uuid(uuid))
+        check_snapshot_name(name)
+        self._begin_call("snapshot_create", check_uuid(uuid))
         await self._serial.run(uuid, self._create(uuid, name, description))
 
     async def snapshot_delete(self, uuid: str, name: str) -> None:
-        check_snapshot(name)
-        self._enter("snapshot_delete", check_uuid(uuid))
+        check_snapshot_name(name)
+        self._begin_call("snapshot_delete", check_uuid(uuid))
         await self._serial.run(uuid, self._delete(uuid, name))
 
-    async def revert_note(self, uuid: str, order: int) -> None:
-        check_order(order)
-        self._enter("revert_note", check_uuid(uuid))
-        await self._serial.run(uuid, self._note(uuid, order))
+    async def record_revert(self, uuid: str, request_number: int) -> None:
+        check_request_number(request_number)
+        self._begin_call("revert_note", check_uuid(uuid))
+        await self._serial.run(uuid, self._record_revert(uuid, request_number))
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
-        check_snapshot(name)
-        self._enter("snapshot_revert", check_uuid(uuid))
+        check_snapshot_name(name)
+        self._begin_call("snapshot_revert", check_uuid(uuid))
         await self._serial.run(uuid, self._revert(uuid, name, run))
 
     async def _create(self, uuid: str, name: str, description: str) -> None:
-        record = self._record(uuid)
+        record = self._require_record(uuid)
         if name in await asyncio.to_thread(self._snapshot_files.load, uuid):
             return
-        await self.turns.end(uuid, "a snapshot is being taken")
+        await self.reader_lock.end(uuid, "a snapshot is being taken")
         overlay = await asyncio.to_thread(Path(record.domain.overlay.path).read_bytes)
-        kept = Kept(
+        kept = StoredSnapshot(
             name=name,
             description=description,
             created_at_ms=int(time.time() * 1000),
             record=replace(record, checkpoints={}),
             overlay=overlay,
-            volumes=await asyncio.to_thread(_volumes, record),
+            volumes=await asyncio.to_thread(_read_volumes, record),
         )
         await asyncio.to_thread(self._snapshot_files.save, uuid, kept)
-        self._inject("snapshot_create:done", uuid)
+        self._inject_fault("snapshot_create:done", uuid)
 
     async def _delete(self, uuid: str, name: str) -> None:
-        self._record(uuid)
+        self._require_record(uuid)
         await asyncio.to_thread(self._snapshot_files.remove, uuid, name)
 
-    async def _note(self, uuid: str, order: int) -> None:
-        await self._save(replace(self._record(uuid), reverting=order))
+    async def _record_revert(self, uuid: str, request_number: int) -> None:
+        await self._save(replace(self._require_record(uuid), reverting=request_number))
 
     async def _revert(self, uuid: str, name: str, run: bool | None) -> None:
-        now = self._record(uuid)
+        now = self._require_record(uuid)
         kept = (await asyncio.to_thread(self._snapshot_files.load, uuid)).get(name)
         if kept is None:
             raise BlixardError(
                 Code.NOT_FOUND, f"domain {uuid} has no snapshot {name!r}", field="snapshot"
             )
-        await self.turns.end(uuid, "the domain is being reverted to a snapshot")
+        await self.reader_lock.end(uuid, "the domain is being reverted to a snapshot")
         await self._save(replace(now, checkpoints={}))
         self._end_console(uuid)
         await asyncio.to_thread(write_private, Path(now.domain.overlay.path), kept.overlay)
         for path, text in kept.volumes.items():
             await asyncio.to_thread(write_private, Path(path), text)
-        await self._save(_restored(kept, now.boots, run))
-        self._inject("snapshot_revert:done", uuid)
+        await self._save(_record_after_revert(kept, now.boots, run))
+        self._inject_fault("snapshot_revert:done", uuid)
 
 
-def _volumes(record: Record) -> dict[str, bytes]:
-    domain = (record.state in POWERS and record.booted) or record.domain
+def _read_volumes(record: DomainRecord) -> dict[str, bytes]:
+    domain = (record.state in POWER_BY_STATE and record.booted) or record.domain
     return {disk.path: Path(disk.path).read_bytes() for disk in domain.disks if not disk.read_only}
 
 
-def _restored(kept: Kept, boots: int, run: bool | None) -> Record:
+def _record_after_revert(snapshot: StoredSnapshot, boots: int, run: bool | None) -> DomainRecord:
     """Return the record after a revert. Restoring memory counts as starting a new process."""
-    if kept.power is Power.STOPPED:
+    if snapshot.power is Power.STOPPED:
         return replace(
-            kept.record,
+            snapshot.record,
             state=DomainState.STOPPED,
             reason="restored from a snapshot",
             boots=boots,
         )
-    runs = kept.power is Power.RUNNING if run is None else run
+    runs = snapshot.power is Power.RUNNING if run is None else run
     return replace(
-        kept.record,
+        snapshot.record,
         state=DomainState.RUNNING if runs else DomainState.PAUSED,
         reason="" if runs else "paused on request",
         boots=boots + 1,

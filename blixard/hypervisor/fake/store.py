@@ -18,14 +18,14 @@ from blixard.model.errors import BlixardError, Code
 _SUFFIX = ".json"
 
 
-class Record(msgspec.Struct, frozen=True, kw_only=True):
+class DomainRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The stored state of one domain.
 
     :param booted: the definition that the current boot was started from.
     :param boots: the number of starts so far, which identifies the current boot.
     :param boot_revision: the revision that the current boot was started from.
     :param disk_bytes: the size of the root disk, or 0 in a record written by an older version.
-    :param reverting: the number of the revert request recorded by `revert_note`, or 0.
+    :param reverting: the number of the revert request recorded by `record_revert`, or 0.
     :param checkpoints: the write log position of each disk, by checkpoint name and disk file name.
     """
 
@@ -46,7 +46,7 @@ class FakeStore:
     def __init__(self, root: Path) -> None:
         self._root = root
 
-    def load(self) -> dict[str, Record]:
+    def load(self) -> dict[str, DomainRecord]:
         """Return all records by UUID. Raise INTERNAL, naming the file, if a record is invalid."""
         with file_errors("reading the fake domains"):
             make_directory(self._root)
@@ -54,7 +54,7 @@ class FakeStore:
             records = [_decode(file) for file in files]
         return {record.domain.uuid: record for record in records}
 
-    def save(self, record: Record) -> None:
+    def save(self, record: DomainRecord) -> None:
         """Replace a domain's record atomically. The file is private because it holds user-data."""
         with file_errors("saving a fake domain"):
             write_private(self._path(record.domain.uuid), msgspec.json.encode(record))
@@ -89,8 +89,8 @@ class FakeStore:
         return self._root / (uuid + _SUFFIX)
 
 
-def _decode(file: Path) -> Record:
+def _decode(file: Path) -> DomainRecord:
     try:
-        return msgspec.json.decode(file.read_bytes(), type=Record)
+        return msgspec.json.decode(file.read_bytes(), type=DomainRecord)
     except msgspec.MsgspecError as error:
         raise BlixardError(Code.INTERNAL, f"{file} is not a fake domain: {error}") from error

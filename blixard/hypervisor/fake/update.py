@@ -8,30 +8,30 @@ from blixard.hypervisor.contract.backend import Domain
 from blixard.model.errors import BlixardError, Code
 
 
-def changed_live(booted: Domain, wanted: Domain) -> Domain:
-    """Return the running domain after applying the changes in `wanted` that need no restart."""
+def apply_live_changes(booted: Domain, desired: Domain) -> Domain:
+    """Return the running domain after applying the changes in `desired` that need no restart."""
     return replace(
         booted,
-        revision=wanted.revision,
-        nics=wanted.nics,
-        disks=wanted.disks,
-        cdrom=wanted.cdrom,
-        drivers=wanted.drivers,
+        revision=desired.revision,
+        nics=desired.nics,
+        disks=desired.disks,
+        cdrom=desired.cdrom,
+        drivers=desired.drivers,
     )
 
 
-def holding_on(booted: Domain, wanted: Domain) -> Domain:
+def apply_without_detach(booted: Domain, desired: Domain) -> Domain:
     """Return the running domain after a live update in which the guest releases no disk."""
-    wanted_paths = {disk.path for disk in wanted.disks}
+    wanted_paths = {disk.path for disk in desired.disks}
     kept = tuple(disk for disk in booted.disks if disk.path not in wanted_paths)
-    disks = wanted.disks + kept
-    return replace(changed_live(booted, wanted), revision=booted.revision, disks=disks)
+    disks = desired.disks + kept
+    return replace(apply_live_changes(booted, desired), revision=booted.revision, disks=disks)
 
 
-def not_let_go(wanted: Domain, running: Domain) -> BlixardError:
+def not_released_error(desired: Domain, running: Domain) -> BlixardError:
     """Return the error that lists the volumes that the guest has not released."""
     names = {disk.path: f"volume {disk.name}" for disk in running.disks}
-    kept = [name for path, name in names.items() if path not in {d.path for d in wanted.disks}]
+    kept = [name for path, name in names.items() if path not in {d.path for d in desired.disks}]
     return BlixardError(
-        Code.UNAVAILABLE, f"the guest of {wanted.name} has not released {', '.join(kept)} yet"
+        Code.UNAVAILABLE, f"the guest of {desired.name} has not released {', '.join(kept)} yet"
     )

@@ -15,8 +15,8 @@ from blixard.hypervisor.host.files import (
 )
 from blixard.model.errors import BlixardError, Code
 
-_HEAD_BYTES = 64
-_TEXT = re.compile(r"fake volume of ([0-9]{1,19}) bytes\n")
+_HEADER_BYTES = 64
+_HEADER = re.compile(r"fake volume of ([0-9]{1,19}) bytes\n")
 """The header line of a volume. The rest of the file holds the guest's writes."""
 
 
@@ -32,14 +32,14 @@ def volume_size(path: Path) -> int | None:
     """Return the volume's virtual size, or None if the file does not exist."""
     try:
         with path.open("rb") as file:
-            head = file.read(_HEAD_BYTES)
+            head = file.read(_HEADER_BYTES)
     except FileNotFoundError:
         return None
     except OSError as error:
         raise translate_os_error(error, f"reading the volume {path}") from error
     if head.startswith(b"QFI"):  # an imported VM has real qcow2 files
         return volume_files.volume_size(path)
-    found = _TEXT.match(head.decode(errors="replace"))
+    found = _HEADER.match(head.decode(errors="replace"))
     if found is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"{path} is damaged or is not a Blixard volume"
@@ -47,7 +47,7 @@ def volume_size(path: Path) -> int | None:
     return int(found[1])
 
 
-def usable_size(path: Path) -> int:
+def require_size(path: Path) -> int:
     """Return the volume's virtual size. Raise FAILED_PRECONDITION if the file is missing."""
     size = volume_size(path)
     if size is None:
@@ -57,7 +57,7 @@ def usable_size(path: Path) -> int:
 
 def grow_volume(path: Path, size_bytes: int) -> None:
     """Grow the volume to `size_bytes` if it is smaller."""
-    if usable_size(path) < size_bytes:
+    if require_size(path) < size_bytes:
         with file_errors(f"growing the volume {path}"):
             _write(path, size_bytes)
 
@@ -65,7 +65,7 @@ def grow_volume(path: Path, size_bytes: int) -> None:
 def check_volumes(domain: Domain) -> None:
     """Raise FAILED_PRECONDITION if any volume of the domain is missing or damaged."""
     for disk in domain.disks:
-        usable_size(Path(disk.path))
+        require_size(Path(disk.path))
 
 
 def _write(path: Path, size_bytes: int) -> None:

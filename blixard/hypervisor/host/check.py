@@ -74,7 +74,7 @@ def check_directory(directory: str) -> PurePosixPath:
 
 def nvram_path(domain: Domain) -> str:
     """Return the path of a domain's UEFI variables, which is in the domain's directory."""
-    return str(VmFiles(Path(domain.directory)).variables(secure_boot=domain.secure_boot))
+    return str(VmFiles(Path(domain.directory)).uefi_variables(secure_boot=domain.secure_boot))
 
 
 def check_domain(domain: Domain, networks: Collection[str] = BUILT_IN_NETWORKS) -> None:
@@ -200,7 +200,7 @@ def _path_problem(path: str) -> str | None:
     return None
 
 
-def check_names(names: Mapping[str, str]) -> None:
+def check_dns_names(names: Mapping[str, str]) -> None:
     """Raise INVALID_ARGUMENT unless `names` maps IPv4 addresses to DNS labels."""
     for address, name in names.items():
         nat_address(address, "names")

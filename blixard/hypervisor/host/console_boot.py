@@ -17,7 +17,7 @@ def mark_boot(log: Path) -> int:
         old.unlink(missing_ok=True)
     try:
         size = log.stat().st_size
-        os.link(log, _mark(log, size))
+        os.link(log, _marker_path(log, size))
     except FileNotFoundError:
         return 0  # first boot, or the log was removed: the entire log belongs to this boot
     return size
@@ -26,10 +26,10 @@ def mark_boot(log: Path) -> int:
 def boot_inode(log: Path, offset: int) -> int:
     """Return the inode of the log in which a boot began at `offset`; 0 if unknown."""
     try:
-        return _mark(log, offset).stat().st_ino
+        return _marker_path(log, offset).stat().st_ino
     except FileNotFoundError:
         return 0
 
 
-def _mark(log: Path, offset: int) -> Path:
+def _marker_path(log: Path, offset: int) -> Path:
     return log.with_name(f"{log.name}-boot-{offset}")

@@ -18,11 +18,11 @@ from blixard.hypervisor.host.seed import build_seed
 from blixard.model.errors import BlixardError, Code
 
 # Creates the overlay unless it exists, and returns whether it was created.
-OverlayMaker = Callable[[Overlay], Awaitable[bool]]
+OverlayFactory = Callable[[Overlay], Awaitable[bool]]
 
 
 @asynccontextmanager
-async def prepared_storage(domain: Domain, make_overlay: OverlayMaker) -> AsyncIterator[None]:
+async def prepare_storage(domain: Domain, make_overlay: OverlayFactory) -> AsyncIterator[None]:
     """Ensure that the directory, overlay and seed exist durably inside the context.
 
     If preparation or the body fails, newly created files are removed. The exception is UNAVAILABLE
@@ -53,7 +53,7 @@ async def remove_storage(directory: str) -> None:
         await asyncio.to_thread(remove_directory, Path(directory))
 
 
-async def _prepare(domain: Domain, make_overlay: OverlayMaker, undo: AsyncExitStack) -> None:
+async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExitStack) -> None:
     directory = Path(domain.directory)
     if await asyncio.to_thread(make_directory, directory):
         undo.push_async_callback(asyncio.to_thread, remove_directory, directory)

@@ -7,13 +7,13 @@ from pathlib import Path, PurePosixPath
 _HOMES = ("/home", "/root", "/run/user")
 
 
-def why_missing(path: Path) -> str:
+def explain_missing(path: Path) -> str:
     """Return the end of a sentence that explains why `path` was not found. Blocks."""
     try:
         mounts = Path("/proc/self/mountinfo").read_text(errors="replace")
     except OSError:
         mounts = ""
-    if setting := hidden_by(str(path), mounts):
+    if setting := hiding_setting(str(path), mounts):
         return (
             f"is hidden from blixardd by {setting} in its systemd unit: move the file, for "
             "example to /srv, or pass the output of virsh dumpxml to blixard vm import, which "
@@ -22,7 +22,7 @@ def why_missing(path: Path) -> str:
     return "does not exist"
 
 
-def hidden_by(path: str, mountinfo: str) -> str:
+def hiding_setting(path: str, mountinfo: str) -> str:
     """Return the systemd.exec(5) setting that hides `path`, or ''. No I/O.
 
     :param mountinfo: as proc_pid_mountinfo(5) describes it.

@@ -9,21 +9,21 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
-class SerialWork:
+class KeyedQueue:
     """Runs coroutines one at a time for each key. Different keys run concurrently."""
 
     def __init__(self) -> None:
         self._locks: dict[str, asyncio.Lock] = {}
         self._users: dict[str, int] = {}
 
-    async def run(self, key: str, work: Coroutine[Any, Any, T], *, cut: bool = False) -> T:
+    async def run(self, key: str, work: Coroutine[Any, Any, T], *, cancellable: bool = False) -> T:
         """Run ``work`` after all earlier work under ``key``, and return its result.
 
         If the caller is cancelled while waiting, the work never starts. Once started, the work and
         its cleanup finish before the cancellation is raised. Only the work's own timeouts bound
         that delay.
 
-        :param cut: cancel the work together with its caller. Use this for long-running work that
+        :param cancellable: cancel the work together with its caller. Use this for long-running work that
             another component finishes or cleans up.
         """
         lock = self._locks.setdefault(key, asyncio.Lock())
@@ -35,7 +35,7 @@ class SerialWork:
                 work.close()
                 raise
             try:
-                return await (work if cut else uninterrupted(work))
+                return await (work if cancellable else run_uninterrupted(work))
             finally:
                 lock.release()
         finally:
@@ -44,7 +44,7 @@ class SerialWork:
                 del self._users[key], self._locks[key]
 
 
-async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
+async def run_uninterrupted(work: Coroutine[Any, Any, T]) -> T:
     """Return the result of ``work``, deferring the caller's cancellation until it finishes."""
     # A TaskGroup would cancel the task. A plain create_task is safe here: every path awaits the
     # task, so no failure is lost.

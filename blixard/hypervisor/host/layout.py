@@ -36,7 +36,7 @@ class VmFiles:
         self.nvram = directory / "nvram.fd"
         self.tpm_state = directory / "tpm.state"
 
-    def variables(self, *, secure_boot: bool) -> Path:
+    def uefi_variables(self, *, secure_boot: bool) -> Path:
         """Return the UEFI variables' path. Secure boot has its own: keyless ones boot anything."""
         return self.directory / "nvram-secure.fd" if secure_boot else self.nvram
 
@@ -47,7 +47,7 @@ class Layout:
     def __init__(self, data: Path) -> None:
         self.vms = data / "vms"
         self.volumes = data / "volumes"
-        self.standby = data / "standby"
+        self.replicas = data / "standby"
 
     def vm(self, uuid: str) -> VmFiles:
         """Return the paths of a VM's files."""
@@ -57,6 +57,6 @@ class Layout:
         """Return the path of a volume's file."""
         return self.volumes / f"{uuid}.qcow2"
 
-    def old_disk(self, key: str) -> tuple[Path, Path]:
+    def old_disk_directories(self, key: str) -> tuple[Path, Path]:
         """Return the directories for the files and the volumes that a failed-over VM left here."""
         return self.vms / f"old-{key}", self.volumes / f"old-{key}"

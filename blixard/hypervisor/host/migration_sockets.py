@@ -13,7 +13,7 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
-from blixard.hypervisor.contract.migration import Sockets
+from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.hypervisor.host.check import check_name
 from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
@@ -24,7 +24,7 @@ _KEY_CHARACTERS = 7
 _MODE = 0o700
 
 
-def sockets_of(name: str, operation: str) -> Sockets:
+def socket_paths(name: str, operation: str) -> MigrationSockets:
     """Return the socket paths for a migration. No I/O.
 
     :param name: the domain's name on the target.
@@ -33,7 +33,7 @@ def sockets_of(name: str, operation: str) -> Sockets:
     check_name(name)
     key = b32encode(sha256(operation.encode()).digest()).decode().lower()[:_KEY_CHARACTERS]
     directory = ROOT / f"{PREFIX}{key}"
-    return Sockets(
+    return MigrationSockets(
         control=str(directory / "control"),
         disks=str(directory / f"d.tunnelmigrate.dest.{name}"),
         memory=str(directory / f"m.tunnelmigrate.dest.{name}"),
@@ -41,7 +41,7 @@ def sockets_of(name: str, operation: str) -> Sockets:
     )
 
 
-def make_directory(sockets: Sockets, *, uid: int, gid: int) -> None:
+def make_directory(sockets: MigrationSockets, *, uid: int, gid: int) -> None:
     """Create an empty directory on the target in which QEMU, running as `uid`, can listen."""
     remove(sockets)
     directory = _directory(sockets)
@@ -50,7 +50,7 @@ def make_directory(sockets: Sockets, *, uid: int, gid: int) -> None:
         os.chown(directory, uid, gid)
 
 
-def remove(sockets: Sockets) -> None:
+def remove(sockets: MigrationSockets) -> None:
     """Remove the sockets and their directory, if any. QEMU leaves sockets after a failure."""
     directory = _directory(sockets)
     with file_errors(f"removing {directory}"), suppress(FileNotFoundError):
@@ -59,8 +59,8 @@ def remove(sockets: Sockets) -> None:
         directory.rmdir()
 
 
-def _directory(sockets: Sockets) -> Path:
-    """Return the sockets' common directory. Reject paths that are not from `sockets_of`."""
+def _directory(sockets: MigrationSockets) -> Path:
+    """Return the sockets' common directory. Reject paths that are not from `socket_paths`."""
     directory = Path(sockets.control).parent
     others = (sockets.disks, sockets.memory, sockets.files)
     if {Path(path).parent for path in others} != {directory} or not directory.name.startswith(

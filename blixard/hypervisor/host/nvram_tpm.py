@@ -26,7 +26,7 @@ def read(path: Path | None) -> bytes:
 
 def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
     """Durably write the boot state of a VM whose domain is not defined yet."""
-    places = (files.variables(secure_boot=secure_boot), files.tpm_state)
+    places = (files.uefi_variables(secure_boot=secure_boot), files.tpm_state)
     with file_errors(f"writing to {files.directory}"):
         for place, content in zip(places, (state.variables, state.tpm), strict=True):
             if content:
@@ -36,6 +36,6 @@ def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
 
 def copy_variables(source: VmFiles, clone: Domain) -> None:
     """Copy the UEFI boot entries and keys from the files in `source` to a clone."""
-    variables = read(source.variables(secure_boot=clone.secure_boot))
+    variables = read(source.uefi_variables(secure_boot=clone.secure_boot))
     files = VmFiles(Path(clone.directory))
     write(files, BootState(variables=variables), secure_boot=clone.secure_boot)

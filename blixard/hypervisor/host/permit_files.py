@@ -22,7 +22,7 @@ from pathlib import Path
 from blixard.model.errors import BlixardError, Code
 
 _UUID_CHARACTERS = 36
-_OTHER = -1  # an epoch that is never granted
+_INVALID_EPOCH = -1  # an epoch that is never granted
 
 
 class PermitFiles:
@@ -38,8 +38,8 @@ class PermitFiles:
 
     def __init__(self, run: Path, data: Path, *, boot: str, issuer: str) -> None:
         self._directory = run / "permits"
-        self._pointer = data / "permits"
-        self._boot = boot
+        self._symlink = data / "permits"
+        self._boot_id = boot
         self._issuer = issuer
         self._epochs: dict[str, int] = {}
 
@@ -50,10 +50,10 @@ class PermitFiles:
 
     def open(self) -> None:
         """Load the permits granted since the host booted. Delete all other files and tickets."""
-        with _writing(self._directory):
+        with _translate_write_errors(self._directory):
             self._directory.mkdir(mode=0o755, parents=True, exist_ok=True)
             for path in self._directory.iterdir():
-                epoch = self._epoch_in(path) if len(path.name) == _UUID_CHARACTERS else None
+                epoch = self._read_epoch(path) if len(path.name) == _UUID_CHARACTERS else None
                 if epoch is None:
                     path.unlink()
                 else:
@@ -62,13 +62,13 @@ class PermitFiles:
     def enforce(self) -> None:
         """Enable the hook's checks. Call this once all of the node's permits are written."""
         with suppress(OSError):
-            if self._pointer.samefile(self._directory):
+            if self._symlink.samefile(self._directory):
                 return
-        with _writing(self._pointer):
-            new = self._pointer.with_name(".permits.new")
+        with _translate_write_errors(self._symlink):
+            new = self._symlink.with_name(".permits.new")
             new.unlink(missing_ok=True)
             new.symlink_to(self._directory)
-            new.replace(self._pointer)
+            new.replace(self._symlink)
 
     def grant(self, uuid: str, epoch: int) -> None:
         """Let this host run a VM."""
@@ -76,45 +76,45 @@ class PermitFiles:
             self._write(uuid, epoch)
             self._epochs[uuid] = epoch
 
-    def withdraw(self, uuid: str) -> None:
+    def revoke(self, uuid: str) -> None:
         """Forbid this host to start a VM. A running guest is not affected."""
         self._remove(uuid)
         self._epochs.pop(uuid, None)
 
-    def admit(self, uuid: str, operation: str) -> None:
+    def add_migration_ticket(self, uuid: str, operation: str) -> None:
         """Allow an incoming migration of the guest for the duration of the operation."""
         self._write(f"{uuid}.{operation}", 0)
 
-    def dismiss(self, uuid: str, operation: str) -> None:
+    def remove_migration_ticket(self, uuid: str, operation: str) -> None:
         """Remove the ticket of an operation that has ended."""
         self._remove(f"{uuid}.{operation}")
 
     def _write(self, name: str, epoch: int) -> None:
         """Write a file atomically, so that the hook never reads a partial file."""
         new = self._directory / ".new"
-        with _writing(new):
-            new.write_text(f"{self._boot} {self._issuer} {epoch}\n")
+        with _translate_write_errors(new):
+            new.write_text(f"{self._boot_id} {self._issuer} {epoch}\n")
             new.replace(self._directory / name)
 
     def _remove(self, name: str) -> None:
         path = self._directory / name
-        with _writing(path):
+        with _translate_write_errors(path):
             path.unlink(missing_ok=True)
 
-    def _epoch_in(self, path: Path) -> int | None:
+    def _read_epoch(self, path: Path) -> int | None:
         """Return the epoch of a permit from this boot; None for any other file.
 
         A permit from an earlier cluster incarnation also stays valid until `grant` replaces it.
         """
         with suppress(OSError, ValueError):
             prefix, epoch = path.read_text().rsplit(maxsplit=1)
-            if prefix.partition(" ")[0] == self._boot:
-                return int(epoch) if prefix == f"{self._boot} {self._issuer}" else _OTHER
+            if prefix.partition(" ")[0] == self._boot_id:
+                return int(epoch) if prefix == f"{self._boot_id} {self._issuer}" else _INVALID_EPOCH
         return None
 
 
 @contextmanager
-def _writing(path: Path) -> Iterator[None]:
+def _translate_write_errors(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:

@@ -64,10 +64,10 @@ def build_seed(seed: Seed) -> bytes:
         iso.write_fp(image)
     finally:
         iso.close()
-    return without_dates(image.getvalue())
+    return blank_timestamps(image.getvalue())
 
 
-def without_dates(image: bytes) -> bytes:
+def blank_timestamps(image: bytes) -> bytes:
     """Return the image with the timestamps in its descriptors and root directories blanked.
 
     Only for an image without sub-directories and without system-use fields.
@@ -79,8 +79,8 @@ def without_dates(image: bytes) -> bytes:
         )
         root = descriptor + _ROOT_RECORD
         _blank_record(blank, root)
-        extent = _little(image, root, _RECORD_EXTENT) * SECTOR_BYTES
-        for record in _records(image, extent, extent + _little(image, root, _RECORD_SIZE)):
+        extent = _read_little_endian(image, root, _RECORD_EXTENT) * SECTOR_BYTES
+        for record in _records(image, extent, extent + _read_little_endian(image, root, _RECORD_SIZE)):
             _blank_record(blank, record)
     return bytes(blank)
 
@@ -108,5 +108,5 @@ def _records(image: bytes, start: int, end: int) -> Iterator[int]:
         offset += length
 
 
-def _little(image: bytes, record: int, field: slice) -> int:
+def _read_little_endian(image: bytes, record: int, field: slice) -> int:
     return int.from_bytes(image[record + field.start : record + field.stop], "little")

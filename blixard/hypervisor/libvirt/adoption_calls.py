@@ -8,9 +8,9 @@ from functools import partial
 from pathlib import Path
 
 from blixard.foreign_vms.machine import Machine
-from blixard.hypervisor.contract.adoption import Left, nothing_left
+from blixard.hypervisor.contract.adoption import OrphanPredicate, never_orphaned
 from blixard.hypervisor.contract.backend import (
-    Proceed,
+    ProgressCallback,
 )
 from blixard.hypervisor.disks.flatten import flatten
 from blixard.hypervisor.host import nvram_tpm
@@ -31,22 +31,22 @@ class AdoptionCalls:
 
     client: LibvirtClient
 
-    async def foreign(self, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
-        query = partial(foreign.foreign, owner=self.client.owner, left=left)
+    async def list_foreign(self, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, ...]:
+        query = partial(foreign.list_foreign, owner=self.client.owner, is_orphaned=is_orphaned)
         return await self.client.guests.call("list foreign domains", query)
 
-    async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
-        query = partial(foreign.describe, name=name, owner=self.client.owner, left=left)
+    async def describe_foreign(self, name: str, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, Machine]:
+        query = partial(foreign.describe, name=name, owner=self.client.owner, is_orphaned=is_orphaned)
         return await self.client.guests.call(f"inspect domain {name}", query)
 
-    async def tpm_of(self, uuid: str) -> bytes:
-        file = tpm_state.file_of(check_uuid(uuid), self.client.tpm_states)
+    async def read_tpm_state(self, uuid: str) -> bytes:
+        file = tpm_state.state_path(check_uuid(uuid), self.client.tpm_state_directory)
         return await asyncio.to_thread(nvram_tpm.read, file)
 
     async def export_foreign(
-        self, name: str, fd: int, proceed: Proceed, left: Left = nothing_left, *, disk: int = 0
+        self, name: str, fd: int, on_progress: ProgressCallback, is_orphaned: OrphanPredicate = never_orphaned, *, disk: int = 0
     ) -> ImageFormat | None:
-        _, machine = await self.describe(name, left)
+        _, machine = await self.describe_foreign(name, is_orphaned)
         if disk >= len(machine.disks):
             raise BlixardError(
                 Code.CONFLICT,
@@ -55,13 +55,13 @@ class AdoptionCalls:
         part = machine.disks[disk]
         path = Path(part.file)
         before = await asyncio.to_thread(path.stat)
-        complete = await flatten(path, part.size_bytes, fd, proceed=proceed, format_=part.format)
+        complete = await flatten(path, part.size_bytes, fd, on_progress=on_progress, format_=part.format)
         if complete:
-            await asyncio.to_thread(foreign.unchanged_since, path, before)
+            await asyncio.to_thread(foreign.check_unchanged, path, before)
         return ImageFormat.QCOW2 if complete else None
 
-    async def discard_foreign(self, name: str, left: Left) -> None:
-        remove = partial(foreign.discard, name=name, owner=self.client.owner, left=left)
+    async def discard_foreign(self, name: str, is_orphaned: OrphanPredicate) -> None:
+        remove = partial(foreign.discard, name=name, owner=self.client.owner, is_orphaned=is_orphaned)
         directory = await self.client.guests.call(f"remove domain {name}", remove)
-        await asyncio.to_thread(tpm_state.remove, Path(directory).name, self.client.tpm_states)
+        await asyncio.to_thread(tpm_state.remove, Path(directory).name, self.client.tpm_state_directory)
         await remove_storage(directory)

@@ -10,9 +10,9 @@ from blixard.hypervisor.contract.backend import (
 )
 from blixard.hypervisor.libvirt.adoption_calls import AdoptionCalls
 from blixard.hypervisor.libvirt.checkpoints.calls import CheckpointCalls
-from blixard.hypervisor.libvirt.checkpoints.clones import Clones
-from blixard.hypervisor.libvirt.checkpoints.jobs import Jobs
-from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
+from blixard.hypervisor.libvirt.checkpoints.clones import DiskCloner
+from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
+from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.connection.main import CALL_TIMEOUT_SECONDS, Connection
 from blixard.hypervisor.libvirt.console_calls import ConsoleCalls
@@ -28,7 +28,7 @@ from blixard.hypervisor.libvirt.migration.outgoing import OutgoingMigrations
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.power_calls import PowerCalls
 from blixard.hypervisor.libvirt.snapshots.calls import SnapshotCalls
-from blixard.hypervisor.networks.table import BUILT_IN_ALONE, NetworkTable
+from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 
 SYSTEM_URI = "qemu:///system"
 SYSTEM_DIRECTORY = Path("/var/lib/libvirt")
@@ -58,7 +58,7 @@ class LibvirtBackend:
         owner: str = "",
         uri: str = SYSTEM_URI,
         call_timeout_seconds: float = CALL_TIMEOUT_SECONDS,
-        networks: NetworkTable = BUILT_IN_ALONE,
+        networks: NetworkTable = BUILT_IN_ONLY,
         clock_trusted: Callable[[], bool] = lambda: True,
         directory: Path = SYSTEM_DIRECTORY,
     ) -> None:
@@ -80,10 +80,10 @@ class LibvirtBackend:
         self._agents = LibvirtAgents(uri, owner, timeout_seconds=call_timeout_seconds)
         self._monitor = DomainMonitor(client, self._agents, accelerator, networks, clock_trusted)
         self._listeners = MigrationListeners()
-        self.jobs = Jobs(connection, client.guests, client.serial, owner, directory)
-        self.turns = self.jobs.turns
+        self.jobs = BackupJobs(connection, client.guests, client.serial, owner, directory)
+        self.reader_lock = self.jobs.reader_lock
         shared = (self.jobs, client.guests, client.serial, owner)
-        readings = Readings(*shared, lambda uuid: tpm_state.file_of(uuid, client.tpm_states))
+        readings = CheckpointExports(*shared, lambda uuid: tpm_state.state_path(uuid, client.tpm_state_directory))
         domain = DomainCalls(
             client, self._monitor, self.jobs, readings, self._listeners, accelerator, networks
         )
@@ -91,7 +91,7 @@ class LibvirtBackend:
         self._bind_domains(domain, PowerCalls(client, self._monitor, readings, networks))
         self._bind_host(HostCalls(client, accelerator, networks), AdoptionCalls(client))
         self._bind_guest_access(ConsoleCalls(client), self._agents)
-        self._bind_disks(DiskCalls(client, readings), CopyCalls(client, Clones(*shared), networks))
+        self._bind_disks(DiskCalls(client, readings), CopyCalls(client, DiskCloner(*shared), networks))
         self._bind_snapshots(SnapshotCalls(client, self.jobs, readings, networks))
         self._bind_checkpoints(CheckpointCalls(readings))
         self._bind_migration(
@@ -130,7 +130,7 @@ class LibvirtBackend:
 
     def _on_connect(self) -> None:
         self._monitor.on_connect()
-        self.jobs.settle_soon()
+        self.jobs.schedule_cleanup()
 
     def _on_agent(self, uuid: str) -> None:
         self._monitor.on_agent(uuid)
@@ -156,10 +156,10 @@ class LibvirtBackend:
 
     def _bind_host(self, host: HostCalls, adoption: AdoptionCalls) -> None:
         self.facts = host.facts
-        self.name_guests = host.name_guests
-        self.foreign = adoption.foreign
-        self.describe = adoption.describe
-        self.tpm_of = adoption.tpm_of
+        self.set_dns_names = host.name_guests
+        self.list_foreign = adoption.list_foreign
+        self.describe_foreign = adoption.describe_foreign
+        self.read_tpm_state = adoption.read_tpm_state
         self.export_foreign = adoption.export_foreign
         self.discard_foreign = adoption.discard_foreign
 
@@ -187,22 +187,22 @@ class LibvirtBackend:
         self.snapshot_create = snapshots.snapshot_create
         self.snapshot_delete = snapshots.snapshot_delete
         self.snapshot_revert = snapshots.snapshot_revert
-        self.revert_note = snapshots.revert_note
+        self.record_revert = snapshots.record_revert
 
     def _bind_checkpoints(self, checkpoints: CheckpointCalls) -> None:
         self.checkpoint = checkpoints.checkpoint
         self.chains = checkpoints.chains
-        self.end_chain = checkpoints.end_chain
-        self.volume_from_image = checkpoints.volume_from_image
+        self.delete_chain = checkpoints.delete_chain
+        self.create_volume_from_image = checkpoints.create_volume_from_image
         self.write_disk = checkpoints.write_disk
         self.read_disk = checkpoints.read_disk
         self.check_disk = checkpoints.check_disk
 
     def _bind_migration(self, outgoing: OutgoingMigrations, incoming: IncomingMigrations) -> None:
         self.send = outgoing.send
-        self.set_pace = outgoing.set_pace
-        self.stop_sending = outgoing.stop_sending
-        self.recall = outgoing.recall
-        self.why_not_live = outgoing.why_not_live
+        self.set_migration_limits = outgoing.set_migration_limits
+        self.abort_migration = outgoing.abort_migration
+        self.reclaim_guest = outgoing.reclaim_guest
+        self.live_migration_blocker = outgoing.live_migration_blocker
         self.receive = incoming.receive
         self.has_arrived = incoming.has_arrived

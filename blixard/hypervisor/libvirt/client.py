@@ -6,21 +6,21 @@ from functools import partial
 from pathlib import Path
 
 from blixard.hypervisor.host.check import check_owner, check_uuid
-from blixard.hypervisor.host.keyed_queue import SerialWork
-from blixard.hypervisor.libvirt.connection.dedicated import Apart
+from blixard.hypervisor.host.keyed_queue import KeyedQueue
+from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.hypervisor.libvirt.connection.main import Connection
-from blixard.hypervisor.libvirt.domain.lifecycle import Function
+from blixard.hypervisor.libvirt.domain.lifecycle import DomainAction
 
-GUEST_CALLS = 8
+GUEST_CALLS_MAX = 8
 """Maximum concurrent calls that may wait for QEMU. A hung QEMU holds its call until killed."""
 
-END_CALLS = 6
+STOP_CALLS_MAX = 6
 """Maximum concurrent forced stops, in a separate pool that hung guests cannot exhaust.
 
 Each takes a second or two, nearly all of it waiting for QEMU to exit.
 """
 
-MEMORY_CALLS = 4
+MEMORY_CALLS_MAX = 4
 """Maximum concurrent calls that save or restore guest memory, which takes minutes."""
 
 
@@ -28,8 +28,8 @@ class LibvirtClient:
     """Gives the parts of the backend access to libvirtd.
 
     `connection` serves the calls that never wait for a guest. The pools `guests`, `ends` and
-    `memories` serve the calls that can wait. `serial` has one lock per domain UUID. `saves` and
-    `tpm_states` are libvirt's directories for managed save files and for TPM states.
+    `memories` serve the calls that can wait. `serial` has one lock per domain UUID. `save_directory` and
+    `tpm_state_directory` are libvirt's directories for managed save files and for TPM states.
 
     :param directory: libvirtd's ``/var/lib/libvirt``, as this process sees it.
     """
@@ -47,13 +47,13 @@ class LibvirtClient:
         self.uri = uri
         self.owner = check_owner(owner)
         self.timeout_seconds = timeout_seconds
-        self.saves = directory / "qemu/save"
-        self.tpm_states = directory / "swtpm"
-        self.serial = SerialWork()
-        pool = partial(Apart, uri, timeout_seconds=timeout_seconds)
-        self.guests = pool("libvirt-guest", GUEST_CALLS)
-        self.ends = pool("libvirt-end", END_CALLS)
-        self.memories = pool("libvirt-memory", MEMORY_CALLS)
+        self.save_directory = directory / "qemu/save"
+        self.tpm_state_directory = directory / "swtpm"
+        self.serial = KeyedQueue()
+        pool = partial(DedicatedPool, uri, timeout_seconds=timeout_seconds)
+        self.guests = pool("libvirt-guest", GUEST_CALLS_MAX)
+        self.ends = pool("libvirt-end", STOP_CALLS_MAX)
+        self.memories = pool("libvirt-memory", MEMORY_CALLS_MAX)
 
     async def open(self) -> None:
         """Connect to libvirtd. Raises UNAVAILABLE on failure."""
@@ -69,10 +69,10 @@ class LibvirtClient:
 
     async def call_serialized(
         self,
-        pool: Apart,
+        pool: DedicatedPool,
         operation: str,
         uuid: str,
-        function: Function,
+        function: DomainAction,
         *,
         seconds: float | None = None,
     ) -> None:

@@ -14,7 +14,7 @@ from blixard.hypervisor.host.check import (
 )
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.guest.console import LibvirtConsole
-from blixard.hypervisor.libvirt.guest.display import Handover, LibvirtDisplay, hand_display
+from blixard.hypervisor.libvirt.guest.display import DescriptorHandoff, LibvirtDisplay, open_display
 
 
 @dataclass(frozen=True)
@@ -35,10 +35,10 @@ class ConsoleCalls:
 
     async def display(self, uuid: str) -> DisplayStream:
         check_uuid(uuid)
-        handover = Handover()
-        hand = partial(hand_display, uuid=uuid, owner=self.client.owner, handover=handover)
+        handover = DescriptorHandoff()
+        hand = partial(open_display, uuid=uuid, owner=self.client.owner, handoff=handover)
         try:
             await self.client.guests.call(f"open the display of domain {uuid}", hand)
-            return await LibvirtDisplay.over(handover.take())
+            return await LibvirtDisplay.from_descriptor(handover.take())
         finally:
-            handover.give_up()
+            handover.abandon()

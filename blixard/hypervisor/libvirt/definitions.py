@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.libvirt.connection.errors import (
     RETRY_AFTER_SECONDS,
-    is_lost,
+    is_connection_lost,
     is_no_domain,
     is_no_metadata,
     is_wrong_state,
@@ -29,16 +29,16 @@ from blixard.hypervisor.libvirt.xml.domain import Definition, read_definition
 from blixard.hypervisor.libvirt.xml.metadata import (
     NAMESPACE,
     REVERT_NAMESPACE,
-    Mark,
-    number,
-    read_mark,
+    DomainMark,
+    parse_number,
+    parse_mark,
 )
 from blixard.model.errors import BlixardError, Code
 
 BUSY_SECONDS = 1.0
 """A healthy QEMU responds within milliseconds. After this time it is treated as hung."""
 
-_ASK_AGAIN_SECONDS = 0.02
+_POLL_SECONDS = 0.02
 _INACTIVE = libvirt.VIR_DOMAIN_XML_INACTIVE
 
 # libvirt blocks most other calls on a domain while it writes the guest's memory. The pause reason
@@ -52,22 +52,22 @@ _WRITING_MEMORY = {
 _log = structlog.get_logger(__name__)
 
 
-def mark_of(domain: Any, *, live: bool = False) -> Mark | None:
+def query_mark(domain: Any, *, live: bool = False) -> DomainMark | None:
     """Return the mark of the persistent or live definition; None if there is no mark.
 
     For a guest that was undefined while running, the live mark serves as both.
     """
-    found = _metadata(domain, NAMESPACE, live=live)
-    return None if found is None else read_mark(found)
+    found = _read_metadata(domain, NAMESPACE, live=live)
+    return None if found is None else parse_mark(found)
 
 
-def revert_noted(domain: Any) -> int:
+def recorded_revert(domain: Any) -> int:
     """Return the revert request number in the persistent definition; 0 if there is none."""
-    found = _metadata(domain, REVERT_NAMESPACE, live=False)
-    return 0 if found is None else number(found.get("order", ""))
+    found = _read_metadata(domain, REVERT_NAMESPACE, live=False)
+    return 0 if found is None else parse_number(found.get("order", ""))
 
 
-def _metadata(domain: Any, namespace: str, *, live: bool) -> Mapping[str, str] | None:
+def _read_metadata(domain: Any, namespace: str, *, live: bool) -> Mapping[str, str] | None:
     """Return the attributes of one of Blixard's metadata elements, or None."""
     persistent, running = libvirt.VIR_DOMAIN_AFFECT_CONFIG, libvirt.VIR_DOMAIN_AFFECT_LIVE
     for where in (running,) if live else (persistent, running):
@@ -84,7 +84,7 @@ def _metadata(domain: Any, namespace: str, *, live: bool) -> Mapping[str, str] |
     return None
 
 
-def is_held_up(domain: Any) -> bool:
+def is_qemu_busy(domain: Any) -> bool:
     """Return whether a call that needs the domain's QEMU would have to wait.
 
     Blocks for up to BUSY_SECONDS, since libvirt has no event for the end of a call.
@@ -104,7 +104,7 @@ def is_held_up(domain: Any) -> bool:
             return False
         if milliseconds >= BUSY_SECONDS * 1000 or time.monotonic() >= until:
             return True
-        time.sleep(_ASK_AGAIN_SECONDS)
+        time.sleep(_POLL_SECONDS)
 
 
 def definition_xml(domain: Any, *, live: bool = False) -> str:
@@ -112,7 +112,7 @@ def definition_xml(domain: Any, *, live: bool = False) -> str:
 
     Raises UNAVAILABLE if libvirt would wait for the guest.
     """
-    if is_held_up(domain):
+    if is_qemu_busy(domain):
         raise BlixardError(
             Code.UNAVAILABLE,
             f"cannot read the definition of domain {domain.name()} while its QEMU process is "
@@ -123,7 +123,7 @@ def definition_xml(domain: Any, *, live: bool = False) -> str:
     return xml
 
 
-class Definitions:
+class DefinitionCache:
     """Reads and caches the definitions of managed domains. Used by several threads.
 
     :param accelerator: the accelerator that new definitions are written for.
@@ -131,7 +131,7 @@ class Definitions:
 
     def __init__(self, accelerator: Accelerator) -> None:
         self._accelerator = accelerator
-        self._read: dict[tuple[str, bool], Definition] = {}
+        self._cache: dict[tuple[str, bool], Definition] = {}
 
     def has_other_accelerator(self, definition: Definition) -> bool:
         """Return whether the definition was written while the node had another accelerator."""
@@ -144,28 +144,28 @@ class Definitions:
         libvirt reports without waiting.
         """
         try:
-            if not is_held_up(domain):
+            if not is_qemu_busy(domain):
                 found = read_definition(domain.XMLDesc(0 if live else _INACTIVE))
                 if found is not None:
-                    self._read[found.uuid, live] = found
+                    self._cache[found.uuid, live] = found
                 return found
         except libvirt.libvirtError as error:
-            if is_no_domain(error) or is_lost(error):
+            if is_no_domain(error) or is_connection_lost(error):
                 raise
             _log.info("cannot read the definition of domain %s: %s", domain.name(), error)
-        return self._remembered(domain, live=live)
+        return self._read_cached(domain, live=live)
 
     def forget(self, uuid: str) -> None:
         """Drop the cached definitions of a removed domain."""
         for live in (False, True):
-            self._read.pop((uuid, live), None)
+            self._cache.pop((uuid, live), None)
 
-    def _remembered(self, domain: Any, *, live: bool) -> Definition | None:
-        mark = mark_of(domain, live=live)
+    def _read_cached(self, domain: Any, *, live: bool) -> Definition | None:
+        mark = query_mark(domain, live=live)
         if mark is None:
             return None
         uuid = domain.UUIDString()
-        known = self._read.get((uuid, live))
+        known = self._cache.get((uuid, live))
         known = known or Definition(
             uuid=uuid, name="", revision=0, directory="", owner="", cards=()
         )
@@ -179,7 +179,7 @@ class Definitions:
             boot_revision=mark.boot_revision,
             platform=mark.platform,
             addresses=mark.addresses,
-            reverting=revert_noted(domain),
+            reverting=recorded_revert(domain),
             vcpus=vcpus,
             memory_kib=memory_kib,
             max_memory_kib=max_kib,

@@ -10,9 +10,9 @@ from pathlib import Path
 from blixard.hypervisor.disks import bitmap_files, volume_files
 from blixard.hypervisor.disks.overlay import grow_overlay
 from blixard.hypervisor.host.check import check_path, check_size, check_uuid
-from blixard.hypervisor.host.keyed_queue import uninterrupted
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.libvirt.checkpoints import saved_memory
-from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
+from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.model.errors import BlixardError, Code
@@ -23,7 +23,7 @@ class DiskCalls:
     """Grows root disks, and creates, grows and removes volumes."""
 
     client: LibvirtClient
-    readings: Readings
+    readings: CheckpointExports
 
     async def grow_disk(self, uuid: str, size_bytes: int) -> None:
         check_uuid(uuid)
@@ -33,7 +33,7 @@ class DiskCalls:
     async def create_volume(self, path: str, size_bytes: int) -> None:
         check_size("size_bytes", size_bytes)
         file = Path(check_path("path", path))
-        await uninterrupted(volume_files.create_volume(file, size_bytes))
+        await run_uninterrupted(volume_files.create_volume(file, size_bytes))
 
     async def volume_bytes(self, path: str) -> int | None:
         return await asyncio.to_thread(volume_files.volume_size, Path(check_path("path", path)))
@@ -46,7 +46,7 @@ class DiskCalls:
                 check_uuid(uuid), self._grow_volume(file, size_bytes, uuid)
             )
         else:
-            await uninterrupted(self._grow_volume(file, size_bytes, uuid))
+            await run_uninterrupted(self._grow_volume(file, size_bytes, uuid))
 
     async def remove_volume(self, path: str) -> None:
         await self.readings.before_writing(path)
@@ -56,21 +56,21 @@ class DiskCalls:
         grow = partial(domains.grow_disk, uuid=uuid, owner=self.client.owner, size_bytes=size_bytes)
         operation = f"grow the disk of domain {uuid}"
         short = partial(
-            domains.is_shorter, uuid=uuid, owner=self.client.owner, size_bytes=size_bytes
+            domains.is_disk_smaller, uuid=uuid, owner=self.client.owner, size_bytes=size_bytes
         )
         if not await self.client.guests.call(operation, short):
             return
-        await self.readings.before_change(uuid, "a disk is being resized")
+        await self.readings.before_disk_change(uuid, "a disk is being resized")
         await saved_memory.erase(self.client.guests, uuid, self.client.owner)
         if path := await self.client.guests.call(operation, grow):
             await grow_overlay(Path(path), size_bytes)
 
     async def _grow_volume(self, path: Path, size_bytes: int, uuid: str) -> None:
-        if await asyncio.to_thread(volume_files.usable_size, path) >= size_bytes:
+        if await asyncio.to_thread(volume_files.require_size, path) >= size_bytes:
             return
         if uuid:
             try:
-                await self.readings.before_change(uuid, "a disk is being resized")
+                await self.readings.before_disk_change(uuid, "a disk is being resized")
                 await saved_memory.erase(self.client.guests, uuid, self.client.owner, str(path))
             except BlixardError as error:
                 if error.code is not Code.NOT_FOUND:
@@ -85,5 +85,5 @@ class DiskCalls:
             if await self.client.guests.call(f"grow the volume {path}", grow):
                 return
         await self.readings.before_writing(str(path))
-        await bitmap_files.drop(path, bitmap_files.broken)
+        await bitmap_files.drop(path, bitmap_files.is_inconsistent)
         await grow_overlay(path, size_bytes)

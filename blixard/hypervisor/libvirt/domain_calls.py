@@ -20,17 +20,17 @@ from blixard.hypervisor.host.check import (
     check_name,
     check_uuid,
 )
-from blixard.hypervisor.host.domain_dir import prepared_storage, remove_storage
+from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
 from blixard.hypervisor.host.files import supports_direct_io
-from blixard.hypervisor.libvirt.checkpoints.jobs import Jobs
-from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
+from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
+from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import lookup, names, tpm_state
 from blixard.hypervisor.libvirt.domain.hotplug import update
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
-from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml
+from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
 from blixard.hypervisor.networks.table import NetworkTable
 
 
@@ -40,8 +40,8 @@ class DomainCalls:
 
     client: LibvirtClient
     monitor: DomainMonitor
-    jobs: Jobs
-    readings: Readings
+    jobs: BackupJobs
+    readings: CheckpointExports
     listeners: MigrationListeners
     accelerator: Accelerator
     networks: NetworkTable
@@ -60,10 +60,10 @@ class DomainCalls:
             partial(lookup.check_identity, domain=domain, owner=self.client.owner),
         )
         domain = replace(domain, name=name)
-        await self.readings.before_plugs(domain, on=False)
-        async with prepared_storage(domain, ensure_overlay):
-            await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_states)
-            cache = await _cache(domain)
+        await self.readings.before_volume_change(domain, running=False)
+        async with prepare_storage(domain, ensure_overlay):
+            await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
+            cache = await _cache_mode(domain)
             xml = domain_xml(domain, self.accelerator, cache, self.client.owner, self.networks)
             define = partial(
                 domains.define,
@@ -71,7 +71,7 @@ class DomainCalls:
                 xml=xml,
                 owner=self.client.owner,
                 network=self.networks.nat_name,
-                known=known,
+                source_xml=known,
             )
             await self.client.guests.call(f"define domain {domain.uuid}", define)
         self.monitor.add(domain.uuid)
@@ -85,14 +85,14 @@ class DomainCalls:
             domain=domain,
             owner=self.client.owner,
             networks=self.networks,
-            cache=await _cache(domain),
+            cache=await _cache_mode(domain),
         )
 
-        async def in_its_turn() -> None:
-            await self.readings.before_plugs(domain, on=True)
+        async def update_locked() -> None:
+            await self.readings.before_volume_change(domain, running=True)
             await self.client.guests.call(f"update domain {domain.uuid}", act)
 
-        await self.client.serial.run(domain.uuid, in_its_turn())
+        await self.client.serial.run(domain.uuid, update_locked())
 
     async def rename(self, uuid: str, name: str) -> None:
         act = partial(names.rename, name=check_name(name))
@@ -105,7 +105,7 @@ class DomainCalls:
 
     async def _undefine(self, uuid: str, directory: str) -> None:
         await self.listeners.close(uuid)
-        await self.readings.free_files(uuid, "the domain is being removed")
+        await self.readings.release_files(uuid, "the domain is being removed")
         await self.client.ends.call(
             f"undefine domain {uuid}",
             partial(
@@ -117,19 +117,19 @@ class DomainCalls:
                 macs=self.monitor.macs(uuid),
             ),
         )
-        await self.jobs.turns.end(uuid, "the domain is being removed")
+        await self.jobs.reader_lock.end(uuid, "the domain is being removed")
         await remove_storage(directory)
-        await asyncio.to_thread(tpm_state.remove, uuid, self.client.tpm_states)
+        await asyncio.to_thread(tpm_state.remove, uuid, self.client.tpm_state_directory)
         self.monitor.remove(uuid)
 
 
-async def _cache(domain: Domain) -> Cache:
+async def _cache_mode(domain: Domain) -> CacheMode:
     """Choose the cache mode. O_DIRECT requires support for the overlay, base and volumes."""
-    direct = await asyncio.to_thread(_direct_io, domain)
-    return Cache.NONE if direct else Cache.WRITEBACK
+    direct = await asyncio.to_thread(_can_use_direct_io, domain)
+    return CacheMode.NONE if direct else CacheMode.WRITEBACK
 
 
-def _direct_io(domain: Domain) -> bool:
+def _can_use_direct_io(domain: Domain) -> bool:
     volumes = [Path(disk.path) for disk in domain.disks]
     # A missing file is reported when it is used.
     existing = [path for path in volumes if path.exists()]

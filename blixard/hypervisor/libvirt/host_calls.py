@@ -11,13 +11,13 @@ from blixard.hypervisor.contract.backend import (
     HostFacts,
 )
 from blixard.hypervisor.host.check import (
-    check_names,
+    check_dns_names,
 )
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import observe as observing
 from blixard.hypervisor.libvirt.host import host_cpu
-from blixard.hypervisor.libvirt.networks.dhcp import keep_names
-from blixard.hypervisor.libvirt.networks.host import offered
+from blixard.hypervisor.libvirt.networks.dhcp import set_dns_names
+from blixard.hypervisor.libvirt.networks.host import describe_host_networks
 from blixard.hypervisor.networks.table import NetworkTable
 
 
@@ -30,32 +30,32 @@ class HostCalls:
     networks: NetworkTable
 
     async def facts(self) -> HostFacts:
-        found = await self.client.connection.call("describe the host", observing.host)
-        describe_cpu = partial(host_cpu.offer, accelerator=self.accelerator)
+        found = await self.client.connection.call("describe the host", observing.host_info)
+        describe_cpu = partial(host_cpu.query_offer, accelerator=self.accelerator)
         offer = await self.client.connection.call("describe the host's CPU", describe_cpu)
-        describe_networks = partial(offered, table=self.networks, owner=self.client.owner)
+        describe_networks = partial(describe_host_networks, table=self.networks, owner=self.client.owner)
         subnet, mtus = await self.client.connection.call("describe the networks", describe_networks)
         return HostFacts(
             cpus=found.cpus,
             memory_mib=found.memory_mib,
             accelerator=self.accelerator,
-            hypervisor=f"QEMU {_version(found.hypervisor_version)}",
-            library=f"libvirt {_version(found.library_version)}",
+            hypervisor=f"QEMU {_format_version(found.hypervisor_version)}",
+            library=f"libvirt {_format_version(found.library_version)}",
             offer=offer,
             nat_subnet=subnet,
             mtus=mtus,
         )
 
     async def name_guests(self, names: Mapping[str, str]) -> None:
-        check_names(names)
+        check_dns_names(names)
         keep = partial(
-            keep_names, name=self.networks.nat_name, owner=self.client.owner, names=names
+            set_dns_names, name=self.networks.nat_name, owner=self.client.owner, names=names
         )
         await self.client.connection.call(
             "update the DNS names of the guests on the nat network", keep
         )
 
 
-def _version(number: int) -> str:
+def _format_version(number: int) -> str:
     """Format a libvirt version, packed as 1,000,000 * major + 1,000 * minor + release."""
     return f"{number // 1_000_000}.{number // 1_000 % 1_000}.{number % 1_000}"

@@ -10,7 +10,7 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import (
-    ON,
+    ACTIVE_STATES,
     Accelerator,
     Domain,
     DomainState,
@@ -22,14 +22,14 @@ from blixard.hypervisor.host.check import (
     check_uuid,
 )
 from blixard.hypervisor.libvirt.client import LibvirtClient
-from blixard.hypervisor.libvirt.definitions import Definitions
+from blixard.hypervisor.libvirt.definitions import DefinitionCache
 from blixard.hypervisor.libvirt.domain import lookup
 from blixard.hypervisor.libvirt.domain import observe as observing
 from blixard.hypervisor.libvirt.guest.agent_watch import AgentWatch
 from blixard.hypervisor.libvirt.guest.agents import LibvirtAgents
-from blixard.hypervisor.libvirt.guest.time_sync import Clocks
+from blixard.hypervisor.libvirt.guest.time_sync import GuestClockSync
 from blixard.hypervisor.libvirt.networks.address_watch import AddressWatch, Leases
-from blixard.hypervisor.libvirt.networks.host import leases
+from blixard.hypervisor.libvirt.networks.host import list_leases
 from blixard.hypervisor.networks.table import NAT_NETWORK, NetworkTable
 from blixard.model.errors import BlixardError, Code
 
@@ -52,14 +52,14 @@ class DomainMonitor:
     ) -> None:
         self._client = client
         self._networks = networks
-        self._definitions = Definitions(accelerator)
+        self._definitions = DefinitionCache(accelerator)
         self._events = EventQueue()
-        self._ours: set[str] = set()  # known managed domains, so their removal is reported
-        self._watch = AgentWatch(
-            connected=self._agent_connected, addresses=agents.addresses, on_change=self.on_change
+        self._managed_uuids: set[str] = set()  # known managed domains, so their removal is reported
+        self._agent_watch = AgentWatch(
+            connected=self._is_agent_connected, addresses=agents.addresses, on_change=self.on_change
         )
-        self._clocks = Clocks(agents.catch_up, clock_trusted)
-        self._addresses = AddressWatch(leases=self._leases, changed=self.on_change)
+        self._clock_sync = GuestClockSync(agents.sync_clock, clock_trusted)
+        self._addresses = AddressWatch(read_leases=self._list_leases, on_change=self.on_change)
 
     def open_events(self) -> None:
         """Start a new event stream. Call this before connecting, which sends the first event."""
@@ -72,8 +72,8 @@ class DomainMonitor:
 
     async def stop(self) -> None:
         """Stop all background tasks."""
-        await self._watch.close()
-        await self._clocks.close()
+        await self._agent_watch.close()
+        await self._clock_sync.close()
         await self._addresses.close()
 
     def close_events(self) -> None:
@@ -87,41 +87,41 @@ class DomainMonitor:
         )
         found = await self._client.connection.call(f"observe domain {uuid}", observe)
         if found is None:
-            self._ours.discard(uuid)
-            self._watch.forget(uuid)
+            self._managed_uuids.discard(uuid)
+            self._agent_watch.forget(uuid)
             self._definitions.forget(uuid)
             return None
-        self._ours.add(uuid)
-        return self._with_watched(found)
+        self._managed_uuids.add(uuid)
+        return self._with_agent_state(found)
 
     async def observe_all(self) -> tuple[Observation, ...]:
-        uuids = await self._client.connection.call("list domains", lookup.uuids)
+        uuids = await self._client.connection.call("list domains", lookup.list_uuids)
         found = await asyncio.gather(*(self._observe_if_possible(uuid) for uuid in uuids))
         return tuple(observation for observation in found if observation is not None)
 
     async def events(self) -> AsyncIterator[Event]:
         async for event in self._events:
-            if event.resync or await self._concerns_us(event.uuid):
+            if event.resync or await self._is_managed(event.uuid):
                 yield event
 
     def add(self, uuid: str) -> None:
         """Record that the backend manages a domain."""
-        self._ours.add(uuid)
+        self._managed_uuids.add(uuid)
 
     def remove(self, uuid: str) -> None:
         """Forget a domain that was undefined."""
-        self._ours.discard(uuid)
+        self._managed_uuids.discard(uuid)
         self._addresses.forget(uuid)
 
     def watch_addresses(self, domain: Domain) -> None:
         """Watch the domain's addresses now, because a lease may come right after its start."""
-        self._addresses.owns(domain.uuid, (nic.mac for nic in domain.nics))
+        self._addresses.register_macs(domain.uuid, (nic.mac for nic in domain.nics))
         if any(nic.network == NAT_NETWORK for nic in domain.nics):
-            self._addresses.follow_leases()
+            self._addresses.watch_leases()
 
     def set_macs(self, uuid: str, macs: Iterable[str]) -> None:
         """Record a domain's MAC addresses, so that their address changes produce events."""
-        self._addresses.owns(uuid, macs)
+        self._addresses.register_macs(uuid, macs)
 
     def macs(self, uuid: str) -> tuple[str, ...]:
         """Return the MAC addresses that are recorded for a domain."""
@@ -129,11 +129,11 @@ class DomainMonitor:
 
     def forget_agent(self, uuid: str) -> None:
         """Drop the cached state of a domain's guest agent."""
-        self._watch.forget(uuid)
+        self._agent_watch.forget(uuid)
 
     def expect_clock_lag(self, uuid: str) -> None:
         """Correct the guest's clock the next time that the guest runs."""
-        self._clocks.stands_still(uuid)
+        self._clock_sync.on_paused(uuid)
 
     def on_change(self, uuid: str) -> None:
         """Report that a domain may have changed."""
@@ -142,17 +142,17 @@ class DomainMonitor:
     def on_connect(self) -> None:
         """Request a resync, because events are lost while libvirtd is disconnected."""
         self._events.put(RESYNC)
-        self._watch.ring_all()
+        self._agent_watch.wake_all()
 
     def on_agent(self, uuid: str) -> None:
         """Handle a guest agent that has connected or disconnected."""
-        self._watch.ring(uuid)
-        self._clocks.ring(uuid)
+        self._agent_watch.wake(uuid)
+        self._clock_sync.wake(uuid)
 
     def on_run(self, uuid: str, restored: bool) -> None:
         """Handle a guest that has started or resumed."""
-        if uuid in self._ours:
-            self._clocks.went_on(uuid, restored=restored)
+        if uuid in self._managed_uuids:
+            self._clock_sync.on_running(uuid, restored=restored)
 
     async def _observe_if_possible(self, uuid: str) -> Observation | None:
         """Observe a domain, logging any error so that the other domains are still reported."""
@@ -162,41 +162,41 @@ class DomainMonitor:
             _log.warning("skipping domain %s, which could not be observed: %s", uuid, error)
             return None
 
-    async def _concerns_us(self, uuid: str) -> bool:
+    async def _is_managed(self, uuid: str) -> bool:
         """Return whether the domain is managed by this backend, or was when last observed."""
-        if uuid in self._ours:
+        if uuid in self._managed_uuids:
             return True
         try:
             found = await self._client.connection.call(
                 f"look up domain {uuid}",
-                partial(lookup.is_ours, uuid=uuid, owner=self._client.owner),
+                partial(lookup.is_managed, uuid=uuid, owner=self._client.owner),
             )
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
             return False  # libvirtd is down; a resync follows the reconnection
         if found:
-            self._ours.add(uuid)
+            self._managed_uuids.add(uuid)
         return found
 
-    async def _agent_connected(self, uuid: str) -> bool:
+    async def _is_agent_connected(self, uuid: str) -> bool:
         return await self._client.connection.call(
             f"check the guest agent connection of domain {uuid}",
-            partial(observing.agent_connected, uuid=uuid, owner=self._client.owner),
+            partial(observing.is_agent_connected, uuid=uuid, owner=self._client.owner),
         )
 
-    def _with_watched(self, seen: Observation) -> Observation:
+    def _with_agent_state(self, observation: Observation) -> Observation:
         """Add the cached guest agent state to an observation, without waiting for the guest."""
-        self._addresses.owns(seen.uuid, seen.macs)
-        if seen.state is DomainState.PAUSED:
-            self._clocks.stands_still(seen.uuid)
-        known = self._watch.known(seen.uuid, on=seen.state in ON)
+        self._addresses.register_macs(observation.uuid, observation.macs)
+        if observation.state is DomainState.PAUSED:
+            self._clock_sync.on_paused(observation.uuid)
+        known = self._agent_watch.state(observation.uuid, active=observation.state in ACTIVE_STATES)
         return replace(
-            seen,
+            observation,
             agent_connected=known.connected,
-            addresses=known.addresses or seen.addresses,
+            addresses=known.addresses or observation.addresses,
         )
 
-    async def _leases(self) -> Leases:
-        read = partial(leases, name=self._networks.nat_name)
+    async def _list_leases(self) -> Leases:
+        read = partial(list_leases, name=self._networks.nat_name)
         return await self._client.connection.call("list the DHCP leases", read)

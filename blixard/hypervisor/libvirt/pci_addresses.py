@@ -17,48 +17,48 @@ from blixard.hypervisor.libvirt.connection.errors import is_no_domain
 from blixard.hypervisor.libvirt.definitions import definition_xml
 
 _CONTROLLERS = {"virtio-serial", "usb", "scsi"}
-_CONVENTIONAL = {"e1000", "rtl8139", "vmxnet3"}
+_CONVENTIONAL_PCI_MODELS = {"e1000", "rtl8139", "vmxnet3"}
 """NIC models that libvirt treats as conventional PCI and not PCI Express."""
-Places = dict[str, dict[str, str]]
+PciAddresses = dict[str, dict[str, str]]
 """Maps a device's name to the attributes of its address."""
 
 
-def keeping_places(connect: Any, xml: str, known_elsewhere: str = "") -> str:
+def with_current_addresses(connect: Any, xml: str, source_xml: str = "") -> str:
     """Return `xml` with the domain's current PCI addresses, preferring the live definition's.
 
     Blocks, and may raise libvirtError. Raises UNAVAILABLE if the domain's QEMU hangs.
 
-    :param known_elsewhere: the definition to use if the domain does not exist on this host yet.
+    :param source_xml: the definition to use if the domain does not exist on this host yet.
     """
-    root = _parsed(xml)
+    root = _parse_xml(xml)
     try:
         domain = connect.lookupByUUIDString(root.findtext("uuid", ""))
-        known = [_parsed(definition_xml(domain))]
+        known = [_parse_xml(definition_xml(domain))]
         if domain.isActive():
-            known.insert(0, _parsed(definition_xml(domain, live=True)))
+            known.insert(0, _parse_xml(definition_xml(domain, live=True)))
     except libvirt.libvirtError as error:
         if not is_no_domain(error):
             raise
-        known = [_parsed(known_elsewhere)] if known_elsewhere else []
-    placed = place(root, *known)
-    seated = [seat(card, root) for card in root.findall("devices/interface")]
-    return _text(root) if placed or any(seated) else xml
+        known = [_parse_xml(source_xml)] if source_xml else []
+    placed = copy_addresses(root, *known)
+    seated = [assign_root_port(card, root) for card in root.findall("devices/interface")]
+    return _to_xml(root) if placed or any(seated) else xml
 
 
-def settle(connect: Any, running: Any) -> None:
+def persist_addresses(connect: Any, running: Any) -> None:
     """Persist the PCI addresses of hot-plugged devices. Blocks, and may raise libvirtError."""
     flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
-    definition = _parsed(running.XMLDesc(flags))
-    if place(definition, _parsed(running.XMLDesc())):
-        connect.defineXMLFlags(_text(definition), libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
+    definition = _parse_xml(running.XMLDesc(flags))
+    if copy_addresses(definition, _parse_xml(running.XMLDesc())):
+        connect.defineXMLFlags(_to_xml(definition), libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
 
 
-def place(definition: Element, *known: Element) -> bool:
+def copy_addresses(definition: Element, *known: Element) -> bool:
     """Give each device its address from the first `known` definition that has the device.
 
     Other devices lose their address if it is now taken. Returns whether anything changed. No I/O.
     """
-    wanted: Places = {}
+    wanted: PciAddresses = {}
     taken: set[str] = set()
     for domain in known:
         for name, element in _devices(domain):
@@ -82,14 +82,14 @@ def place(definition: Element, *known: Element) -> bool:
     return changed
 
 
-def seat(card: Element, domain: Element) -> bool:
+def assign_root_port(nic: Element, domain: Element) -> bool:
     """Assign the first free root port to a conventional PCI NIC that has no address.
 
     Returns whether a port was assigned. libvirt would otherwise add a bridge, on which addresses
     are not preserved, and could not hot-plug the NIC into a guest without a bridge. No I/O.
     """
-    model = card.find("model")
-    if model is None or model.get("type") not in _CONVENTIONAL or _address(card) is not None:
+    model = nic.find("model")
+    if model is None or model.get("type") not in _CONVENTIONAL_PCI_MODELS or _address(nic) is not None:
         return False
     taken = {
         int(address["bus"], 16)
@@ -100,7 +100,7 @@ def seat(card: Element, domain: Element) -> bool:
     free = {int(port.get("index", "0")) for port in ports} - taken
     if free:
         bus = f"{min(free):#04x}"
-        SubElement(card, "address", type="pci", domain="0", bus=bus, slot="0", function="0")
+        SubElement(nic, "address", type="pci", domain="0", bus=bus, slot="0", function="0")
     return bool(free)
 
 
@@ -136,10 +136,10 @@ def _add_ports(definition: Element, count: int) -> None:
             SubElement(devices, "controller", type="pci", index=str(index), model="pcie-root-port")
 
 
-def _parsed(xml: str) -> Element:
+def _parse_xml(xml: str) -> Element:
     # S314 concerns untrusted XML. This XML comes from Blixard or from libvirtd, which is root.
     return fromstring(xml)  # noqa: S314
 
 
-def _text(root: Element) -> str:
+def _to_xml(root: Element) -> str:
     return tostring(root, encoding="unicode")

@@ -8,7 +8,7 @@ from functools import partial
 import structlog
 
 from blixard.hypervisor.host.check import check_uuid
-from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
+from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import lookup
@@ -16,7 +16,7 @@ from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
-PRESS_SECONDS = 5.0
+POWER_BUTTON_SECONDS = 5.0
 """Timeout for pressing the power button, which QEMU accepts either immediately or never."""
 
 _log = structlog.get_logger(__name__)
@@ -28,7 +28,7 @@ class PowerCalls:
 
     client: LibvirtClient
     monitor: DomainMonitor
-    readings: Readings
+    readings: CheckpointExports
     networks: NetworkTable
 
     async def start(self, uuid: str) -> None:
@@ -36,21 +36,21 @@ class PowerCalls:
             domains.start, uuid=check_uuid(uuid), owner=self.client.owner, networks=self.networks
         )
 
-        async def in_its_turn() -> None:
-            await self.readings.free_files(uuid, "the guest is starting")
+        async def start_locked() -> None:
+            await self.readings.release_files(uuid, "the guest is starting")
             await self.client.guests.call(f"start domain {uuid}", boot)
 
-        await self.client.serial.run(uuid, in_its_turn())
+        await self.client.serial.run(uuid, start_locked())
 
     async def shutdown(self, uuid: str) -> None:
         operation = f"shut down domain {uuid}"
         try:
             await self.client.call_serialized(
-                self.client.guests, operation, uuid, domains.shutdown, seconds=PRESS_SECONDS
+                self.client.guests, operation, uuid, domains.shutdown, seconds=POWER_BUTTON_SECONDS
             )
         except BlixardError as error:
             # Treat a hung QEMU as a guest that ignores the button, so that callers do not wait.
-            if error.code is not Code.UNAVAILABLE or not await self._is_held_up(uuid):
+            if error.code is not Code.UNAVAILABLE or not await self._is_qemu_busy(uuid):
                 raise
             _log.info("the QEMU process of domain %s did not respond to the power button", uuid)
 
@@ -75,6 +75,6 @@ class PowerCalls:
             self.client.guests, f"reset domain {uuid}", uuid, domains.reset
         )
 
-    async def _is_held_up(self, uuid: str) -> bool:
-        query = partial(lookup.is_held_up, uuid=uuid, owner=self.client.owner)
+    async def _is_qemu_busy(self, uuid: str) -> bool:
+        query = partial(lookup.is_qemu_busy, uuid=uuid, owner=self.client.owner)
         return await self.client.connection.call(f"inspect domain {uuid}", query)

@@ -12,7 +12,7 @@ _CONSIDERED_MAX = 4096
 _CHARACTERS_MAX = 45  # an IPv6 address with an IPv4 tail, written out
 
 
-def told_addresses(texts: Iterable[object]) -> tuple[str, ...]:
+def valid_addresses(texts: Iterable[object]) -> tuple[str, ...]:
     """Return the valid addresses in `texts` in canonical form, IPv4 first, without duplicates.
 
     Addresses that no other host could use are omitted: loopback, link-local, multicast, unspecified
@@ -23,7 +23,7 @@ def told_addresses(texts: Iterable[object]) -> tuple[str, ...]:
     for at, text in enumerate(texts):
         if at >= _CONSIDERED_MAX:
             break
-        address = _address(text)
+        address = _parse_address(text)
         if address is not None:
             found[address] = None
     # A stable sort keeps the guest's order.
@@ -31,7 +31,7 @@ def told_addresses(texts: Iterable[object]) -> tuple[str, ...]:
     return tuple(str(address) for address in ordered[:ADDRESSES_MAX])
 
 
-def _address(text: object) -> IPv4Address | IPv6Address | None:
+def _parse_address(text: object) -> IPv4Address | IPv6Address | None:
     # Only link-local addresses have a zone (fe80::1%eth0).
     if not isinstance(text, str) or len(text) > _CHARACTERS_MAX or "%" in text:
         return None

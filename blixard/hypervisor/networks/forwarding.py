@@ -25,7 +25,7 @@ ALL_CONNECTIONS_MAX = 4096
 """Maximum connections through all ports, so that the daemon keeps descriptors for other work."""
 CONNECT_SECONDS = 10.0
 
-_PIECE_BYTES = 64 * 1024
+_BUFFER_BYTES = 64 * 1024
 _IDLE_SECONDS, _PROBE_SECONDS = 300, 30  # TCP keepalive timing
 
 _log = structlog.get_logger(__name__)
@@ -44,7 +44,7 @@ class _Port(NamedTuple):
     connections: set[asyncio.Task[None]]
 
 
-class Forwarding:
+class PortForwarder:
     """The forwarded ports of one node.
 
     :param bridge: the host's interface on the ``nat`` network. Connections to guests are bound to
@@ -56,7 +56,7 @@ class Forwarding:
         self._bridge = bridge
         self._ports: dict[Route, _Port] = {}
 
-    async def keep(self, routes: Collection[Route]) -> dict[Route, str]:
+    async def set_routes(self, routes: Collection[Route]) -> dict[Route, str]:
         """Listen on exactly these routes, closing all others. Return why any failed to open."""
         for route in self._ports.keys() - set(routes):
             await self._close(route)
@@ -66,19 +66,19 @@ class Forwarding:
                 try:
                     await self._open(route)
                 except OSError as error:
-                    problems[route] = _why(error)
+                    problems[route] = _describe_bind_error(error)
         return problems
 
     async def close(self) -> None:
         """Close all ports and connections."""
-        await self.keep(())
+        await self.set_routes(())
 
     async def _open(self, route: Route) -> None:
         connections: set[asyncio.Task[None]] = set()
         host, port = route.forward.host_address, route.forward.host_port
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         listener = socket.create_server((host, port), family=family)
-        server = await asyncio.start_server(partial(self._come, route), sock=listener)
+        server = await asyncio.start_server(partial(self._on_connection, route), sock=listener)
         self._ports[route] = _Port(server, connections)
 
     async def _close(self, route: Route) -> None:
@@ -89,7 +89,7 @@ class Forwarding:
         if port.connections:
             await asyncio.wait(port.connections)
 
-    def _come(
+    def _on_connection(
         self, route: Route, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         port = self._ports.get(route)
@@ -97,20 +97,20 @@ class Forwarding:
         if port is None or len(port.connections) >= CONNECTIONS_MAX or total >= ALL_CONNECTIONS_MAX:
             writer.transport.abort()
             return
-        task = spawn(self._carry(route, reader, writer), name="forward", on_failure=_defect)
+        task = spawn(self._proxy(route, reader, writer), name="forward", on_failure=_log_unexpected_error)
         port.connections.add(task)
         task.add_done_callback(port.connections.discard)
         task.add_done_callback(lambda _: writer.transport.abort())
 
-    async def _carry(
+    async def _proxy(
         self, route: Route, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         guest = None
         try:
             guest_reader, guest = await self._connect(route)
             async with asyncio.TaskGroup() as group:
-                group.create_task(_pass_on(reader, guest))
-                group.create_task(_pass_on(guest_reader, writer))
+                group.create_task(_copy_stream(reader, guest))
+                group.create_task(_copy_stream(guest_reader, writer))
         except* OSError as errors:
             _log.debug(
                 "forwarded connection on %s ended: %r", route.forward.listener, errors.exceptions
@@ -133,7 +133,7 @@ class Forwarding:
             raise
 
 
-async def _pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Copy one direction until EOF, then half-close. Return when the kernel has all the data."""
     _check_open(writer)
     sock = writer.get_extra_info("socket")
@@ -142,7 +142,7 @@ async def _pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _PROBE_SECONDS)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     writer.transport.set_write_buffer_limits(0)
-    while data := await reader.read(_PIECE_BYTES):
+    while data := await reader.read(_BUFFER_BYTES):
         _check_open(writer)
         writer.write(data)
         await writer.drain()
@@ -157,7 +157,7 @@ def _check_open(writer: asyncio.StreamWriter) -> None:
         raise ConnectionResetError
 
 
-def _why(error: OSError) -> str:
+def _describe_bind_error(error: OSError) -> str:
     reasons = {
         errno.EADDRINUSE: "another program on the host is using the port",
         errno.EADDRNOTAVAIL: "the host does not have that address",
@@ -165,5 +165,5 @@ def _why(error: OSError) -> str:
     return reasons.get(error.errno or 0) or os.strerror(error.errno or 0)
 
 
-def _defect(error: BaseException) -> None:
+def _log_unexpected_error(error: BaseException) -> None:
     _log.error("unexpected error in a forwarded connection", exc_info=error)

@@ -19,12 +19,12 @@ _REQUEST_DUMP = 0x301  # NLM_F_REQUEST | NLM_F_DUMP
 _GROUP = 1 << 2  # RTMGRP_NEIGH
 _DST, _LLADDR = 1, 2  # NDA_*, linux/neighbour.h
 # NUD_REACHABLE, STALE, DELAY, PROBE and PERMANENT: the neighbour responds or recently did.
-_ANSWERS = 0x02 | 0x04 | 0x08 | 0x10 | 0x80
+_VALID_STATES = 0x02 | 0x04 | 0x08 | 0x10 | 0x80
 _HEADER = struct.Struct("=IHHII")  # nlmsghdr: length, type, flags, sequence, port
 _NDMSG = struct.Struct("=BxxxiHBB")  # family, interface, state, flags, type
 _ATTRIBUTE = struct.Struct("=HH")
 _BUFFER_BYTES = 1 << 18
-_PATIENCE_SECONDS = 2.0
+_TIMEOUT_SECONDS = 2.0
 _MAC_BYTES, _ADDRESS_BYTES = 6, {4, 16}
 
 
@@ -35,26 +35,26 @@ class Neighbour(NamedTuple):
     address: str
 
 
-def neighbours() -> dict[str, tuple[str, ...]]:
+def read_neighbours() -> dict[str, tuple[str, ...]]:
     """Return each MAC's sorted addresses. Blocks briefly.
 
     :raises OSError: on failure.
     """
     found: dict[str, set[str]] = {}
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as netlink:
-        netlink.settimeout(_PATIENCE_SECONDS)
+        netlink.settimeout(_TIMEOUT_SECONDS)
         body = _NDMSG.pack(socket.AF_UNSPEC, 0, 0, 0, 0)
         netlink.send(_HEADER.pack(_HEADER.size + len(body), _GETNEIGH, _REQUEST_DUMP, 1, 0) + body)
         ended = False
         while not ended:
             data = netlink.recv(_BUFFER_BYTES)
             ended = any(kind in {_DONE, _ERROR} for kind, _ in _messages(data))
-            for entry in entries(data):
+            for entry in parse_entries(data):
                 found.setdefault(entry.mac, set()).add(entry.address)
     return {mac: tuple(sorted(addresses)) for mac, addresses in found.items()}
 
 
-def entries(data: bytes) -> Iterator[Neighbour]:
+def parse_entries(data: bytes) -> Iterator[Neighbour]:
     """Yield the entries of netlink messages that have a MAC and a usable IP address. No I/O."""
     for kind, body in _messages(data):
         if kind not in {_NEWNEIGH, _DELNEIGH} or len(body) < _NDMSG.size:
@@ -62,7 +62,7 @@ def entries(data: bytes) -> Iterator[Neighbour]:
         _, _, state, _, _ = _NDMSG.unpack_from(body)
         attributes = dict(_attributes(body[_NDMSG.size :]))
         hardware, address = attributes.get(_LLADDR, b""), attributes.get(_DST, b"")
-        if not state & _ANSWERS or len(hardware) != _MAC_BYTES:
+        if not state & _VALID_STATES or len(hardware) != _MAC_BYTES:
             continue
         if len(address) not in _ADDRESS_BYTES:
             continue
@@ -94,11 +94,11 @@ def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
 class NeighbourWatch:
     """Reports the MAC address of each changed entry on the event loop, until closed.
 
-    :param changed: called with a MAC address, or with '' if notifications were lost.
+    :param on_change: called with a MAC address, or with '' if notifications were lost.
     """
 
-    def __init__(self, changed: Callable[[str], None]) -> None:
-        self._changed = changed
+    def __init__(self, on_change: Callable[[str], None]) -> None:
+        self._on_change = on_change
         self._socket: socket.socket | None = None
 
     def open(self) -> None:
@@ -111,7 +111,7 @@ class NeighbourWatch:
         )
         try:
             netlink.bind((0, _GROUP))
-            asyncio.get_running_loop().add_reader(netlink.fileno(), self._readable)
+            asyncio.get_running_loop().add_reader(netlink.fileno(), self._on_readable)
         except BaseException:
             netlink.close()
             raise
@@ -124,14 +124,14 @@ class NeighbourWatch:
             asyncio.get_running_loop().remove_reader(netlink.fileno())
             netlink.close()
 
-    def _readable(self) -> None:
+    def _on_readable(self) -> None:
         assert self._socket is not None
         try:
             data = self._socket.recv(_BUFFER_BYTES)
         except BlockingIOError:
             return
         except OSError:  # ENOBUFS: the receive buffer overflowed and notifications were lost
-            self._changed("")
+            self._on_change("")
             return
-        for mac in sorted({entry.mac for entry in entries(data)}):
-            self._changed(mac)
+        for mac in sorted({entry.mac for entry in parse_entries(data)}):
+            self._on_change(mac)

@@ -8,7 +8,7 @@ import msgspec
 
 from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, USER_NETWORK
 
-__all__ = ["BUILT_IN_ALONE", "NAT_NETWORK", "USER_NETWORK", "NetworkTable"]
+__all__ = ["BUILT_IN_ONLY", "NAT_NETWORK", "USER_NETWORK", "NetworkTable"]
 
 
 class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,7 +31,7 @@ class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
         return (*BUILT_IN_NETWORKS, *sorted(self.bridges))
 
 
-BUILT_IN_ALONE = NetworkTable()
+BUILT_IN_ONLY = NetworkTable()
 
 
 def colliding_route(subnet: str, own_interface: str, routes: str) -> str:
@@ -46,11 +46,11 @@ def colliding_route(subnet: str, own_interface: str, routes: str) -> str:
         interface, destination, *rest = line.split()
         if interface == own_interface:
             continue
-        network = ipaddress.IPv4Network((_address(destination), _address(rest[5])))
+        network = ipaddress.IPv4Network((_parse_hex_address(destination), _parse_hex_address(rest[5])))
         if network.prefixlen and network.overlaps(guest_network):
             return f"{network} dev {interface}"
     return ""
 
 
-def _address(text: str) -> str:
+def _parse_hex_address(text: str) -> str:
     return str(ipaddress.IPv4Address(int.from_bytes(bytes.fromhex(text), "little")))

@@ -9,50 +9,50 @@ import posixpath
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 
-from blixard.hypervisor.contract.agent import GuestFile, no_directory
-from blixard.hypervisor.host.keyed_queue import uninterrupted
+from blixard.hypervisor.contract.agent import GuestFile, not_a_directory_error
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.qga import copying, shell
-from blixard.hypervisor.qga.link import Link, nonsense, told
-from blixard.hypervisor.qga.scripts import PACK, PLACE_FOR_PACKING, PLACE_FOR_UNPACKING, UNPACK
+from blixard.hypervisor.qga.link import AgentSession, malformed_reply_error, sanitize
+from blixard.hypervisor.qga.scripts import PACK, PREPARE_PACK, PREPARE_UNPACK, UNPACK
 from blixard.model.errors import BlixardError, Code
 
 TAR_SECONDS = 3600.0
 
-_PLACES = ("/var/tmp", "/tmp", "/root")  # noqa: S108 - guest paths, used with a random name
+_TEMPORARY_DIRECTORIES = ("/var/tmp", "/tmp", "/root")  # noqa: S108 - guest paths, used with a random name
 
 
-async def write(link: Link, path: str, body: AsyncIterator[bytes], token: str) -> GuestFile:
-    """Implement GuestAgents.write_directory. `token` makes the temporary name unique."""
+async def write(session: AgentSession, path: str, body: AsyncIterator[bytes], token: str) -> GuestFile:
+    """Implement GuestAgentBackend.write_directory. `token` makes the temporary name unique."""
     name, parent = f".blixard-{token}", posixpath.dirname(path)
-    result = await shell.run(link, PLACE_FOR_UNPACKING, path, parent, name)
-    _check(link, path, result)
-    place = posixpath.join(path if result.word == "inside" else parent, name)
+    result = await shell.run(session, PREPARE_UNPACK, path, parent, name)
+    _check_result(session, path, result)
+    place = posixpath.join(path if result.first_word == "inside" else parent, name)
     try:
-        archive = await copying.write(link, f"{place}/archive", 0o600, body, token)
-        _check(link, path, await shell.run(link, UNPACK, place, path, seconds=TAR_SECONDS))
+        archive = await copying.write(session, f"{place}/archive", 0o600, body, token)
+        _check_result(session, path, await shell.run(session, UNPACK, place, path, timeout_seconds=TAR_SECONDS))
     finally:
-        await uninterrupted(copying.remove(link, place))
+        await run_uninterrupted(copying.remove(session, place))
     return archive
 
 
-async def read(link: Link, path: str, token: str) -> AsyncGenerator[GuestFile | bytes, None]:
-    """Implement GuestAgents.read_directory."""
+async def read(session: AgentSession, path: str, token: str) -> AsyncGenerator[GuestFile | bytes, None]:
+    """Implement GuestAgentBackend.read_directory."""
     name = f".blixard-{token}"
-    result = await shell.run(link, PLACE_FOR_PACKING, path, name, *_PLACES)
-    _check(link, path, result)
-    if result.word not in _PLACES:
-        raise nonsense(link.name, "guest-exec")
-    place = f"{result.word}/{name}"
+    result = await shell.run(session, PREPARE_PACK, path, name, *_TEMPORARY_DIRECTORIES)
+    _check_result(session, path, result)
+    if result.first_word not in _TEMPORARY_DIRECTORIES:
+        raise malformed_reply_error(session.name, "guest-exec")
+    place = f"{result.first_word}/{name}"
     try:
-        _check(link, path, await shell.run(link, PACK, place, path, seconds=TAR_SECONDS))
-        async with aclosing(copying.read(link, f"{place}/archive")) as parts:
+        _check_result(session, path, await shell.run(session, PACK, place, path, timeout_seconds=TAR_SECONDS))
+        async with aclosing(copying.read(session, f"{place}/archive")) as parts:
             async for part in parts:
                 yield part
     finally:
-        await uninterrupted(copying.remove(link, place))
+        await run_uninterrupted(copying.remove(session, place))
 
 
-_WORDS = {
+_SCRIPT_ERRORS = {
     "missing": (Code.NOT_FOUND, "does not exist"),
     "parent": (Code.FAILED_PRECONDITION, "is in a directory that does not exist"),
     "whole": (Code.FAILED_PRECONDITION, "is the guest's root directory: specify a subdirectory"),
@@ -60,19 +60,19 @@ _WORDS = {
 }
 
 
-def _check(link: Link, path: str, said: shell.Said) -> None:
+def _check_result(session: AgentSession, path: str, result: shell.ScriptResult) -> None:
     """Raise the error that a script reported, if any."""
-    if said.status == 0:
+    if result.status == 0:
         return
-    if said.word == "file":
-        raise no_directory(path, link.name)
-    code, problem = _WORDS.get(
-        said.word, (Code.FAILED_PRECONDITION, f"cannot be copied: {shell.why(said)}")
+    if result.first_word == "file":
+        raise not_a_directory_error(path, session.name)
+    code, problem = _SCRIPT_ERRORS.get(
+        result.first_word, (Code.FAILED_PRECONDITION, f"cannot be copied: {shell.describe_failure(result)}")
     )
-    if said.word == "clash":
-        clashing_path = told(said.output.removeprefix("clash"))
+    if result.first_word == "clash":
+        clashing_path = sanitize(result.output.removeprefix("clash"))
         problem = (
             f"was not changed: {clashing_path} is a directory on one side of the copy but not on "
             "the other"
         )
-    raise BlixardError(code, f"{path} in VM {link.name} {problem}", field="directory")
+    raise BlixardError(code, f"{path} in VM {session.name} {problem}", field="directory")

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence, Set
 
 import msgspec
 
-INTERFACES = "guest-network-get-interfaces"
+INTERFACES_COMMAND = "guest-network-get-interfaces"
 
 
 class Address(msgspec.Struct, frozen=True, rename="kebab"):
@@ -25,7 +25,7 @@ class Interface(msgspec.Struct, frozen=True, rename="kebab"):
     ip_addresses: tuple[Address, ...] = ()
 
 
-def of_cards(interfaces: Sequence[Interface], macs: Set[str]) -> Iterator[str]:
+def nic_addresses(interfaces: Sequence[Interface], macs: Set[str]) -> Iterator[str]:
     """Yield the IP addresses of the VM's NICs.
 
     A bridge or bond over a NIC has the NIC's MAC address, and so is included. Addresses of

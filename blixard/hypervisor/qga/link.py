@@ -31,10 +31,10 @@ PIECE_BYTES = 48 * 1024
 
 THAW_SECONDS = 30.0
 """How long a command waits while the guest's file systems are frozen, as for a checkpoint."""
-_FROZEN = "the agent is in frozen state"
+_FROZEN_TEXT = "the agent is in frozen state"
 
 
-class Link(Protocol):
+class AgentSession(Protocol):
     """Sends commands to one guest agent, one at a time."""
 
     @property
@@ -42,8 +42,8 @@ class Link(Protocol):
         """The VM's name, for messages."""
         ...
 
-    async def ask(self, command: str, arguments: Mapping[str, Any], answer: type[T]) -> T:
-        """Send a command and return the reply, validated as type `answer`.
+    async def execute(self, command: str, arguments: Mapping[str, Any], reply_type: type[T]) -> T:
+        """Send a command and return the reply, validated as type `reply_type`.
 
         Raises Refused if the agent returns an error, FAILED_PRECONDITION if the agent is
         unreachable or the reply is malformed, and UNAVAILABLE on a timeout. After one timeout, all
@@ -52,13 +52,13 @@ class Link(Protocol):
         ...
 
 
-class Refused(BlixardError):
+class AgentRefusedError(BlixardError):
     """The agent returned an error. `reason` is the agent's sanitized message."""
 
     def __init__(self, name: str, command: str, reason: str) -> None:
-        self.reason = told(reason)
+        self.reason = sanitize(reason)
         hint = ""
-        if _FROZEN in reason:
+        if _FROZEN_TEXT in reason:
             hint = "; the guest's file systems were frozen and have not been thawed"
         elif "has not been found" in reason or "disabled" in reason:
             hint = (
@@ -71,20 +71,20 @@ class Refused(BlixardError):
         )
 
 
-async def once_thawed(ask: Callable[[], Awaitable[T]]) -> T:
-    """Call `ask`, retrying while the guest is frozen, because a frozen agent rejects commands."""
+async def retry_while_frozen(call: Callable[[], Awaitable[T]]) -> T:
+    """Call `call`, retrying while the guest is frozen, because a frozen agent rejects commands."""
     now = asyncio.get_running_loop().time
     until = now() + THAW_SECONDS
     while True:
         try:
-            return await ask()
-        except Refused as refused:
-            if _FROZEN not in refused.reason or now() >= until:
+            return await call()
+        except AgentRefusedError as refused:
+            if _FROZEN_TEXT not in refused.reason or now() >= until:
                 raise
         await asyncio.sleep(0.1)  # the agent sends no event on thaw
 
 
-def not_connected(name: str) -> BlixardError:
+def not_connected_error(name: str) -> BlixardError:
     """Return the error for a guest in which no agent has opened the channel."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
@@ -95,7 +95,7 @@ def not_connected(name: str) -> BlixardError:
     )
 
 
-def not_running(name: str) -> BlixardError:
+def not_running_error(name: str) -> BlixardError:
     """Return the error for a guest that is off or paused."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
@@ -105,7 +105,7 @@ def not_running(name: str) -> BlixardError:
     )
 
 
-def silent(name: str, command: str) -> BlixardError:
+def timeout_error(name: str, command: str) -> BlixardError:
     """Return the error for an agent timeout, after which the command's outcome is unknown."""
     return BlixardError(
         Code.UNAVAILABLE,
@@ -115,7 +115,7 @@ def silent(name: str, command: str) -> BlixardError:
     )
 
 
-def nonsense(name: str, command: str) -> BlixardError:
+def malformed_reply_error(name: str, command: str) -> BlixardError:
     """Return the error for a malformed reply."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
@@ -124,28 +124,28 @@ def nonsense(name: str, command: str) -> BlixardError:
     )
 
 
-def parsed(name: str, command: str, text: str, answer: type[T]) -> T:
+def parse_reply(name: str, command: str, text: str, reply_type: type[T]) -> T:
     """Return the value in an agent's reply. Raises FAILED_PRECONDITION if it is malformed."""
     try:
         reply = msgspec.json.decode(text, type=dict[str, msgspec.Raw])
-        return msgspec.json.decode(reply["return"], type=answer)
+        return msgspec.json.decode(reply["return"], type=reply_type)
     except (msgspec.DecodeError, KeyError, RecursionError) as error:
-        raise nonsense(name, command) from error
+        raise malformed_reply_error(name, command) from error
 
 
-def told(text: str) -> str:
+def sanitize(text: str) -> str:
     """Sanitize text from a guest for a message: printable, on one line, and truncated."""
     cleaned = "".join(letter if letter.isprintable() else " " for letter in text[:2000])
     return " ".join(cleaned.split())[:REASON_CHARACTERS_MAX]
 
 
-class Started(msgspec.Struct, frozen=True):
+class ExecReply(msgspec.Struct, frozen=True):
     """The answer to guest-exec."""
 
     pid: int
 
 
-class Status(msgspec.Struct, frozen=True, rename="kebab"):
+class ExecStatusReply(msgspec.Struct, frozen=True, rename="kebab"):
     """The answer to guest-exec-status; the captured output is base64."""
 
     exited: bool
@@ -155,7 +155,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab"):
     err_data: str = ""
 
 
-class Read(msgspec.Struct, frozen=True, rename="kebab"):
+class FileReadReply(msgspec.Struct, frozen=True, rename="kebab"):
     """The answer to guest-file-read."""
 
     count: int
@@ -163,23 +163,23 @@ class Read(msgspec.Struct, frozen=True, rename="kebab"):
     eof: bool
 
 
-class Written(msgspec.Struct, frozen=True):
+class FileWriteReply(msgspec.Struct, frozen=True):
     """The answer to guest-file-write."""
 
     count: int
 
 
-def decoded(link: Link, command: str, text: str, limit: int) -> bytes:
-    """Decode base64 from the agent. Raises `nonsense` if invalid or longer than `limit` bytes."""
+def decode_base64(session: AgentSession, command: str, text: str, limit: int) -> bytes:
+    """Decode base64 from the agent. Raises `malformed_reply_error` if invalid or longer than `limit` bytes."""
     try:
         data = base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError) as error:
-        raise nonsense(link.name, command) from error
+        raise malformed_reply_error(session.name, command) from error
     if len(data) > limit:
-        raise nonsense(link.name, command)
+        raise malformed_reply_error(session.name, command)
     return data
 
 
-def encoded(data: bytes) -> str:
+def encode_base64(data: bytes) -> str:
     """Encode bytes as base64 for the agent."""
     return base64.b64encode(data).decode()

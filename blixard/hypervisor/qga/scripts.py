@@ -10,7 +10,7 @@ from __future__ import annotations
 # Output goes to files, which are read while the command runs. The agent would return captured
 # output in one message at the end, and a message above libvirt's size limit breaks the connection
 # to the agent. $1: the directory to create.
-MAKE = r"""
+CREATE_STDIO_FILES = r"""
 umask 077
 mkdir "$1" && : >"$1/in" && : >"$1/out" && : >"$1/err"
 """
@@ -25,14 +25,14 @@ exec "$@" <"$d/in" >>"$d/out" 2>>"$d/err"
 """
 
 # $1: the pid of a command to kill, or empty; $2: the path to remove.
-CLEAN = r"""
+CLEAN_UP = r"""
 [ -z "$1" ] || kill -KILL "-$1" 2>/dev/null || kill -KILL "$1" 2>/dev/null
 rm -rf "$2"
 """
 
 # $1: the file's final path, $2: its directory, $3: the temporary file to create. noclobber avoids
 # following a link that a user in the guest has planted.
-PREPARE = r"""
+PREPARE_WRITE = r"""
 if [ -d "$1" ]; then echo directory; exit 1; fi
 if [ ! -d "$2" ]; then echo parent; exit 1; fi
 umask 077; set -C
@@ -40,7 +40,7 @@ umask 077; set -C
 """
 
 # $1: the temporary file, $2: the final path, $3: mode, $4: SHA-256.
-FINISH = r"""
+FINISH_WRITE = r"""
 if command -v sha256sum >/dev/null 2>&1; then
     found=$(sha256sum <"$1") || exit 1
     if [ "${found%% *}" != "$4" ]; then echo mismatch; exit 1; fi
@@ -54,7 +54,7 @@ echo "$verified"
 """
 
 # $1: a path. Prints its size and mode. Pipes are rejected, because opening one hangs the agent.
-LOOK = r"""
+STAT = r"""
 if [ -d "$1" ]; then echo directory; exit 1; fi
 if [ ! -e "$1" ]; then echo missing; exit 1; fi
 if [ ! -f "$1" ]; then echo special; exit 1; fi
@@ -74,7 +74,7 @@ date -u -s "@$1" >/dev/null
 
 # $1: the target directory, $2: its parent, $3: the name of a work directory to create. The work
 # directory is on the target's file system, so that files can be renamed into place.
-PLACE_FOR_UNPACKING = r"""
+PREPARE_UNPACK = r"""
 command -v tar >/dev/null 2>&1 || { echo tar; exit 1; }
 umask 077
 if [ -d "$1" ]; then mkdir "$1/$3" && echo inside
@@ -112,7 +112,7 @@ sync
 
 # $1: the directory to copy, $2: the name of a work directory to create; then candidate parents.
 # Prints the chosen parent, which is outside $1 because not every tar can exclude a path.
-PLACE_FOR_PACKING = r"""
+PREPARE_PACK = r"""
 if [ ! -e "$1" ]; then echo missing; exit 1; fi
 if [ ! -d "$1" ]; then echo file; exit 1; fi
 command -v tar >/dev/null 2>&1 || { echo tar; exit 1; }

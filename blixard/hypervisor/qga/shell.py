@@ -7,13 +7,13 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from blixard.hypervisor.qga.link import (
-    Link,
-    Started,
-    Status,
-    decoded,
-    nonsense,
-    silent,
-    told,
+    AgentSession,
+    ExecReply,
+    ExecStatusReply,
+    decode_base64,
+    malformed_reply_error,
+    timeout_error,
+    sanitize,
 )
 
 POLL_SECONDS = (0.02, 0.05, 0.1, 0.2)
@@ -27,17 +27,17 @@ ENVIRONMENT = {
 _SCRIPT_OUTPUT_MAX = 64 * 1024
 
 
-class Said(NamedTuple):
-    """A script's exit status and output. `word` is the first word of its standard output."""
+class ScriptResult(NamedTuple):
+    """A script's exit status and output. `first_word` is the first word of its standard output."""
 
     status: int
-    word: str
+    first_word: str
     output: str
     errors: str
 
 
 async def start(
-    link: Link,
+    session: AgentSession,
     script: str,
     arguments: tuple[str, ...],
     *,
@@ -50,49 +50,49 @@ async def start(
         "env": [f"{name}={value}" for name, value in environment.items()],
         "capture-output": True,
     }
-    started = await link.ask("guest-exec", exec_arguments, Started)
+    started = await session.execute("guest-exec", exec_arguments, ExecReply)
     if started.pid <= 0:
-        raise nonsense(link.name, "guest-exec")
+        raise malformed_reply_error(session.name, "guest-exec")
     return started.pid
 
 
-async def poll(link: Link, pid: int) -> Status:
+async def poll(session: AgentSession, pid: int) -> ExecStatusReply:
     """Return a process's status. The agent forgets a process once it has reported the exit."""
-    return await link.ask("guest-exec-status", {"pid": pid}, Status)
+    return await session.execute("guest-exec-status", {"pid": pid}, ExecStatusReply)
 
 
-def said(link: Link, status: Status) -> Said:
+def decode_result(session: AgentSession, status: ExecStatusReply) -> ScriptResult:
     """Decode the exit status and output of a finished script."""
     out, err = (
-        decoded(link, "guest-exec-status", text, _SCRIPT_OUTPUT_MAX).decode(errors="replace")
+        decode_base64(session, "guest-exec-status", text, _SCRIPT_OUTPUT_MAX).decode(errors="replace")
         for text in (status.out_data, status.err_data)
     )
     word = next(iter(out.split()), "")
-    return Said(status.exitcode or (128 + status.signal if status.signal else 0), word, out, err)
+    return ScriptResult(status.exitcode or (128 + status.signal if status.signal else 0), word, out, err)
 
 
-async def run(link: Link, script: str, *arguments: str, seconds: float = SCRIPT_SECONDS) -> Said:
-    """Run a script to completion. Raises UNAVAILABLE if it takes longer than `seconds`."""
+async def run(session: AgentSession, script: str, *arguments: str, timeout_seconds: float = SCRIPT_SECONDS) -> ScriptResult:
+    """Run a script to completion. Raises UNAVAILABLE if it takes longer than `timeout_seconds`."""
     loop = asyncio.get_running_loop()
-    until = loop.time() + seconds
-    pid = await start(link, script, arguments)
-    for delay in delays():
-        status = await poll(link, pid)
+    until = loop.time() + timeout_seconds
+    pid = await start(session, script, arguments)
+    for delay in poll_delays():
+        status = await poll(session, pid)
         if status.exited:
-            return said(link, status)
+            return decode_result(session, status)
         if loop.time() > until:
-            raise silent(link.name, "guest-exec")
+            raise timeout_error(session.name, "guest-exec")
         await asyncio.sleep(delay)
     raise AssertionError("the sequence of poll delays never ends")
 
 
-def delays() -> Iterator[float]:
+def poll_delays() -> Iterator[float]:
     """Yield an endless sequence of delays between polls."""
     yield from POLL_SECONDS
     while True:
         yield POLL_SECONDS[-1]
 
 
-def why(answer: Said) -> str:
+def describe_failure(result: ScriptResult) -> str:
     """Return a script's sanitized error output, or its exit status, for a message."""
-    return told(answer.errors) or f"exit status {answer.status}"
+    return sanitize(result.errors) or f"exit status {result.status}"

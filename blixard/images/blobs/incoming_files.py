@@ -23,8 +23,8 @@ from blixard.model.errors import BlixardError, Code
 KEEP_SECONDS = 7 * 86400.0
 """How long an abandoned transfer is kept, unless its space is needed."""
 
-RESTING_SECONDS = 600.0
-"""A file not written for this long counts as free space, because `make_room` can delete it."""
+ABANDONED_SECONDS = 600.0
+"""A file not written for this long counts as free space, because `evict_unused` can delete it."""
 
 _MODE = 0o600
 
@@ -34,13 +34,13 @@ def open_locked(layout: Layout, manifest: Manifest) -> int:
 
     :raises BlixardError: CONFLICT if another transfer is writing the file.
     """
-    path = layout.arriving / manifest.sha256
-    _take_back(path)
+    path = layout.incoming / manifest.sha256
+    _make_writable(path)
     while True:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, _MODE)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if is_at(path, fd):
+            if is_same_file(path, fd):
                 os.ftruncate(fd, manifest.size_bytes)
                 return fd
         except BlockingIOError:
@@ -54,7 +54,7 @@ def open_locked(layout: Layout, manifest: Manifest) -> int:
         os.close(fd)  # published or removed between the open and the lock
 
 
-def _take_back(path: Path) -> None:
+def _make_writable(path: Path) -> None:
     """Make a file writable again if its process died while publishing it.
 
     If the file is already linked into the store, it must never change, so `path` is unlinked.
@@ -63,7 +63,7 @@ def _take_back(path: Path) -> None:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if is_at(path, fd):
+            if is_same_file(path, fd):
                 if os.fstat(fd).st_nlink > 1:
                     path.unlink()
                 else:
@@ -72,7 +72,7 @@ def _take_back(path: Path) -> None:
             os.close(fd)
 
 
-def is_at(path: Path, fd: int) -> bool:
+def is_same_file(path: Path, fd: int) -> bool:
     """Return whether `path` still refers to the open file."""
     try:
         return os.path.samestat(os.fstat(fd), path.lstat())
@@ -88,10 +88,10 @@ def recover(layout: Layout, manifest: Manifest, fd: int) -> Bitmap:
         path.unlink()
         if data[:DIGEST_BYTES] == digest_bytes(manifest.digest):
             return Bitmap.decode(data[DIGEST_BYTES:], manifest.count)
-    return _hashed_again(manifest, fd)
+    return _rehash_chunks(manifest, fd)
 
 
-def _hashed_again(manifest: Manifest, fd: int) -> Bitmap:
+def _rehash_chunks(manifest: Manifest, fd: int) -> Bitmap:
     found, chunk_bytes = Bitmap(manifest.count), manifest.chunk_bytes
     for start, stop in data_extents(fd, manifest.size_bytes):
         for index in range(start // chunk_bytes, -(-stop // chunk_bytes)):
@@ -102,7 +102,7 @@ def _hashed_again(manifest: Manifest, fd: int) -> Bitmap:
     return found
 
 
-def keep(layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> None:
+def save_progress(layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> None:
     """Sync the file and write its map, so that a later transfer can resume without hashing."""
     os.fdatasync(fd)
     path, written = _map_path(layout, manifest.sha256), _new_map_path(layout, manifest.sha256)
@@ -117,20 +117,20 @@ def keep(layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> None:
 def remove(layout: Layout, sha256: str) -> None:
     """Remove a file and its map from `arriving/`."""
     for path in (
-        _map_path(layout, sha256), _new_map_path(layout, sha256), layout.arriving / sha256,
+        _map_path(layout, sha256), _new_map_path(layout, sha256), layout.incoming / sha256,
     ):  # fmt: skip
         with suppress(FileNotFoundError):
             path.unlink()
 
 
-def remove_old(layout: Layout, now: float) -> None:
+def remove_expired(layout: Layout, now: float) -> None:
     """Remove unused files last written at least `KEEP_SECONDS` before ``now`` (Unix seconds)."""
     for changed_at, path in _files(layout):
         if now - changed_at >= KEEP_SECONDS:
             _remove_unused(layout, path)
 
 
-def make_room(layout: Layout, needed_bytes: int) -> None:
+def evict_unused(layout: Layout, needed_bytes: int) -> None:
     """Remove unused files, oldest first, until `needed_bytes` are free on the disk."""
     for _, path in _files(layout):
         if free_bytes(layout.root) >= needed_bytes:
@@ -147,7 +147,7 @@ def measure(layout: Layout, now: float) -> tuple[int, int]:
             allocated = facts.st_blocks * 512
             if facts.st_nlink > 1:
                 continue  # already published, so counted as a stored image
-            if now - changed_at < RESTING_SECONDS:
+            if now - changed_at < ABANDONED_SECONDS:
                 active_bytes += allocated
             else:
                 abandoned_bytes += allocated
@@ -160,7 +160,7 @@ def _files(layout: Layout) -> list[tuple[float, Path]]:
     Files that were published but not unlinked here, because their process died, sort first.
     """
     found = []
-    for path in layout.arriving.iterdir():
+    for path in layout.incoming.iterdir():
         with suppress(FileNotFoundError):  # published meanwhile
             if not path.suffix:
                 facts = path.stat()
@@ -182,8 +182,8 @@ def _remove_unused(layout: Layout, path: Path) -> None:
 
 
 def _map_path(layout: Layout, sha256: str) -> Path:
-    return layout.arriving / f"{sha256}.map"
+    return layout.incoming / f"{sha256}.map"
 
 
 def _new_map_path(layout: Layout, sha256: str) -> Path:
-    return layout.arriving / f"{sha256}.new"
+    return layout.incoming / f"{sha256}.new"

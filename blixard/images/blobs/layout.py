@@ -22,7 +22,7 @@ import re
 from pathlib import Path
 
 from blixard.fileio.sync import sync_directory
-from blixard.images.formats.manifest import Kind
+from blixard.images.formats.manifest import HashKind
 from blixard.model.errors import invalid
 
 _SHA256 = re.compile(r"[0-9a-f]{64}", re.ASCII)
@@ -43,13 +43,13 @@ def check_sha256(sha256: str) -> str:
 
 
 class Layout:
-    """Builds the paths beneath one root. Only `make` and `find_images` access the disk."""
+    """Builds the paths beneath one root. Only `create_directories` and `find_images` access the disk."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self.images = root / "sha256"
         self.partial = root / "partial"
-        self.arriving = root / "arriving"
+        self.incoming = root / "arriving"
         self.manifests = root / "manifests"
         self.damaged = root / "damaged"
         self.verified = root / "verified"
@@ -62,15 +62,15 @@ class Layout:
         name = check_sha256(sha256)
         return self.images / name[:2] / name
 
-    def manifest(self, sha256: str, kind: Kind = Kind.SHA256) -> Path:
+    def manifest(self, sha256: str, kind: HashKind = HashKind.SHA256) -> Path:
         """Return the path of an image's manifest. The file need not exist.
 
         :raises BlixardError: INVALID_ARGUMENT, field ``sha256``.
         """
         name = check_sha256(sha256)
-        return self.manifests / (name if kind is Kind.SHA256 else f"{name}.{kind}")
+        return self.manifests / (name if kind is HashKind.SHA256 else f"{name}.{kind}")
 
-    def damage_mark(self, sha256: str) -> Path:
+    def damage_marker(self, sha256: str) -> Path:
         """Return the path of the marker that exists while an image is known to be damaged.
 
         :raises BlixardError: INVALID_ARGUMENT, field ``sha256``.
@@ -88,17 +88,17 @@ class Layout:
         """Return the paths of all images, ordered by hash. Blocking; raises OSError."""
         return sorted(path for path in self.images.glob("??/*") if _SHA256.fullmatch(path.name))
 
-    def make(self) -> None:
+    def create_directories(self) -> None:
         """Create the directories and set their modes, whatever the umask. Raises OSError."""
-        make_passable(self.root)
+        make_traversable(self.root)
         make_directory(self.images, DIRECTORY_MODE)
         for directory in (
-            self.partial, self.arriving, self.manifests, self.damaged, self.verified,
+            self.partial, self.incoming, self.manifests, self.damaged, self.verified,
         ):  # fmt: skip
             make_directory(directory, PRIVATE_MODE)
 
 
-def make_passable(directory: Path) -> None:
+def make_traversable(directory: Path) -> None:
     """Create a directory that the hypervisor's user can traverse, regardless of the umask.
 
     Missing parents are created with the same mode; existing parents are unchanged. Raises OSError.
@@ -109,15 +109,15 @@ def make_passable(directory: Path) -> None:
         created.chmod(DIRECTORY_MODE)
 
 
-def set_mark(mark: Path, exists: bool) -> None:
+def set_marker(marker: Path, exists: bool) -> None:
     """Create or remove an empty file, durably. Raises OSError."""
-    if mark.exists() == exists:
+    if marker.exists() == exists:
         return
     if exists:
-        mark.touch(mode=0o600)
+        marker.touch(mode=0o600)
     else:
-        mark.unlink(missing_ok=True)
-    sync_directory(mark.parent)
+        marker.unlink(missing_ok=True)
+    sync_directory(marker.parent)
 
 
 def make_directory(directory: Path, mode: int) -> None:

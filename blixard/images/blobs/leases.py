@@ -19,7 +19,7 @@ from blixard.images.blobs.errors import storage_errors
 from blixard.model.errors import BlixardError, Code
 
 
-class Holds:
+class ImageLocks:
     """The image locks of one store, keyed by image path.
 
     :param root: the store's directory, for error messages.
@@ -38,11 +38,11 @@ class Holds:
         :raises BlixardError: FAILED_PRECONDITION if the image is held or already claimed.
         """
         if path in self._claims:
-            raise _in_use(path)
+            raise _in_use_error(path)
         self._claims[path] = asyncio.Event()
         try:
             with storage_errors(self._root, f"delete image {path.name}"):
-                fd = await in_thread(lambda: _open_claimed(path), undo=_close_if_open)
+                fd = await in_thread(lambda: _open_exclusive(path), undo=_close_if_open)
             try:
                 yield fd is not None
             finally:
@@ -90,14 +90,14 @@ def _close_if_open(fd: int | None) -> None:
         os.close(fd)
 
 
-def _open_claimed(path: Path) -> int | None:
+def _open_exclusive(path: Path) -> int | None:
     try:
         return _open_locked(path, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        raise _in_use(path) from None
+        raise _in_use_error(path) from None
 
 
-def _in_use(path: Path) -> BlixardError:
+def _in_use_error(path: Path) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"image {path.name} is in use: a disk is being created from it, or it is being imported",

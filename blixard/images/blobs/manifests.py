@@ -17,11 +17,11 @@ from blixard.fileio.sync import sync_directory
 from blixard.images.blobs.layout import Layout
 from blixard.images.blobs.verify import READ_BYTES
 from blixard.images.formats.chunking import Chunker
-from blixard.images.formats.manifest import DIGEST_BYTES, Kind, Manifest, digest_bytes, unpack
+from blixard.images.formats.manifest import DIGEST_BYTES, HashKind, Manifest, digest_bytes, decompress
 from blixard.model.errors import BlixardError, Code
 
 
-def load(layout: Layout, sha256: str, kinds: Iterable[Kind] = Kind) -> Manifest | None:
+def load(layout: Layout, sha256: str, kinds: Iterable[HashKind] = HashKind) -> Manifest | None:
     """Return the image's first intact manifest in the order of `kinds`, or None.
 
     :raises OSError: on a disk error.
@@ -29,28 +29,28 @@ def load(layout: Layout, sha256: str, kinds: Iterable[Kind] = Kind) -> Manifest 
     return next(filter(None, (_load(layout, sha256, kind) for kind in kinds)), None)
 
 
-def _load(layout: Layout, sha256: str, kind: Kind) -> Manifest | None:
+def _load(layout: Layout, sha256: str, kind: HashKind) -> Manifest | None:
     try:
         data = layout.manifest(sha256, kind).read_bytes()
         size_bytes = layout.image(sha256).stat().st_size
     except FileNotFoundError:
         return None
-    digest = kind.spelled(data[:DIGEST_BYTES])
+    digest = kind.format_digest(data[:DIGEST_BYTES])
     try:
-        manifest = unpack(memoryview(data)[DIGEST_BYTES:], digest, size_bytes)
+        manifest = decompress(memoryview(data)[DIGEST_BYTES:], digest, size_bytes)
     except BlixardError:
         return None
     return manifest if manifest.sha256 == sha256 else None
 
 
-def digest_of(layout: Layout, sha256: str) -> str:
+def manifest_digest(layout: Layout, sha256: str) -> str:
     """Return the digest of an image's manifest, or '' if there is none. SHA-256 is preferred.
 
     :raises OSError: on a disk error.
     """
-    for kind in Kind:
+    for kind in HashKind:
         with suppress(FileNotFoundError), layout.manifest(sha256, kind).open("rb") as file:
-            return kind.spelled(file.read(DIGEST_BYTES))
+            return kind.format_digest(file.read(DIGEST_BYTES))
     return ""
 
 
@@ -60,7 +60,7 @@ def save(layout: Layout, manifest: Manifest) -> None:
     written = path.with_name(f"{secrets.token_hex(16)}.new")
     try:
         with written.open("xb") as file:
-            file.write(digest_bytes(manifest.digest) + manifest.packed)
+            file.write(digest_bytes(manifest.digest) + manifest.compressed)
             file.flush()
             os.fdatasync(file.fileno())
         written.replace(path)
@@ -72,18 +72,18 @@ def save(layout: Layout, manifest: Manifest) -> None:
 
 def remove(layout: Layout, sha256: str) -> None:
     """Delete the manifests of an image, if any. :raises OSError:"""
-    for kind in Kind:
+    for kind in HashKind:
         layout.manifest(sha256, kind).unlink(missing_ok=True)
 
 
 def remove_orphans(layout: Layout) -> None:
     """Delete temporary files and the manifests of images that do not exist. :raises OSError:"""
     for path in layout.manifests.iterdir():
-        if path.suffix not in {"", f".{Kind.BLAKE3}"} or not layout.image(path.stem).exists():
+        if path.suffix not in {"", f".{HashKind.BLAKE3}"} or not layout.image(path.stem).exists():
             path.unlink(missing_ok=True)
 
 
-def make(fd: int, sha256: str, kind: Kind) -> Manifest:
+def compute(fd: int, sha256: str, kind: HashKind) -> Manifest:
     """Compute the manifest of an open image by reading all of the file.
 
     :raises BlixardError: FAILED_PRECONDITION if the content no longer matches `sha256`.

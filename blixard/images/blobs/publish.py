@@ -14,9 +14,9 @@ from blixard.images.blobs.layout import (
     IMAGE_MODE,
     Layout,
     make_directory,
-    set_mark,
+    set_marker,
 )
-from blixard.images.blobs.repair import mend
+from blixard.images.blobs.repair import repair_in_place
 from blixard.images.blobs.stored import StoredImage, describe
 from blixard.images.formats.manifest import Manifest
 from blixard.model.errors import BlixardError
@@ -48,13 +48,13 @@ def publish(
         if not target.exists():
             manifests.remove(layout, image.sha256)
         raise
-    set_mark(layout.damage_mark(image.sha256), False)
+    set_marker(layout.damage_marker(image.sha256), False)
     return msgspec.structs.replace(image, manifest_digest=manifest.digest)
 
 
 def _link(layout: Layout, path: Path, fd: int, image: StoredImage) -> bool:
     """Link or repair the image; return False if the caller must retry."""
-    target, mark = layout.image(image.sha256), layout.damage_mark(image.sha256)
+    target, mark = layout.image(image.sha256), layout.damage_marker(image.sha256)
     try:
         target.hardlink_to(path)
     except FileExistsError:
@@ -63,8 +63,8 @@ def _link(layout: Layout, path: Path, fd: int, image: StoredImage) -> bool:
         except FileNotFoundError:
             return False
         if not matches:
-            set_mark(mark, True)
-            if not mend(target, fd, image.sha256):
+            set_marker(mark, True)
+            if not repair_in_place(target, fd, image.sha256):
                 path.replace(target)
     return True
 

@@ -12,7 +12,7 @@ import struct
 _FICLONERANGE = 0x4020940D
 _RANGE = struct.Struct("=qQQQ")  # struct file_clone_range: fd, offset, length, target offset
 
-_CANNOT = (errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ENOSYS)
+_UNSUPPORTED_ERRORS = (errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ENOSYS)
 
 
 def clone_range(source: int, offset: int, length: int, target: int, target_offset: int) -> bool:
@@ -23,7 +23,7 @@ def clone_range(source: int, offset: int, length: int, target: int, target_offse
     try:
         fcntl.ioctl(target, _FICLONERANGE, _RANGE.pack(source, offset, length, target_offset))
     except OSError as error:
-        if error.errno in _CANNOT:
+        if error.errno in _UNSUPPORTED_ERRORS:
             return False
         raise
     return True

@@ -12,19 +12,19 @@ from pathlib import Path
 
 from blixard.fileio.sparse import write_all
 from blixard.images.blobs.layout import IMAGE_MODE
-from blixard.images.blobs.verify import Rehash
+from blixard.images.blobs.verify import FileHasher
 
 BLOCK_BYTES = 1 << 16
 
 
-def mend(path: Path, source: int, sha256: str) -> bool:
+def repair_in_place(path: Path, source: int, sha256: str) -> bool:
     """Repair a damaged image; return False if the disk fails to write or read back the data.
 
     :param path: the image, which stays marked as damaged during the repair.
     :param source: an open file with the correct, verified content.
     """
     try:
-        fd = _open(path)
+        fd = _open_for_writing(path)
     except OSError:
         return False
     try:
@@ -35,7 +35,7 @@ def mend(path: Path, source: int, sha256: str) -> bool:
             if _read(fd, offset, len(right)) != right:
                 write_all(fd, memoryview(right), offset)
         os.fsync(fd)
-        work = Rehash(fd)
+        work = FileHasher(fd)
         while work.step():
             pass
         return work.hexdigest() == sha256
@@ -46,7 +46,7 @@ def mend(path: Path, source: int, sha256: str) -> bool:
         os.close(fd)
 
 
-def _open(path: Path) -> int:
+def _open_for_writing(path: Path) -> int:
     """Open the read-only image for writing. Without capabilities, that requires a chmod first."""
     fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 import msgspec
 
 
-class Due(msgspec.Struct, frozen=True, kw_only=True):
+class DueImage(msgspec.Struct, frozen=True, kw_only=True):
     """The next image to verify, and the due time in Unix seconds."""
 
     sha256: str
-    at: float
+    due_at: float
 
 
 def next_due(
@@ -20,7 +20,7 @@ def next_due(
     now: float,
     interval_seconds: float,
     postponed: Mapping[str, float],
-) -> Due | None:
+) -> DueImage | None:
     """Return the image that is due first, normally the least recently verified image.
 
     Verification times are stored on disk, so the schedule survives a daemon restart. An image
@@ -30,14 +30,14 @@ def next_due(
     :param postponed: the retry time of each image that could not be read.
     """
     due = [
-        Due(sha256=sha256, at=max(_since(at, now, interval_seconds), postponed.get(sha256, 0.0)))
+        DueImage(sha256=sha256, due_at=max(_due_time(at, now, interval_seconds), postponed.get(sha256, 0.0)))
         for sha256, at in verified.items()
     ]
-    return min(due, key=lambda candidate: (candidate.at, candidate.sha256), default=None)
+    return min(due, key=lambda candidate: (candidate.due_at, candidate.sha256), default=None)
 
 
-def _since(at: float, now: float, interval_seconds: float) -> float:
-    return now if at > now else at + interval_seconds
+def _due_time(verified_at: float, now: float, interval_seconds: float) -> float:
+    return now if verified_at > now else verified_at + interval_seconds
 
 
 def pause_seconds(done_bytes: int, elapsed_seconds: float, bytes_per_second: int) -> float:

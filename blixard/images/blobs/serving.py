@@ -10,11 +10,11 @@ from blixard.images.blobs import manifests
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.layout import Layout
 from blixard.images.formats.bitmap import Bitmap
-from blixard.images.formats.manifest import Kind, Manifest
+from blixard.images.formats.manifest import HashKind, Manifest
 from blixard.model.errors import BlixardError, Code
 
 
-class Stored:
+class ServedImage:
     """A complete image with the same read interface as `Arriving`. Created by `open_stored`."""
 
     def __init__(self, manifest: Manifest, fd: int) -> None:
@@ -42,7 +42,7 @@ class Stored:
         os.close(self._fd)
 
 
-def open_stored(root: Path, sha256: str, kinds: Sequence[Kind] = tuple(Kind)) -> Stored:
+def open_stored(root: Path, sha256: str, kinds: Sequence[HashKind] = tuple(HashKind)) -> ServedImage:
     """Open an image for serving. The image is not locked and may be deleted while it is open.
 
     If the image has no manifest of any of `kinds`, a manifest of the first kind is computed, which
@@ -53,7 +53,7 @@ def open_stored(root: Path, sha256: str, kinds: Sequence[Kind] = tuple(Kind)) ->
         the image is damaged; INTERNAL.
     """
     layout = Layout(root)
-    path, mark = layout.image(sha256), layout.damage_mark(sha256)
+    path, mark = layout.image(sha256), layout.damage_marker(sha256)
     with storage_errors(root, f"read image {sha256}"):
         try:
             fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
@@ -64,9 +64,9 @@ def open_stored(root: Path, sha256: str, kinds: Sequence[Kind] = tuple(Kind)) ->
                 raise BlixardError(Code.FAILED_PRECONDITION, f"image {sha256} is damaged")
             manifest = manifests.load(layout, sha256, kinds)
             if manifest is None:
-                manifest = manifests.make(fd, sha256, kinds[0])
+                manifest = manifests.compute(fd, sha256, kinds[0])
                 manifests.save(layout, manifest)
-            return Stored(manifest, fd)
+            return ServedImage(manifest, fd)
         except BaseException:
             os.close(fd)
             raise

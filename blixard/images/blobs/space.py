@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from blixard.images.blobs.errors import no_space
+from blixard.images.blobs.errors import no_space_error
 from blixard.model.errors import BlixardError, Code
 
 
 class Reservation:
-    """The space of one import: ``promised_bytes`` reserved, of which ``written_bytes`` are used."""
+    """The space of one import: ``reserved_bytes`` reserved, of which ``written_bytes`` are used."""
 
     def __init__(self) -> None:
-        self.promised_bytes = 0
+        self.reserved_bytes = 0
         self.written_bytes = 0
 
     @property
     def pending_bytes(self) -> int:
         """The bytes reserved but not yet written."""
-        return max(0, self.promised_bytes - self.written_bytes)
+        return max(0, self.reserved_bytes - self.written_bytes)
 
 
 class SpaceLedger:
@@ -30,7 +30,7 @@ class SpaceLedger:
     def __init__(self, root: Path, max_bytes: int | None) -> None:
         self._root = root
         self._max_bytes = max_bytes
-        self._open: set[Reservation] = set()
+        self._reservations: set[Reservation] = set()
 
     def extend(
         self,
@@ -51,9 +51,9 @@ class SpaceLedger:
         """
         available = free_bytes - self.pending_bytes
         if needed_bytes > available:
-            raise no_space(self._root, needed_bytes, max(0, available))
+            raise no_space_error(self._root, needed_bytes, max(0, available))
         if self._max_bytes is not None:
-            promised = sum(other.promised_bytes for other in self._open)
+            promised = sum(other.reserved_bytes for other in self._reservations)
             left = self._max_bytes - used_bytes - promised
             if needed_bytes > left:
                 raise BlixardError(
@@ -62,22 +62,22 @@ class SpaceLedger:
                     f"{needed_bytes} bytes needed, {max(0, left)} bytes available",
                 )
             available = min(available, left)
-        self._open.add(reservation)
-        reservation.promised_bytes += max(needed_bytes, min(wanted_bytes, available))
+        self._reservations.add(reservation)
+        reservation.reserved_bytes += max(needed_bytes, min(wanted_bytes, available))
 
-    def left(self, *, free_bytes: int, used_bytes: int) -> int:
+    def available_bytes(self, *, free_bytes: int, used_bytes: int) -> int:
         """Return the bytes that can still be reserved. The arguments are as for `extend`."""
         left = free_bytes - self.pending_bytes
         if self._max_bytes is not None:
-            promised = sum(other.promised_bytes for other in self._open)
+            promised = sum(other.reserved_bytes for other in self._reservations)
             left = min(left, self._max_bytes - used_bytes - promised)
         return max(0, left)
 
     @property
     def pending_bytes(self) -> int:
         """The bytes that all active imports have reserved but not yet written."""
-        return sum(reservation.pending_bytes for reservation in self._open)
+        return sum(reservation.pending_bytes for reservation in self._reservations)
 
     def release(self, reservation: Reservation) -> None:
         """Release a reservation. Idempotent."""
-        self._open.discard(reservation)
+        self._reservations.discard(reservation)

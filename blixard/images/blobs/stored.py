@@ -74,7 +74,7 @@ def read(layout: Layout, path: Path) -> StoredImage | None:
         return None
     try:
         image = describe(fd, path.name)
-        return replace(image, manifest_digest=manifests.digest_of(layout, path.name))
+        return replace(image, manifest_digest=manifests.manifest_digest(layout, path.name))
     except BlixardError as error:
         # The image was valid when it was stored, so the disk is at fault and not the caller.
         message = f"the stored image {path} is damaged: {error.message}"

@@ -13,7 +13,7 @@ from blixard.images.blobs.layout import Layout
 from blixard.images.blobs.space import Reservation, SpaceLedger
 
 
-class Room:
+class StoreSpace:
     """The space accounting of one store.
 
     :param max_bytes: the limit on the disk usage of all images, or None for no limit.
@@ -24,7 +24,7 @@ class Room:
         self._layout = layout
         self._ledger = SpaceLedger(layout.root, max_bytes)
         self._counts_usage = max_bytes is not None
-        self._reserving = asyncio.Lock()
+        self._reserve_lock = asyncio.Lock()
 
     async def reserve(
         self, reservation: Reservation, needed_bytes: int, *, wanted_bytes: int = 0
@@ -33,8 +33,8 @@ class Room:
 
         :raises BlixardError: RESOURCE_EXHAUSTED.
         """
-        async with self._reserving:
-            free, used = await self._look(self._counts_usage)
+        async with self._reserve_lock:
+            free, used = await self._measure(self._counts_usage)
             self._ledger.extend(
                 reservation,
                 needed_bytes,
@@ -44,38 +44,38 @@ class Room:
             )
             with storage_errors(self.root, "free up space"):
                 await in_thread(
-                    lambda: incoming_files.make_room(self._layout, self._ledger.pending_bytes)
+                    lambda: incoming_files.evict_unused(self._layout, self._ledger.pending_bytes)
                 )
 
     def release(self, reservation: Reservation) -> None:
         """Release the space reserved by `reserve`."""
         self._ledger.release(reservation)
 
-    async def measured(self) -> tuple[int, int]:
+    async def usage(self) -> tuple[int, int]:
         """Return the bytes that images use and the bytes still available to images.
 
         :raises BlixardError: INTERNAL if the file system cannot be queried.
         """
-        free, used = await self._look(True)
-        return used, self._ledger.left(free_bytes=free, used_bytes=used)
+        free, used = await self._measure(True)
+        return used, self._ledger.available_bytes(free_bytes=free, used_bytes=used)
 
-    async def _look(self, usage: bool) -> tuple[int, int]:
-        """Return the free bytes and the bytes used by images. The latter is 0 unless `usage`.
+    async def _measure(self, count_usage: bool) -> tuple[int, int]:
+        """Return the free bytes and the bytes used by images. The latter is 0 unless `count_usage`.
 
         Active transfers count as used. Abandoned transfers count as free.
         """
 
         def measure() -> tuple[int, int]:
-            images = self._layout.find_images() if usage else ()
+            images = self._layout.find_images() if count_usage else ()
             active_bytes, abandoned_bytes = incoming_files.measure(self._layout, time.time())
-            used = active_bytes + sum(map(_allocated, images)) if usage else 0
+            used = active_bytes + sum(map(_allocated_bytes, images)) if count_usage else 0
             return free_bytes(self.root) + abandoned_bytes, used
 
         with storage_errors(self.root, "measure free space"):
             return await in_thread(measure)
 
 
-def _allocated(path: Path) -> int:
+def _allocated_bytes(path: Path) -> int:
     try:
         return path.stat().st_blocks * 512
     except FileNotFoundError:  # deleted since it was found

@@ -10,17 +10,17 @@ from contextlib import suppress
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
-from blixard.images.blobs.layout import Layout, set_mark
+from blixard.images.blobs.layout import Layout, set_marker
 
-Progress = Callable[[int, int | None], None]
+ProgressListener = Callable[[int, int | None], None]
 """Called on the event loop with the bytes done and the total bytes, or None if unknown."""
 
 READ_BYTES = 1 << 20
 SLICE_BYTES = 32 * READ_BYTES
-"""The bytes per `Rehash.step`, few enough for prompt cancellation."""
+"""The bytes per `FileHasher.step`, few enough for prompt cancellation."""
 
 
-class Rehash:
+class FileHasher:
     """Hashes an open file. Blocking. The descriptor remains owned by the caller."""
 
     def __init__(self, fd: int) -> None:
@@ -49,18 +49,18 @@ class Rehash:
         return self._sha256.hexdigest()
 
 
-Step = Callable[[Rehash], Awaitable[bool]]
+HashStep = Callable[[FileHasher], Awaitable[bool]]
 """Hashes the next slice of a file; returns False at the end of the file."""
 
 
-async def at_once(work: Rehash) -> bool:
+async def unthrottled_step(hasher: FileHasher) -> bool:
     """Hash the next slice without a rate limit."""
-    return await in_thread(work.step)
+    return await in_thread(hasher.step)
 
 
-async def rehashed(fd: int, sha256: str, progress: Progress | None, step: Step) -> str:
+async def verify_file(fd: int, sha256: str, progress: ProgressListener | None, step: HashStep) -> str:
     """Verify an open file against `sha256`; return the problem, or ''. :raises OSError:"""
-    work = Rehash(fd)
+    work = FileHasher(fd)
     try:
         while await step(work):
             if progress is not None:
@@ -73,14 +73,14 @@ async def rehashed(fd: int, sha256: str, progress: Progress | None, step: Step) 
     return "" if found == sha256 else f"the SHA-256 of its content is now {found}"
 
 
-def note(fd: int, path: Path, mark: Path, stamp: Path, problem: str) -> None:
+def record_result(fd: int, path: Path, damage_marker: Path, stamp: Path, problem: str) -> None:
     """Record a verification's result and time, unless the file at `path` has been replaced."""
     try:
         same = os.path.samestat(os.fstat(fd), path.lstat())
     except FileNotFoundError:
         return
     if same:
-        set_mark(mark, bool(problem))
+        set_marker(damage_marker, bool(problem))
         stamp.touch(mode=0o600)
 
 

@@ -7,11 +7,11 @@ import os
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 
-TOGETHER_BYTES = 8 << 20
+BATCH_BYTES = 8 << 20
 """Writeback is started each time this many bytes have been written."""
 
 _libc = ctypes.CDLL(None, use_errno=True)
-_START = 2  # SYNC_FILE_RANGE_WRITE in <fcntl.h>
+_SYNC_FILE_RANGE_WRITE = 2  # SYNC_FILE_RANGE_WRITE in <fcntl.h>
 
 
 def start_writeback(fd: int) -> None:
@@ -19,31 +19,31 @@ def start_writeback(fd: int) -> None:
 
     This gives no durability guarantee. The next fsync reports any errors.
     """
-    _libc.sync_file_range(fd, ctypes.c_int64(0), ctypes.c_int64(0), _START)
+    _libc.sync_file_range(fd, ctypes.c_int64(0), ctypes.c_int64(0), _SYNC_FILE_RANGE_WRITE)
 
 
 class Writeback:
     """Starts writeback in a background thread while other threads write a file.
 
     :param fd: remains owned by the caller, and must stay open until `close`.
-    :param done_with: returns the length of the prefix that will not be read soon. That prefix is
+    :param evictable_bytes: returns the length of the prefix that will not be read soon. That prefix is
         dropped from the page cache once it is on disk. It would otherwise evict useful pages, and
         recently used memory is cheaper to fill than fresh memory.
     """
 
-    def __init__(self, fd: int, done_with: Callable[[], int] = lambda: 0) -> None:
+    def __init__(self, fd: int, evictable_bytes: Callable[[], int] = lambda: 0) -> None:
         self._fd = fd
-        self._done_with = done_with
-        self._waiting_bytes = 0
-        self._last: Future[None] | None = None
+        self._evictable_bytes = evictable_bytes
+        self._pending_bytes = 0
+        self._last_job: Future[None] | None = None
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="writeback")
 
-    def wrote(self, count: int) -> None:
+    def record_write(self, count: int) -> None:
         """Record that `count` more bytes were written. Never blocks."""
-        self._waiting_bytes += count  # an update lost to a concurrent call is harmless
-        if self._waiting_bytes >= TOGETHER_BYTES and (self._last is None or self._last.done()):
-            self._waiting_bytes = 0
-            self._last = self._thread.submit(self._write)
+        self._pending_bytes += count  # an update lost to a concurrent call is harmless
+        if self._pending_bytes >= BATCH_BYTES and (self._last_job is None or self._last_job.done()):
+            self._pending_bytes = 0
+            self._last_job = self._thread.submit(self._write)
 
     def close(self) -> None:
         """Stop the thread."""
@@ -51,5 +51,5 @@ class Writeback:
 
     def _write(self) -> None:
         start_writeback(self._fd)
-        if length := self._done_with():
+        if length := self._evictable_bytes():
             os.posix_fadvise(self._fd, 0, length, os.POSIX_FADV_DONTNEED)

@@ -11,18 +11,18 @@ from pathlib import Path
 from blixard.images.blobs import manifests
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.layout import Layout
-from blixard.images.download.incoming import Arriving
-from blixard.images.formats.manifest import Kind, Manifest, chunk_digest
+from blixard.images.download.incoming import IncomingImage
+from blixard.images.formats.manifest import HashKind, Manifest, chunk_digest
 
 SAMPLES = 32
 """Sample size for a stored image whose manifest uses another hash algorithm. This many chunks from
 the start, and as many from across the image, are read to find out whether any chunks match."""
 
 
-def reuse(
-    root: Path, arriving: Arriving, progress: Callable[[], None] = lambda: None
+def reuse_local_chunks(
+    root: Path, incoming: IncomingImage, progress: Callable[[], None] = lambda: None
 ) -> tuple[str, ...]:
-    """Copy missing chunks from stored images; return the images that share chunks with `arriving`.
+    """Copy missing chunks from stored images; return the images that share chunks with `incoming`.
 
     Each chunk is verified. An unreadable or corrupt chunk simply stays missing. Intact chunks of
     damaged images are used too, so a repair fetches only the damaged chunks. Blocking; call this
@@ -36,34 +36,34 @@ def reuse(
     """
     layout, common = Layout(root), Counter[str]()
     with storage_errors(root, "search other images for reusable chunks"):
-        paths, kind = layout.find_images(), arriving.manifest.kind
+        paths, kind = layout.find_images(), incoming.manifest.kind
         if not paths:
             return ()
-        chunks = Chunks(arriving.manifest)
+        chunks = ChunkIndex(incoming.manifest)
         for path in paths:
-            source = manifests.load(layout, path.name, (kind, *Kind))
+            source = manifests.load(layout, path.name, (kind, *HashKind))
             if source is None:
                 continue
             with suppress(FileNotFoundError):  # deleted meanwhile
                 fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
                 try:
                     if source.kind is kind:
-                        found = chunks.found_in(source)
+                        found = chunks.find_in_image(source)
                     else:
-                        found = _read_for(chunks, source, fd, progress)
+                        found = _match_by_rehashing(chunks, source, fd, progress)
                     for index, source_index in found:
                         common[path.name] += 1
-                        if arriving.copy(index, fd, source_index * source.chunk_bytes):
+                        if incoming.copy(index, fd, source_index * source.chunk_bytes):
                             progress()
                 finally:
                     os.close(fd)
     return tuple(sha256 for sha256, _ in common.most_common())
 
 
-def _read_for(
-    chunks: Chunks, source: Manifest, fd: int, progress: Callable[[], None]
+def _match_by_rehashing(
+    chunks: ChunkIndex, source: Manifest, fd: int, progress: Callable[[], None]
 ) -> Iterator[tuple[int, int]]:
-    """Like `Chunks.found_in`, but read and rehash an image whose manifest uses another algorithm.
+    """Like `ChunkIndex.find_in_image`, but read and rehash an image whose manifest uses another algorithm.
 
     The entire image is read only if a sample contains a match.
     """
@@ -81,11 +81,11 @@ def _read_for(
         source_index for source_index in range(source.count) if not source.is_zero(source_index)
     ]
     sample = {*filled[:SAMPLES], *filled[:: max(1, len(filled) // SAMPLES)]}
-    if any(chunks.found_among(digests(sorted(sample)))):
-        yield from chunks.found_among(digests(filled))
+    if any(chunks.find_in_digests(digests(sorted(sample)))):
+        yield from chunks.find_in_digests(digests(filled))
 
 
-class Chunks:
+class ChunkIndex:
     """An index of an image's non-zero chunks by digest. No I/O.
 
     The index uses about 100 bytes per chunk, regardless of the images searched.
@@ -98,17 +98,17 @@ class Chunks:
         self._next: dict[int, int] = {}  # chunk -> the previous chunk with the same prefix
         for index in range(manifest.count):
             if not manifest.is_zero(index):
-                key = _key(manifest.digest_of(index))
+                key = _key(manifest.digest_at(index))
                 if key in self._first:
                     self._next[index] = self._first[key]
                 self._first[key] = index
 
-    def found_in(self, source: Manifest) -> Iterator[tuple[int, int]]:
+    def find_in_image(self, source: Manifest) -> Iterator[tuple[int, int]]:
         """Yield ``(index, source_index)`` for each chunk that the image `source` also contains."""
-        return self.found_among(enumerate(map(source.digest_of, range(source.count))))
+        return self.find_in_digests(enumerate(map(source.digest_at, range(source.count))))
 
-    def found_among(self, digests: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, int]]:
-        """Like `found_in`, given ``(source_index, digest)`` pairs for some of the source chunks."""
+    def find_in_digests(self, digests: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, int]]:
+        """Like `find_in_image`, given ``(source_index, digest)`` pairs for some of the source chunks."""
         repeated = set[int]()
         for source_index, digest in digests:
             key = _key(digest)
@@ -118,7 +118,7 @@ class Chunks:
                     continue
                 repeated.add(key)
             while index is not None:
-                if self._manifest.digest_of(index) == digest:
+                if self._manifest.digest_at(index) == digest:
                     yield index, source_index
                 index = self._next.get(index)
 

@@ -14,46 +14,46 @@ from concurrent.futures import ThreadPoolExecutor
 
 import zstandard
 
-MOST_REFERENCES = 8
+REFERENCES_MAX = 8
 """The maximum number of chunks of the older version that one patch may refer to."""
 
-MOST_WORKERS = 4
-_LEVEL = 3
-_MOST_SAMPLES = 300_000  # about 100 bytes of memory each
-_SAMPLES_A_CHUNK = 16  # approximately, for a 64 KiB chunk when one in `_RAREST` samples is kept
-_RAREST = 32
+WORKERS_MAX = 4
+_ZSTD_LEVEL = 3
+_SAMPLES_MAX = 300_000  # about 100 bytes of memory each
+_SAMPLES_PER_CHUNK = 16  # approximately, for a 64 KiB chunk when one in `_SAMPLING_INTERVAL_MIN` samples is kept
+_SAMPLING_INTERVAL_MIN = 32
 
 # A sample starts at one of four byte values common in code and text: about one position in 64.
 _SAMPLE = re.compile(rb"[%m\xb9\xe8].{15}", re.DOTALL)
 
 
-class BadPatch(Exception):
+class BadPatchError(Exception):
     """The bytes are not a valid patch for a chunk of the expected length."""
 
 
 def make_patch(chunk: bytes | memoryview, reference: bytes = b"") -> bytes:
     """Return the patch from `reference` to `chunk`. Without a reference, this only compresses."""
-    return zstandard.ZstdCompressor(level=_LEVEL, dict_data=_dictionary(reference)).compress(chunk)
+    return zstandard.ZstdCompressor(level=_ZSTD_LEVEL, dict_data=_dictionary(reference)).compress(chunk)
 
 
 def apply_patch(patch: bytes | memoryview, reference: bytes, length: int) -> bytes:
     """Reconstruct a chunk from its patch and reference. The caller must verify the result.
 
     :param length: the chunk's length, which also limits the decompressed size.
-    :raises BadPatch: if the patch is invalid.
+    :raises BadPatchError: if the patch is invalid.
     """
     try:
         if zstandard.frame_content_size(patch) != length:
-            raise BadPatch(f"the patch does not produce a chunk of {length} bytes")
+            raise BadPatchError(f"the patch does not produce a chunk of {length} bytes")
         unpacker = zstandard.ZstdDecompressor(dict_data=_dictionary(reference))
         return unpacker.decompress(patch, max_output_size=length)
     except zstandard.ZstdError as error:
-        raise BadPatch(f"the patch cannot be decompressed: {error}") from error
+        raise BadPatchError(f"the patch cannot be decompressed: {error}") from error
 
 
-def workers() -> ThreadPoolExecutor:
+def new_worker_pool() -> ThreadPoolExecutor:
     """Return a thread pool for making and applying patches, which mostly runs without the GIL."""
-    return ThreadPoolExecutor(min(MOST_WORKERS, os.cpu_count() or 1), "patch")
+    return ThreadPoolExecutor(min(WORKERS_MAX, os.cpu_count() or 1), "patch")
 
 
 def _dictionary(reference: bytes) -> zstandard.ZstdCompressionDict | None:
@@ -62,7 +62,7 @@ def _dictionary(reference: bytes) -> zstandard.ZstdCompressionDict | None:
     return zstandard.ZstdCompressionDict(reference, dict_type=zstandard.DICT_TYPE_RAWCONTENT)
 
 
-class Likeness:
+class SimilarityIndex:
     """An index that finds the chunks of an image that are similar to a given chunk.
 
     The index uses at most 40 MB, because fewer samples per chunk are kept for a large image.
@@ -71,23 +71,23 @@ class Likeness:
     """
 
     def __init__(self, chunks: int) -> None:
-        self._one_in = _RAREST
-        while chunks * _SAMPLES_A_CHUNK * _RAREST > _MOST_SAMPLES * self._one_in:
-            self._one_in *= 2
-        self._places: dict[int, int] = {}
+        self._sampling_interval = _SAMPLING_INTERVAL_MIN
+        while chunks * _SAMPLES_PER_CHUNK * _SAMPLING_INTERVAL_MIN > _SAMPLES_MAX * self._sampling_interval:
+            self._sampling_interval *= 2
+        self._chunk_by_sample: dict[int, int] = {}
 
     def add(self, index: int, chunk: bytes) -> None:
         """Add a chunk of the image to the index."""
         for sample in self._samples(chunk):
-            self._places.setdefault(sample, index)
+            self._chunk_by_sample.setdefault(sample, index)
 
-    def like(self, chunk: bytes) -> tuple[int, ...]:
+    def find_similar(self, chunk: bytes) -> tuple[int, ...]:
         """Return the most similar chunks. The best match comes last, which suits Zstandard."""
-        places = self._places
+        places = self._chunk_by_sample
         votes = Counter(places[sample] for sample in self._samples(chunk) if sample in places)
-        return tuple(index for index, _ in reversed(votes.most_common(MOST_REFERENCES)))
+        return tuple(index for index, _ in reversed(votes.most_common(REFERENCES_MAX)))
 
     def _samples(self, chunk: bytes) -> list[int]:
         # Selection depends only on a sample's content, so both images keep the same samples.
-        one_in = self._one_in
+        one_in = self._sampling_interval
         return [sample for sample in map(hash, _SAMPLE.findall(chunk)) if not sample % one_in]

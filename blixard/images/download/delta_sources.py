@@ -9,19 +9,19 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, Protocol
 
-from blixard.images.download.qcow2_clusters import MOST_CLUSTER_BYTES, Clusters, find_clusters
+from blixard.images.download.qcow2_clusters import CLUSTER_BYTES_MAX, CompressedClusters, find_clusters
 from blixard.images.formats.manifest import Manifest
 
-_LEAST_PACKED_BYTES = 2048
+_COMPRESSED_BYTES_MIN = 2048
 """Patching a smaller compressed cluster costs more time than the saved bytes are worth."""
 
 
-class Contents(Protocol):
+class DeltaSource(Protocol):
     """An older image that patches refer to, as parts numbered from 0."""
 
     count: int
 
-    def numbers(self) -> Sequence[int]:
+    def part_numbers(self) -> Sequence[int]:
         """Return the numbers of the parts that contain data."""
         ...
 
@@ -29,13 +29,13 @@ class Contents(Protocol):
         """Return the bytes of a part. :raises OSError: on a disk error."""
         ...
 
-    def is_sound(self, number: int) -> bool:
+    def is_intact(self, number: int) -> bool:
         """Return whether a part is known to be unchanged since the image was stored."""
         ...
 
 
-class Chunks:
-    """The `Contents` of an uncompressed image: each part is a chunk.
+class ChunkSource:
+    """The `DeltaSource` of an uncompressed image: each part is a chunk.
 
     :param fd: remains owned by the caller.
     """
@@ -45,7 +45,7 @@ class Chunks:
         self._manifest = manifest
         self._fd = fd
 
-    def numbers(self) -> Sequence[int]:
+    def part_numbers(self) -> Sequence[int]:
         """Return the indexes of the chunks that are not all zeros."""
         return [number for number in range(self.count) if not self._manifest.is_zero(number)]
 
@@ -54,7 +54,7 @@ class Chunks:
         length = self._manifest.length(number)
         return os.pread(self._fd, length, number * self._manifest.chunk_bytes)
 
-    def is_sound(self, number: int) -> bool:
+    def is_intact(self, number: int) -> bool:
         """Return whether a chunk matches its digest."""
         try:
             return self._manifest.matches(number, self.read(number))
@@ -62,14 +62,14 @@ class Chunks:
             return False
 
 
-class Unpacked:
-    """The `Contents` of a compressed image: each part is a decompressed cluster."""
+class ClusterSource:
+    """The `DeltaSource` of a compressed image: each part is a decompressed cluster."""
 
-    def __init__(self, clusters: Clusters) -> None:
+    def __init__(self, clusters: CompressedClusters) -> None:
         self.count = len(clusters.offsets)
         self._clusters = clusters
 
-    def numbers(self) -> Sequence[int]:
+    def part_numbers(self) -> Sequence[int]:
         """Return the numbers of all clusters."""
         return range(self.count)
 
@@ -77,15 +77,15 @@ class Unpacked:
         """Return the decompressed content of a cluster."""
         return self._clusters.read(number)[0]
 
-    def is_sound(self, number: int) -> bool:
+    def is_intact(self, number: int) -> bool:
         """Return False, because the qcow2 tables that locate the cluster may be corrupt too."""
         return False
 
 
-def contents_of(manifest: Manifest, fd: int) -> Contents:
+def open_delta_source(manifest: Manifest, fd: int) -> DeltaSource:
     """Return a stored image's parts, which are the same on all nodes. :raises OSError:"""
     clusters = find_clusters(fd, manifest.size_bytes)
-    return Chunks(manifest, fd) if clusters is None else Unpacked(clusters)
+    return ChunkSource(manifest, fd) if clusters is None else ClusterSource(clusters)
 
 
 class Slice(NamedTuple):
@@ -101,29 +101,29 @@ class Slice(NamedTuple):
     start: int = 0
 
 
-def slices(clusters: Clusters, offset: int, data: memoryview) -> Iterator[Slice]:
+def split_at_clusters(clusters: CompressedClusters, offset: int, data: memoryview) -> Iterator[Slice]:
     """Split `data`, read at `offset` of a compressed image, at the cluster boundaries.
 
-    No slice represents more than `MOST_CLUSTER_BYTES` of content.
+    No slice represents more than `CLUSTER_BYTES_MAX` of content.
 
     :raises OSError: on a disk error.
     """
     done, stop = offset, offset + len(data)
-    for number in clusters.within(offset, stop):
+    for number in clusters.overlapping(offset, stop):
         begin = clusters.offsets[number]
         content, length = clusters.read(number)
         end = min(begin + length, stop)
-        if length < _LEAST_PACKED_BYTES or end <= done:
+        if length < _COMPRESSED_BYTES_MIN or end <= done:
             continue
         if begin > done:
-            yield from _not_packed(data[done - offset : begin - offset])
+            yield from _uncompressed_slices(data[done - offset : begin - offset])
             done = begin
         yield Slice(data[done - offset : end - offset], content, done - begin)
         done = end
     if done < stop:
-        yield from _not_packed(data[done - offset :])
+        yield from _uncompressed_slices(data[done - offset :])
 
 
-def _not_packed(data: memoryview) -> Iterator[Slice]:
-    for at in range(0, len(data), MOST_CLUSTER_BYTES):
-        yield Slice(data[at : at + MOST_CLUSTER_BYTES])
+def _uncompressed_slices(data: memoryview) -> Iterator[Slice]:
+    for at in range(0, len(data), CLUSTER_BYTES_MAX):
+        yield Slice(data[at : at + CLUSTER_BYTES_MAX])

@@ -1,6 +1,6 @@
 """Writes an image that is being fetched from other nodes, and tracks the missing chunks.
 
-The next `arrive` resumes an interrupted transfer. After a clean `close`, a map file lists the
+The next `open_incoming` resumes an interrupted transfer. After a clean `close`, a map file lists the
 received chunks; the map is written only after their bytes are durable. After a crash there is no
 map, and the file's content is hashed again. So no received data is lost when the process is
 killed, and no data is trusted unchecked after a power loss.
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from blixard.fileio.sparse import data_runs, next_data, write_all
 from blixard.images.blobs import incoming_files
-from blixard.images.blobs.errors import free_bytes, no_space, storage_errors
+from blixard.images.blobs.errors import free_bytes, no_space_error, storage_errors
 from blixard.images.blobs.layout import Layout
 from blixard.images.blobs.publish import publish
 from blixard.images.blobs.reflink import clone_range
@@ -31,37 +31,37 @@ from blixard.images.formats.manifest import Manifest
 from blixard.model.errors import BlixardError, Code, invalid
 
 
-class WrongChunk(Exception):
+class ChunkMismatchError(Exception):
     """The received bytes do not match the chunk's digest in the manifest."""
 
 
-class Arriving:
+class IncomingImage:
     """An incoming image whose chunks may arrive in any order. Blocking and thread-safe.
 
-    Created by `arrive`. All-zero chunks are present from the start, as holes. The owner must call
+    Created by `open_incoming`. All-zero chunks are present from the start, as holes. The owner must call
     `close` or `discard`.
 
-    `reused_bytes` counts the bytes copied from other images on this node. `is_read_soon` returns
+    `reused_bytes` counts the bytes copied from other images on this node. `will_be_read_soon` returns
     whether the received data should stay in the page cache.
 
-    :param hashes_whole: False if matching the manifest is sufficient proof of the image's content.
+    :param verify_sha256: False if matching the manifest is sufficient proof of the image's content.
     """
 
     def __init__(
-        self, layout: Layout, manifest: Manifest, fd: int, done: Bitmap, *, hashes_whole: bool
+        self, layout: Layout, manifest: Manifest, fd: int, done: Bitmap, *, verify_sha256: bool
     ) -> None:
         self.manifest = manifest
         self.reused_bytes = 0
-        self.is_read_soon: Callable[[], bool] = lambda: True
+        self.will_be_read_soon: Callable[[], bool] = lambda: True
         self._layout = layout
-        self._path = layout.arriving / manifest.sha256
+        self._path = layout.incoming / manifest.sha256
         self._fd = fd
         self._lock = threading.Lock()
         self._done = done
-        self._hash = PrefixHash(fd, manifest, self.lacks) if hashes_whole else None
-        self._writeback = Writeback(fd, self._done_with)
+        self._hash = PrefixHash(fd, manifest, self.missing_mask) if verify_sha256 else None
+        self._writeback = Writeback(fd, self._evictable_bytes)
         self._published = False
-        self._clones = True  # until the file system refuses a reflink
+        self._use_reflink = True  # until the file system refuses a reflink
 
     def missing(self) -> Bitmap:
         """Return the chunks that still have to be fetched."""
@@ -70,15 +70,15 @@ class Arriving:
 
     def missing_bytes(self) -> int:
         """Return the total size of the missing chunks."""
-        return sum(self.manifest.length_of(start, stop) for start, stop in self.missing().runs())
+        return sum(self.manifest.range_length(start, stop) for start, stop in self.missing().runs())
 
     def has(self, index: int) -> bool:
         """Return whether a chunk is present, and so may be read and served to other nodes."""
         return index in self._done
 
-    def lacks(self, chunks: range) -> int:
+    def missing_mask(self, chunks: range) -> int:
         """Return a bit mask of the missing chunks in a range; the lowest bit is the first chunk."""
-        return self._done.part(chunks) ^ (1 << len(chunks)) - 1
+        return self._done.mask(chunks) ^ (1 << len(chunks)) - 1
 
     def fileno(self) -> int:
         """Return the descriptor for reading the present chunks. It is valid until `close`."""
@@ -87,19 +87,19 @@ class Arriving:
     def put(self, first: int, data: bytes | bytearray | memoryview) -> int:
         """Verify and write consecutive chunks; return the number of new bytes.
 
-        :raises WrongChunk: if any chunk has the wrong digest. No chunk is written then.
+        :raises ChunkMismatchError: if any chunk has the wrong digest. No chunk is written then.
         :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full. The chunks remain missing.
         """
         manifest, view = self.manifest, memoryview(data)
-        if (wrong := manifest.first_wrong(first, view)) is not None:
-            raise WrongChunk(f"chunk {wrong} of image {manifest.sha256} does not match its digest")
+        if (wrong := manifest.first_mismatch(first, view)) is not None:
+            raise ChunkMismatchError(f"chunk {wrong} of image {manifest.sha256} does not match its digest")
         chunks, new_bytes = range(first, first + -(-len(view) // manifest.chunk_bytes)), len(view)
-        if self._done.part(chunks):
+        if self._done.mask(chunks):
             new_bytes -= sum(map(manifest.length, filter(self.has, chunks)))
         if new_bytes:
             with storage_errors(self._layout.root, "write an image"):
                 _write_sparse(self._fd, view, first * manifest.chunk_bytes)
-            self._add(chunks)
+            self._mark_present(chunks)
         return new_bytes
 
     def copy(self, index: int, source: int, offset: int) -> bool:
@@ -122,23 +122,23 @@ class Arriving:
             return False
         with storage_errors(self._layout.root, "write an image"):
             start = index * manifest.chunk_bytes
-            if self._clones and not clone_range(source, offset, length, self._fd, start):
-                self._clones = False
-                self.check_room()  # without reflinks, reused chunks need disk space too
-            if not self._clones:
+            if self._use_reflink and not clone_range(source, offset, length, self._fd, start):
+                self._use_reflink = False
+                self.check_free_space()  # without reflinks, reused chunks need disk space too
+            if not self._use_reflink:
                 _write_sparse(self._fd, data, start)
         self.reused_bytes += length
-        self._add(range(index, index + 1))
+        self._mark_present(range(index, index + 1))
         return True
 
-    def check_room(self) -> None:
+    def check_free_space(self) -> None:
         """Check in advance that the missing chunks fit, since guests may need the remaining space.
 
         :raises BlixardError: RESOURCE_EXHAUSTED if the chunks do not fit.
         """
         needed, free = self.missing_bytes(), free_bytes(self._layout.root)
         if needed > free:
-            raise no_space(self._layout.root, needed, free)
+            raise no_space_error(self._layout.root, needed, free)
 
     def finish(self) -> StoredImage:
         """Verify the SHA-256 if required, sync and publish the file, and return the image.
@@ -152,7 +152,7 @@ class Arriving:
             raise BlixardError(Code.FAILED_PRECONDITION, f"{missing} chunks are missing")
         with storage_errors(self._layout.root, "store an image"):
             if self._hash is not None and self._hash.hexdigest() != manifest.sha256:
-                raise self._contradiction()
+                raise self._hash_mismatch_error()
             fcntl.flock(self._fd, fcntl.LOCK_SH)  # so that `ImageStore.hold` does not block
             image = publish(
                 self._layout, self._path, self._fd, describe(self._fd, manifest.sha256), manifest
@@ -163,18 +163,18 @@ class Arriving:
         return image
 
     def close(self) -> None:
-        """Close the file and keep the received chunks for the next `arrive`."""
-        self._end_threads()
+        """Close the file and keep the received chunks for the next `open_incoming`."""
+        self._stop_threads()
         try:
             if not self._published:
                 with storage_errors(self._layout.root, "save a partially received image"):
-                    incoming_files.keep(self._layout, self.manifest, self._fd, self._done)
+                    incoming_files.save_progress(self._layout, self.manifest, self._fd, self._done)
         finally:
             os.close(self._fd)
 
     def discard(self) -> None:
         """Close the file and delete the received chunks."""
-        self._end_threads()
+        self._stop_threads()
         try:
             if not self._published:
                 with storage_errors(self._layout.root, "remove a partially received image"):
@@ -182,24 +182,24 @@ class Arriving:
         finally:
             os.close(self._fd)
 
-    def _done_with(self) -> int:
-        if self.is_read_soon():
+    def _evictable_bytes(self) -> int:
+        if self.will_be_read_soon():
             return 0
         return self.manifest.size_bytes if self._hash is None else self._hash.hashed_bytes
 
-    def _end_threads(self) -> None:
+    def _stop_threads(self) -> None:
         self._writeback.close()
         if self._hash is not None:
             self._hash.close()
 
-    def _add(self, chunks: range) -> None:
+    def _mark_present(self, chunks: range) -> None:
         with self._lock:
             self._done.add_all(chunks)
-        self._writeback.wrote(len(chunks) * self.manifest.chunk_bytes)
+        self._writeback.record_write(len(chunks) * self.manifest.chunk_bytes)
         if self._hash is not None:
-            self._hash.added()
+            self._hash.on_chunks_added()
 
-    def _contradiction(self) -> BlixardError:
+    def _hash_mismatch_error(self) -> BlixardError:
         """Return the error for a wrong SHA-256, and mark chunks corrupted on disk as missing."""
         manifest = self.manifest
         lost = [
@@ -216,7 +216,7 @@ class Arriving:
                 self._done.discard(index)
         assert self._hash is not None
         self._hash.close()
-        self._hash = PrefixHash(self._fd, manifest, self.lacks)
+        self._hash = PrefixHash(self._fd, manifest, self.missing_mask)
         return BlixardError(
             Code.FAILED_PRECONDITION,
             f"the disk that holds {self._layout.root} returned different data than was written, "
@@ -224,7 +224,7 @@ class Arriving:
         )
 
 
-def arrive(root: Path, manifest: Manifest, *, is_confirmed: bool = False) -> Arriving:
+def open_incoming(root: Path, manifest: Manifest, *, is_confirmed: bool = False) -> IncomingImage:
     """Start or resume receiving an image.
 
     After an unclean shutdown, this call takes as long as hashing the data already received.
@@ -242,11 +242,11 @@ def arrive(root: Path, manifest: Manifest, *, is_confirmed: bool = False) -> Arr
             is_empty = next_data(fd, 0, manifest.size_bytes) == manifest.size_bytes
             done = incoming_files.recover(layout, manifest, fd)
             hashes_whole = not (is_confirmed and is_empty and not done)
-            for index in manifest.zeros():
+            for index in manifest.zero_chunks():
                 done.add(index)
             missing = manifest.count - done.count()
-            incoming_files.make_room(layout, missing * manifest.chunk_bytes)
-            return Arriving(layout, manifest, fd, done, hashes_whole=hashes_whole)
+            incoming_files.evict_unused(layout, missing * manifest.chunk_bytes)
+            return IncomingImage(layout, manifest, fd, done, verify_sha256=hashes_whole)
         except BaseException:
             os.close(fd)
             raise

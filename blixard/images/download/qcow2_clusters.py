@@ -19,30 +19,30 @@ from blixard.images.formats.detect import HEADER_BYTES
 from blixard.images.formats.qcow2 import check_contained, validate_header
 from blixard.model.errors import BlixardError
 
-MOST_CLUSTER_BYTES = 1 << 16
+CLUSTER_BYTES_MAX = 1 << 16
 """The default cluster size of `qemu-img`. Larger clusters are not decompressed."""
 
-_MOST_CLUSTERS = 250_000
-_MOST_TABLES = 512  # an L2 table of 64 KiB maps 512 MiB
-_TRIED = 8
-_TABLE_OFFSET = 0x00FF_FFFF_FFFF_FE00
+_CLUSTERS_MAX = 250_000
+_TABLES_MAX = 512  # an L2 table of 64 KiB maps 512 MiB
+_SAMPLE_CLUSTERS = 8
+_TABLE_OFFSET_MASK = 0x00FF_FFFF_FFFF_FE00
 _WINDOW_BITS = -12  # without zlib's header
 
 
-def pack(content: bytes) -> bytes:
-    """Compress a cluster as QEMU does, provided that both use an equivalent zlib; see `packer`."""
+def compress_cluster(content: bytes) -> bytes:
+    """Compress a cluster as QEMU does, provided that both use an equivalent zlib; see `zlib_fingerprint`."""
     packing = zlib.compressobj(zlib.Z_DEFAULT_COMPRESSION, zlib.DEFLATED, _WINDOW_BITS, 9)
     return packing.compress(content) + packing.flush()
 
 
 @cache
-def packer() -> int:
+def zlib_fingerprint() -> int:
     """Return a fingerprint of this node's zlib. Other versions may compress differently."""
     sample = b"".join(b"%d, " % (number * number) for number in range(7000))
-    return zlib.crc32(pack(sample[:MOST_CLUSTER_BYTES]))
+    return zlib.crc32(compress_cluster(sample[:CLUSTER_BYTES_MAX]))
 
 
-class Clusters:
+class CompressedClusters:
     """The compressed clusters of one file, in file order.
 
     :param fd: remains owned by the caller.
@@ -60,7 +60,7 @@ class Clusters:
         :raises OSError: on a disk error.
         """
         start = self.offsets[number]
-        packed = os.pread(self._fd, self._most_bytes(number), start)
+        packed = os.pread(self._fd, self._max_length(number), start)
         unpacking = zlib.decompressobj(_WINDOW_BITS)
         try:
             content = unpacking.decompress(packed, self.cluster_bytes + 1)
@@ -70,30 +70,30 @@ class Clusters:
             return b"", 0
         return content, len(packed) - len(unpacking.unused_data)
 
-    def within(self, start: int, stop: int) -> range:
+    def overlapping(self, start: int, stop: int) -> range:
         """Return the clusters that may overlap a byte range of the file."""
         first = bisect.bisect_right(self.offsets, start) - 1
         return range(max(0, first), bisect.bisect_left(self.offsets, stop))
 
-    def packed_bytes(self) -> int:
+    def compressed_bytes(self) -> int:
         """Return the approximate total compressed size."""
-        return sum(map(self._most_bytes, range(len(self.offsets))))
+        return sum(map(self._max_length, range(len(self.offsets))))
 
-    def can_be_packed(self) -> bool:
-        """Return whether `pack` reproduces a sample of the clusters exactly. :raises OSError:"""
-        for number in range(0, len(self.offsets), len(self.offsets) // _TRIED + 1):
+    def can_recompress(self) -> bool:
+        """Return whether `compress_cluster` reproduces a sample of the clusters exactly. :raises OSError:"""
+        for number in range(0, len(self.offsets), len(self.offsets) // _SAMPLE_CLUSTERS + 1):
             content, length = self.read(number)
-            if not length or pack(content) != os.pread(self._fd, length, self.offsets[number]):
+            if not length or compress_cluster(content) != os.pread(self._fd, length, self.offsets[number]):
                 return False
         return True
 
-    def _most_bytes(self, number: int) -> int:
+    def _max_length(self, number: int) -> int:
         if number + 1 == len(self.offsets):
             return self.cluster_bytes
         return min(self.cluster_bytes, self.offsets[number + 1] - self.offsets[number])
 
 
-def find_clusters(fd: int, size_bytes: int) -> Clusters | None:
+def find_clusters(fd: int, size_bytes: int) -> CompressedClusters | None:
     """Return an image's compressed clusters, or None if they are too many or at most half the file.
 
     The result is the same on every node that has the image.
@@ -106,29 +106,29 @@ def find_clusters(fd: int, size_bytes: int) -> Clusters | None:
     except BlixardError:
         return None
     if (
-        1 << header.cluster_bits > MOST_CLUSTER_BYTES
+        1 << header.cluster_bits > CLUSTER_BYTES_MAX
         or header.extended_l2
         or header.compression_type
     ):
         return None
     offsets = set[int]()
-    for tables, table in enumerate(_tables(fd, header)):
+    for tables, table in enumerate(_l2_tables(fd, header)):
         # Bit 62 marks a compressed cluster. The width of the offset depends on the cluster size.
         offset_bits = (1 << 70 - header.cluster_bits) - 1
         offsets.update(entry & offset_bits for entry in table if entry >> 62 & 1)
-        if tables >= _MOST_TABLES or len(offsets) > _MOST_CLUSTERS:
+        if tables >= _TABLES_MAX or len(offsets) > _CLUSTERS_MAX:
             return None
-    clusters = Clusters(fd, 1 << header.cluster_bits, array("Q", sorted(offsets)))
-    return clusters if 2 * clusters.packed_bytes() > size_bytes else None
+    clusters = CompressedClusters(fd, 1 << header.cluster_bits, array("Q", sorted(offsets)))
+    return clusters if 2 * clusters.compressed_bytes() > size_bytes else None
 
 
-def _tables(fd: int, header: Qcow2Header) -> Iterator[tuple[int, ...]]:
+def _l2_tables(fd: int, header: Qcow2Header) -> Iterator[tuple[int, ...]]:
     """Yield each distinct L2 table."""
-    entries = _numbers(os.pread(fd, header.l1_entries * 8, header.l1_offset))
-    for offset in sorted({entry & _TABLE_OFFSET for entry in entries} - {0}):
-        yield _numbers(os.pread(fd, 1 << header.cluster_bits, offset))
+    entries = _table_entries(os.pread(fd, header.l1_entries * 8, header.l1_offset))
+    for offset in sorted({entry & _TABLE_OFFSET_MASK for entry in entries} - {0}):
+        yield _table_entries(os.pread(fd, 1 << header.cluster_bits, offset))
 
 
-def _numbers(table: bytes) -> tuple[int, ...]:
+def _table_entries(table: bytes) -> tuple[int, ...]:
     count = len(table) // 8
     return struct.unpack_from(f">{count}Q", table)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Self
 
-from blixard.images.formats.packing import packed, unpacked
+from blixard.images.formats.packing import deflate_metadata, inflate_metadata
 from blixard.model.errors import invalid
 
 _ONES = re.compile("1+")
@@ -30,10 +30,10 @@ class Bitmap:
     @classmethod
     def full(cls, size: int) -> Self:
         """Return a bitmap that contains every number."""
-        return cls._of(size, (1 << size) - 1)
+        return cls._from_int(size, (1 << size) - 1)
 
     @classmethod
-    def _of(cls, size: int, value: int) -> Self:
+    def _from_int(cls, size: int, value: int) -> Self:
         bitmap = cls.__new__(cls)
         bitmap.size = size
         bitmap._bits = bytearray(value.to_bytes(-(-size // 8), "little"))
@@ -47,7 +47,7 @@ class Bitmap:
         :raises BlixardError: INVALID_ARGUMENT, field ``bitmap``, if the data is invalid.
         """
         wanted = -(-size // 8)
-        bits = unpacked(data, wanted, "bitmap")
+        bits = inflate_metadata(data, wanted, "bitmap")
         if len(bits) != wanted or (size % 8 and bits[-1] >> size % 8):
             raise invalid("bitmap", f"the data is not a valid bitmap of size {size}")
         bitmap = cls.__new__(cls)
@@ -57,14 +57,14 @@ class Bitmap:
 
     def encode(self) -> bytes:
         """Return the compressed form for the network and the disk. Long runs compress well."""
-        return packed(self._bits)
+        return deflate_metadata(self._bits)
 
     def add(self, number: int) -> None:
         """Add a number. :raises IndexError: if the number is out of range."""
         self._check(number)
         self._bits[number >> 3] |= 1 << (number & 7)
 
-    def part(self, numbers: range) -> int:
+    def mask(self, numbers: range) -> int:
         """Return the members within a range as a bit mask; the lowest bit is the first number."""
         value = int.from_bytes(self._bits[numbers.start >> 3 : (numbers.stop + 7) >> 3], "little")
         return value >> (numbers.start & 7) & (1 << len(numbers)) - 1
@@ -115,19 +115,19 @@ class Bitmap:
     __hash__ = None  # type: ignore[assignment]  # a bitmap is mutable
 
     def __or__(self, other: Bitmap) -> Self:
-        return self._of(self.size, self._value() | self._same(other))
+        return self._from_int(self.size, self._value() | self._operand_value(other))
 
     def __and__(self, other: Bitmap) -> Self:
-        return self._of(self.size, self._value() & self._same(other))
+        return self._from_int(self.size, self._value() & self._operand_value(other))
 
     def __sub__(self, other: Bitmap) -> Self:
-        return self._of(self.size, self._value() & ~self._same(other))
+        return self._from_int(self.size, self._value() & ~self._operand_value(other))
 
     def copy(self) -> Self:
         """Return an independent copy."""
-        return self._of(self.size, self._value())
+        return self._from_int(self.size, self._value())
 
-    def _same(self, other: Bitmap) -> int:
+    def _operand_value(self, other: Bitmap) -> int:
         if other.size != self.size:
             raise ValueError(f"cannot combine bitmaps of sizes {self.size} and {other.size}")
         return other._value()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from blixard.images.formats.manifest import (
     CHUNK_BYTES,
     HASHES,
-    Kind,
+    HashKind,
     Manifest,
     chunk_digest,
     zero_digest,
@@ -18,13 +18,13 @@ class Chunker:
     Complete all-zero chunks use a cached digest instead of being hashed.
     """
 
-    def __init__(self, chunk_bytes: int = CHUNK_BYTES, kind: Kind = Kind.SHA256) -> None:
+    def __init__(self, chunk_bytes: int = CHUNK_BYTES, kind: HashKind = HashKind.SHA256) -> None:
         self._kind = kind
         self._chunk_bytes = chunk_bytes
         self._digests = bytearray()
         self._zeros = bytes(chunk_bytes)
         self._size = 0
-        self._begun = HASHES[kind]()  # the hash of the current, incomplete chunk
+        self._chunk_hash = HASHES[kind]()  # the hash of the current, incomplete chunk
 
     def feed(self, data: bytes | bytearray | memoryview) -> None:
         """Append the next bytes."""
@@ -38,7 +38,7 @@ class Chunker:
                 else:
                     self._digests += chunk_digest(part, self._kind)
             else:
-                self._begun.update(part)
+                self._chunk_hash.update(part)
                 if len(part) == room:
                     self._end_chunk()
             self._size += len(part)
@@ -66,5 +66,5 @@ class Chunker:
         )
 
     def _end_chunk(self) -> None:
-        self._digests += self._begun.digest()
-        self._begun = HASHES[self._kind]()
+        self._digests += self._chunk_hash.digest()
+        self._chunk_hash = HASHES[self._kind]()

@@ -16,7 +16,7 @@ HEADER_BYTES = 4096
 """The number of leading bytes that `recognise` needs."""
 
 
-class Form(StrEnum):
+class SourceFormat(StrEnum):
     """The outermost format of a file."""
 
     RAW = "raw"
@@ -33,66 +33,66 @@ class Form(StrEnum):
     ZIP = "zip"
 
 
-STORED = frozenset({Form.RAW, Form.QCOW2})
-CONVERTED = frozenset({Form.VMDK, Form.VDI, Form.VHD, Form.VHDX})
-COMPRESSED = frozenset({Form.XZ, Form.GZIP, Form.ZSTD, Form.BZIP2})
-ARCHIVES = frozenset({Form.TAR, Form.ZIP})
+STORED = frozenset({SourceFormat.RAW, SourceFormat.QCOW2})
+CONVERTED = frozenset({SourceFormat.VMDK, SourceFormat.VDI, SourceFormat.VHD, SourceFormat.VHDX})
+COMPRESSED = frozenset({SourceFormat.XZ, SourceFormat.GZIP, SourceFormat.ZSTD, SourceFormat.BZIP2})
+ARCHIVES = frozenset({SourceFormat.TAR, SourceFormat.ZIP})
 
-DESCRIPTOR = b"# Disk DescriptorFile"
-UNPACK = "unpack it, and import the disk that it contains"
-FLATTEN = (
+VMDK_DESCRIPTOR = b"# Disk DescriptorFile"
+UNPACK_HINT = "unpack it, and import the disk that it contains"
+FLATTEN_HINT = (
     "merge the files into one, in the directory that holds all of them: qemu-img convert -O qcow2 "
     "SOURCE TARGET.qcow2"
 )
 
 _MAGIC = (
-    (Form.QCOW2, rb"QFI\xfb"),
-    (Form.VMDK, rb"KDMV"),
-    (Form.VDI, rb".{64}\x7f\x10\xda\xbe"),
-    (Form.VHD, rb"conectix"),
-    (Form.VHDX, rb"vhdxfile"),
-    (Form.XZ, rb"\xfd7zXZ\x00"),
-    (Form.GZIP, rb"\x1f\x8b\x08"),
-    (Form.ZSTD, rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18\x04\0\0\0"),  # or pzstd's skippable frame
-    (Form.BZIP2, rb"BZh[1-9]"),
-    (Form.TAR, rb".{257}ustar(\x0000|  \0)"),
-    (Form.ZIP, rb"PK(\x03\x04|\x05\x06)"),
+    (SourceFormat.QCOW2, rb"QFI\xfb"),
+    (SourceFormat.VMDK, rb"KDMV"),
+    (SourceFormat.VDI, rb".{64}\x7f\x10\xda\xbe"),
+    (SourceFormat.VHD, rb"conectix"),
+    (SourceFormat.VHDX, rb"vhdxfile"),
+    (SourceFormat.XZ, rb"\xfd7zXZ\x00"),
+    (SourceFormat.GZIP, rb"\x1f\x8b\x08"),
+    (SourceFormat.ZSTD, rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18\x04\0\0\0"),  # or pzstd's skippable frame
+    (SourceFormat.BZIP2, rb"BZh[1-9]"),
+    (SourceFormat.TAR, rb".{257}ustar(\x0000|  \0)"),
+    (SourceFormat.ZIP, rb"PK(\x03\x04|\x05\x06)"),
 )
 
-_UNLOCK = (
+_DECRYPT_COMMAND = (
     "qemu-img convert --object secret,id=key,file=PASSWORD_FILE "
     "--image-opts driver=luks,file.filename=SOURCE,key-secret=key -O qcow2 TARGET.qcow2"
 )
-_AS_IT_IS = "if the guest unlocks the volume itself, import it with --format raw"
-_OTHER_FILES = (
-    (rb"LUKS\xba\xbe\0\x01", f"an encrypted LUKS volume: {_AS_IT_IS}, or decrypt it: {_UNLOCK}"),
-    (rb"LUKS\xba\xbe", f"an encrypted LUKS2 volume: {_AS_IT_IS}"),
-    (DESCRIPTOR, f"a VMDK descriptor, which only names the disk's files; {FLATTEN}"),
-    (rb"COWD", f"a snapshot delta VMDK, not a complete disk; {FLATTEN}"),
-    (rb"7z\xbc\xaf\x27\x1c", f"a 7z archive, which is not supported: {UNPACK}"),
-    (rb"Rar!\x1a\x07", f"a RAR archive, which is not supported: {UNPACK}"),
-    (rb"\x04\x22\x4d\x18", f"LZ4-compressed, which is not supported: {UNPACK}"),
-    (rb"VMA\0\0\0\0\x01", f"a Proxmox backup (VMA), which is not supported: {UNPACK}"),
+_IMPORT_RAW_HINT = "if the guest unlocks the volume itself, import it with --format raw"
+_REJECTED_FILES = (
+    (rb"LUKS\xba\xbe\0\x01", f"an encrypted LUKS volume: {_IMPORT_RAW_HINT}, or decrypt it: {_DECRYPT_COMMAND}"),
+    (rb"LUKS\xba\xbe", f"an encrypted LUKS2 volume: {_IMPORT_RAW_HINT}"),
+    (VMDK_DESCRIPTOR, f"a VMDK descriptor, which only names the disk's files; {FLATTEN_HINT}"),
+    (rb"COWD", f"a snapshot delta VMDK, not a complete disk; {FLATTEN_HINT}"),
+    (rb"7z\xbc\xaf\x27\x1c", f"a 7z archive, which is not supported: {UNPACK_HINT}"),
+    (rb"Rar!\x1a\x07", f"a RAR archive, which is not supported: {UNPACK_HINT}"),
+    (rb"\x04\x22\x4d\x18", f"LZ4-compressed, which is not supported: {UNPACK_HINT}"),
+    (rb"VMA\0\0\0\0\x01", f"a Proxmox backup (VMA), which is not supported: {UNPACK_HINT}"),
     (rb"%PDF-", "a PDF document, not a disk image"),
 )  # fmt: skip
 
-_ADDRESS = "check that the URL points directly to the file and does not require a login"
+_CHECK_URL_HINT = "check that the URL points directly to the file and does not require a login"
 _PROLOGUE = r"(<\?xml[^>]*>\s*)?(<!--(?:(?!-->).)*-->\s*)*"
-_TEXTS = (
+_REJECTED_TEXTS = (
     (
         _PROLOGUE + r"<(!doctype\s+html|html|head|body|title|meta|script|h1)\b",
-        f"an HTML page, not a disk image: {_ADDRESS}",
+        f"an HTML page, not a disk image: {_CHECK_URL_HINT}",
     ),
     (
         _PROLOGUE + r"<(\w+:)?Envelope\b[^>]*ovf",
         "an OVF description, not a disk image: import the disk file that it names, or import the "
         "complete VM with `blixard vm import`",
     ),
-    (r"<\?xml\s|<Error>", f"an XML document, not a disk image: {_ADDRESS}"),
-    (r'\{\s*"[^"\n]*"\s*:', f"a JSON document, not a disk image: {_ADDRESS}"),
+    (r"<\?xml\s|<Error>", f"an XML document, not a disk image: {_CHECK_URL_HINT}"),
+    (r'\{\s*"[^"\n]*"\s*:', f"a JSON document, not a disk image: {_CHECK_URL_HINT}"),
     (
         r"([45]\d\d:? )?(Not Found|Forbidden|Unauthorized|Access Denied)\b",
-        f"a server's error message, not a disk image: {_ADDRESS}",
+        f"a server's error message, not a disk image: {_CHECK_URL_HINT}",
     ),
     (
         r"version https://git-lfs",
@@ -106,7 +106,7 @@ _TEXTS = (
 _BINARY = re.compile(r"[\x00-\x08\x0e-\x1a]")
 
 
-def recognise(header: bytes, *, declared_raw: bool = False) -> Form:
+def recognise(header: bytes, *, declared_raw: bool = False) -> SourceFormat:
     """Return the format of the file that begins with `header`.
 
     :param header: the first `HEADER_BYTES` of the file, or all of a shorter file.
@@ -117,20 +117,20 @@ def recognise(header: bytes, *, declared_raw: bool = False) -> Form:
     """
     for form, magic in _MAGIC:
         if re.match(magic, header, re.DOTALL):
-            return Form.RAW if declared_raw and form in ARCHIVES else form
+            return SourceFormat.RAW if declared_raw and form in ARCHIVES else form
     if declared_raw:
-        return Form.RAW
-    for magic, description in _OTHER_FILES:
+        return SourceFormat.RAW
+    for magic, description in _REJECTED_FILES:
         if re.match(magic, header):
-            raise _is(description)
+            raise _content_error(description)
     wide = header.startswith((b"\xff\xfe", b"\xfe\xff"))  # PowerShell saves web pages as UTF-16
     text = header.decode("utf-16" if wide else "utf-8-sig", "replace").lstrip()
     if not _BINARY.search(text):
-        for pattern, description in _TEXTS:
+        for pattern, description in _REJECTED_TEXTS:
             if re.match(pattern, text, re.DOTALL | re.IGNORECASE):
-                raise _is(description)
-    return Form.RAW
+                raise _content_error(description)
+    return SourceFormat.RAW
 
 
-def _is(what: str) -> BlixardError:
-    return invalid("source", f"the content is {what}")
+def _content_error(description: str) -> BlixardError:
+    return invalid("source", f"the content is {description}")

@@ -23,14 +23,14 @@ MAX_VIRTUAL_SIZE_BYTES = 16 * 2**40
 SECTOR_BYTES = 512
 
 
-class FormatFacts(msgspec.Struct, frozen=True, kw_only=True):
+class FormatInfo(msgspec.Struct, frozen=True, kw_only=True):
     """An image's format and the size in bytes of the disk that a guest sees."""
 
     format: ImageFormat
     virtual_size_bytes: int
 
 
-class _Foreign(msgspec.Struct, frozen=True):
+class _UnsupportedFormat(msgspec.Struct, frozen=True):
     """A recognised format that is not stored, with its magic number and conversion advice."""
 
     offset: int
@@ -39,11 +39,11 @@ class _Foreign(msgspec.Struct, frozen=True):
     remedy: str
 
 
-def _convert(driver: str) -> str:
+def _convert_hint(driver: str) -> str:
     return f"convert it: qemu-img convert -f {driver} -O qcow2 SOURCE TARGET.qcow2"
 
 
-def _decompress(command: str) -> str:
+def _decompress_hint(command: str) -> str:
     return (
         f"decompress it ({command}); to keep it small: "
         "qemu-img convert -c -O qcow2 DECOMPRESSED TARGET.qcow2"
@@ -52,22 +52,22 @@ def _decompress(command: str) -> str:
 
 # Disk image magics as in the `bdrv_probe` functions of QEMU's block drivers; compression magics
 # from RFC 1952 (gzip), RFC 8878 (zstd), the xz and LZ4 frame specifications and bzip2's source.
-_FOREIGN = (
-    _Foreign(0, b"QFI\xfb\x00\x00\x00\x01", "qcow (version 1)", _convert("qcow")),
-    _Foreign(0, b"KDMV", "VMDK", _convert("vmdk")),
-    _Foreign(0, b"COWD", "VMDK", _convert("vmdk")),
-    _Foreign(0, b"# Disk DescriptorFile", "VMDK", _convert("vmdk")),
-    _Foreign(64, b"\x7f\x10\xda\xbe", "VDI", _convert("vdi")),
-    _Foreign(0, b"vhdxfile", "VHDX", _convert("vhdx")),
-    _Foreign(0, b"conectix", "VHD", _convert("vpc")),
-    _Foreign(0, b"QED\x00", "QED", _convert("qed")),
-    _Foreign(0, b"WithoutFreeSpace", "Parallels", _convert("parallels")),
-    _Foreign(0, b"WithouFreSpacExt", "Parallels", _convert("parallels")),
-    _Foreign(0, b"\x1f\x8b\x08", "gzip-compressed", _decompress("gunzip SOURCE")),
-    _Foreign(0, b"\xfd7zXZ\x00", "xz-compressed", _decompress("unxz SOURCE")),
-    _Foreign(0, b"\x28\xb5\x2f\xfd", "zstd-compressed", _decompress("unzstd SOURCE")),
-    _Foreign(0, b"\x04\x22\x4d\x18", "LZ4-compressed", _decompress("unlz4 SOURCE")),
-    _Foreign(0, b"BZh", "bzip2-compressed", _decompress("bunzip2 SOURCE")),
+_UNSUPPORTED_FORMATS = (
+    _UnsupportedFormat(0, b"QFI\xfb\x00\x00\x00\x01", "qcow (version 1)", _convert_hint("qcow")),
+    _UnsupportedFormat(0, b"KDMV", "VMDK", _convert_hint("vmdk")),
+    _UnsupportedFormat(0, b"COWD", "VMDK", _convert_hint("vmdk")),
+    _UnsupportedFormat(0, b"# Disk DescriptorFile", "VMDK", _convert_hint("vmdk")),
+    _UnsupportedFormat(64, b"\x7f\x10\xda\xbe", "VDI", _convert_hint("vdi")),
+    _UnsupportedFormat(0, b"vhdxfile", "VHDX", _convert_hint("vhdx")),
+    _UnsupportedFormat(0, b"conectix", "VHD", _convert_hint("vpc")),
+    _UnsupportedFormat(0, b"QED\x00", "QED", _convert_hint("qed")),
+    _UnsupportedFormat(0, b"WithoutFreeSpace", "Parallels", _convert_hint("parallels")),
+    _UnsupportedFormat(0, b"WithouFreSpacExt", "Parallels", _convert_hint("parallels")),
+    _UnsupportedFormat(0, b"\x1f\x8b\x08", "gzip-compressed", _decompress_hint("gunzip SOURCE")),
+    _UnsupportedFormat(0, b"\xfd7zXZ\x00", "xz-compressed", _decompress_hint("unxz SOURCE")),
+    _UnsupportedFormat(0, b"\x28\xb5\x2f\xfd", "zstd-compressed", _decompress_hint("unzstd SOURCE")),
+    _UnsupportedFormat(0, b"\x04\x22\x4d\x18", "LZ4-compressed", _decompress_hint("unlz4 SOURCE")),
+    _UnsupportedFormat(0, b"BZh", "bzip2-compressed", _decompress_hint("bunzip2 SOURCE")),
 )
 
 
@@ -91,7 +91,7 @@ def probe(
     *,
     declared: str = "",
     max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
-) -> FormatFacts:
+) -> FormatInfo:
     """Validate an image and return its format and virtual size.
 
     :param header: the first ``min(size, HEADER_BYTES)`` bytes of the file.
@@ -102,7 +102,7 @@ def probe(
         or describes a disk that is empty or too large.
     """
     wanted = parse_declared_format(declared)
-    if header.startswith(QCOW2_MAGIC) and not header.startswith(_FOREIGN[0].magic):
+    if header.startswith(QCOW2_MAGIC) and not header.startswith(_UNSUPPORTED_FORMATS[0].magic):
         if wanted is ImageFormat.RAW:
             raise invalid(
                 "format",
@@ -111,7 +111,7 @@ def probe(
             )
         format_, virtual_size = ImageFormat.QCOW2, _qcow2_size(header, size)
     else:
-        _refuse_foreign(header)
+        _reject_unsupported(header)
         if wanted is ImageFormat.QCOW2:
             raise invalid(
                 "format",
@@ -120,7 +120,7 @@ def probe(
         # QEMU pads a raw file with zeros to a multiple of the sector size.
         format_, virtual_size = ImageFormat.RAW, -(-size // SECTOR_BYTES) * SECTOR_BYTES
     check_virtual_size(virtual_size, max_virtual_size_bytes)
-    return FormatFacts(format=format_, virtual_size_bytes=virtual_size)
+    return FormatInfo(format=format_, virtual_size_bytes=virtual_size)
 
 
 def check_virtual_size(virtual_size: int, max_virtual_size_bytes: int) -> None:
@@ -144,17 +144,17 @@ def _qcow2_size(header: bytes, size: int) -> int:
 
 def apparent_format(header: bytes) -> str:
     """Return the name of the format that `probe` detects in `header`, or '' for raw."""
-    known = (form.name for form in _FOREIGN if header.startswith(form.magic, form.offset))
+    known = (form.name for form in _UNSUPPORTED_FORMATS if header.startswith(form.magic, form.offset))
     return next(known, ImageFormat.QCOW2.value if header.startswith(QCOW2_MAGIC) else "")
 
 
-def _refuse_foreign(header: bytes) -> None:
-    for foreign in _FOREIGN:
+def _reject_unsupported(header: bytes) -> None:
+    for foreign in _UNSUPPORTED_FORMATS:
         if header.startswith(foreign.magic, foreign.offset):
-            raise _not_stored(foreign)
+            raise _unsupported_error(foreign)
 
 
-def _not_stored(foreign: _Foreign) -> BlixardError:
+def _unsupported_error(foreign: _UnsupportedFormat) -> BlixardError:
     return invalid(
         "format",
         f"the content is {foreign.name}, but only raw and qcow2 can be stored: {foreign.remedy}",

@@ -13,10 +13,10 @@ import re
 import struct
 from collections.abc import Callable
 
-from blixard.images.formats.containers import FLATTEN, Form
+from blixard.images.formats.containers import FLATTEN_HINT, SourceFormat
 from blixard.model.errors import BlixardError, invalid
 
-Read = Callable[[int, int], bytes]
+ReadFunction = Callable[[int, int], bytes]
 """Reads bytes, given an offset and a count. Returns fewer bytes at the end of the file."""
 
 SECTOR_BYTES = 512
@@ -27,9 +27,9 @@ _TABLES_OFFSET, _TABLES_AT_END = slice(56, 64), b"\xff" * 8  # gdOffset, GD_AT_E
 _VDI = struct.Struct("<76xI264xI28xI8xI")  # type, offset of data, block size, blocks allocated
 _VHD = struct.Struct(">8s40xQ4xI")  # cookie, current size, type
 _VHD_FIXED, _VHD_DYNAMIC = 2, 3
-_VDI_WHOLE = (1, 2)  # dynamic, fixed
+_VDI_STANDALONE_TYPES = (1, 2)  # dynamic, fixed
 
-_MERGE = "export or clone the disk to a single file with its hypervisor, and import that file"
+_MERGE_HINT = "export or clone the disk to a single file with its hypervisor, and import that file"
 
 
 def is_fixed_vhd(last_sector: bytes, size: int) -> bool:
@@ -39,59 +39,59 @@ def is_fixed_vhd(last_sector: bytes, size: int) -> bool:
     return _VHD.unpack_from(last_sector) == (b"conectix", size - SECTOR_BYTES, _VHD_FIXED)
 
 
-def check_whole(form: Form, read: Read, size: int) -> None:
+def check_standalone(form: SourceFormat, read: ReadFunction, size: int) -> None:
     """Check that a file of ``size`` bytes holds a complete disk and needs no other file.
 
     :raises BlixardError: INVALID_ARGUMENT, field ``source``.
     """
     header = read(0, SECTOR_BYTES)
     if len(header) < SECTOR_BYTES:
-        raise cut_short(form)
-    if form is Form.VMDK:
+        raise truncated_error(form)
+    if form is SourceFormat.VMDK:
         _check_vmdk(header, read, size)
-    elif form is Form.VDI:
+    elif form is SourceFormat.VDI:
         kind, data_offset, block_bytes, blocks = _VDI.unpack_from(header)
-        if kind not in _VDI_WHOLE:
-            raise _changes(form, _MERGE)
+        if kind not in _VDI_STANDALONE_TYPES:
+            raise _differencing_disk_error(form, _MERGE_HINT)
         if data_offset + blocks * block_bytes > size:
-            raise cut_short(form)
-    elif form is Form.VHD:
+            raise truncated_error(form)
+    elif form is SourceFormat.VHD:
         if _VHD.unpack_from(header)[2] != _VHD_DYNAMIC:
-            raise _changes(form, _MERGE)
+            raise _differencing_disk_error(form, _MERGE_HINT)
         # Virtual PC before 2004 wrote a footer of 511 bytes.
         if b"conectix" not in read(size - SECTOR_BYTES, 9) or size == SECTOR_BYTES:
-            raise cut_short(form)
+            raise truncated_error(form)
 
 
 def vmdk_capacity(header: bytes) -> int:
-    """Return the size in bytes of the disk in a VMDK that passed `check_whole`."""
+    """Return the size in bytes of the disk in a VMDK that passed `check_standalone`."""
     return int(_VMDK.unpack_from(header)[0]) * SECTOR_BYTES
 
 
-def cut_short(form: Form) -> BlixardError:
+def truncated_error(form: SourceFormat) -> BlixardError:
     """Return the error for a truncated file."""
     return invalid(
         "source", f"the {form.name} file is damaged or truncated: download or copy it again"
     )
 
 
-def _check_vmdk(header: bytes, read: Read, size: int) -> None:
+def _check_vmdk(header: bytes, read: ReadFunction, size: int) -> None:
     capacity, offset, length = (sectors * SECTOR_BYTES for sectors in _VMDK.unpack_from(header))
     if offset > size:
-        raise cut_short(Form.VMDK)
+        raise truncated_error(SourceFormat.VMDK)
     descriptor = read(offset, min(length, _DESCRIPTOR_BYTES_MAX)) if offset else b""
     # Without a capacity, QEMU opens whatever files the descriptor names.
     whole = re.search(rb'createType\s*=\s*"(monolithicSparse|streamOptimized)"', descriptor)
     if not capacity or not whole:
-        raise invalid("source", f"the VMDK is only one of the files of a split disk; {FLATTEN}")
+        raise invalid("source", f"the VMDK is only one of the files of a split disk; {FLATTEN_HINT}")
     # A stream written by VMware ends with its tables, followed by an end marker of zeros.
     if header[_TABLES_OFFSET] == _TABLES_AT_END and any(read(size - SECTOR_BYTES, 16)):
-        raise cut_short(Form.VMDK)
+        raise truncated_error(SourceFormat.VMDK)
     if re.search(rb"parentFileNameHint|parentCID\s*=\s*(?!\s|(?i:f{8}))", descriptor):
-        raise _changes(Form.VMDK, FLATTEN)
+        raise _differencing_disk_error(SourceFormat.VMDK, FLATTEN_HINT)
 
 
-def _changes(form: Form, remedy: str) -> BlixardError:
+def _differencing_disk_error(form: SourceFormat, remedy: str) -> BlixardError:
     return invalid(
         "source",
         f"the {form.name} contains only the changes since a snapshot, not a complete disk; "

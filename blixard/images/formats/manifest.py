@@ -20,7 +20,7 @@ import msgspec
 from blake3 import blake3
 
 from blixard.dataplane.channel.ports import MAX_BODY_BYTES
-from blixard.images.formats.packing import packed, unpacked
+from blixard.images.formats.packing import deflate_metadata, inflate_metadata
 from blixard.model.command import WITNESSES_LEVEL
 from blixard.model.errors import invalid
 
@@ -28,25 +28,25 @@ CHUNK_BYTES = 64 << 10
 DIGEST_BYTES = 32
 
 
-class Kind(StrEnum):
+class HashKind(StrEnum):
     """The hash algorithm of a manifest's chunks."""
 
     SHA256 = "sha256"
     BLAKE3 = "blake3"
 
     @classmethod
-    def of(cls, digest: str) -> Kind:
+    def from_digest(cls, digest: str) -> HashKind:
         """Return the kind of the manifest that has this digest."""
         return cls.BLAKE3 if digest.startswith(f"{cls.BLAKE3}:") else cls.SHA256
 
     @classmethod
-    def at_level(cls, level: int) -> Kind:
+    def for_level(cls, level: int) -> HashKind:
         """Return the fastest kind that all nodes support at this cluster feature level."""
         return cls.BLAKE3 if level >= WITNESSES_LEVEL else cls.SHA256
 
-    def spelled(self, digest: bytes) -> str:
+    def format_digest(self, digest: bytes) -> str:
         """Format a manifest digest for records: hex digits, prefixed by ``blake3:`` for BLAKE3."""
-        return digest.hex() if self is Kind.SHA256 else f"{self}:{digest.hex()}"
+        return digest.hex() if self is HashKind.SHA256 else f"{self}:{digest.hex()}"
 
 
 class Hash(Protocol):
@@ -59,16 +59,16 @@ class Hash(Protocol):
         """Return the digest of the data so far, `DIGEST_BYTES` long."""
 
 
-HASHES: dict[Kind, Callable[..., Hash]] = {Kind.SHA256: hashlib.sha256, Kind.BLAKE3: blake3}
+HASHES: dict[HashKind, Callable[..., Hash]] = {HashKind.SHA256: hashlib.sha256, HashKind.BLAKE3: blake3}
 
 
-def chunk_digest(data: bytes | bytearray | memoryview, kind: Kind = Kind.SHA256) -> bytes:
+def chunk_digest(data: bytes | bytearray | memoryview, kind: HashKind = HashKind.SHA256) -> bytes:
     """Return the digest of a chunk, `DIGEST_BYTES` long."""
     return HASHES[kind](data).digest()
 
 
 @cache
-def zero_digest(length: int, kind: Kind = Kind.SHA256) -> bytes:
+def zero_digest(length: int, kind: HashKind = HashKind.SHA256) -> bytes:
     """Return the digest of a chunk of ``length`` zeros."""
     return chunk_digest(bytes(length), kind)
 
@@ -78,7 +78,7 @@ def digest_at_level(digest: str, level: int) -> str:
 
     A joining host may bring an image store from a cluster with a higher feature level.
     """
-    return digest if Kind.of(digest) in {Kind.SHA256, Kind.at_level(level)} else ""
+    return digest if HashKind.from_digest(digest) in {HashKind.SHA256, HashKind.for_level(level)} else ""
 
 
 def digest_bytes(digest: str) -> bytes:
@@ -99,7 +99,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
     size_bytes: int
     chunk_bytes: int
     digests: bytes
-    kind: Kind = Kind.SHA256
+    kind: HashKind = HashKind.SHA256
 
     @property
     def count(self) -> int:
@@ -108,31 +108,31 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
 
     @cached_property
     def digest(self) -> str:
-        """The digest of the manifest itself; see `Kind.spelled`."""
-        return self.kind.spelled(chunk_digest(encode(self), self.kind))
+        """The digest of the manifest itself; see `HashKind.format_digest`."""
+        return self.kind.format_digest(chunk_digest(encode(self), self.kind))
 
     @cached_property
-    def packed(self) -> bytes:
-        """The compressed encoding; see `pack`."""
-        return pack(self)
+    def compressed(self) -> bytes:
+        """The compressed encoding; see `compress`."""
+        return compress(self)
 
     def length(self, index: int) -> int:
         """Return the length of chunk `index` in bytes."""
         return min(self.chunk_bytes, self.size_bytes - index * self.chunk_bytes)
 
-    def length_of(self, start: int, stop: int) -> int:
+    def range_length(self, start: int, stop: int) -> int:
         """Return the total length of the chunks from `start` up to but excluding `stop`."""
         return min(stop * self.chunk_bytes, self.size_bytes) - start * self.chunk_bytes
 
-    def digest_of(self, index: int) -> bytes:
+    def digest_at(self, index: int) -> bytes:
         """Return the digest of chunk `index`."""
         return self.digests[index * DIGEST_BYTES : (index + 1) * DIGEST_BYTES]
 
     def is_zero(self, index: int) -> bool:
         """Return whether chunk `index` is all zeros and so need not be transferred."""
-        return self.digest_of(index) == zero_digest(self.length(index), self.kind)
+        return self.digest_at(index) == zero_digest(self.length(index), self.kind)
 
-    def zeros(self) -> Iterator[int]:
+    def zero_chunks(self) -> Iterator[int]:
         """Yield the indexes of the all-zero chunks, in order."""
         zero, last = zero_digest(self.chunk_bytes, self.kind), self.count - 1
         at = 0
@@ -144,13 +144,13 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
         if last >= 0 and self.is_zero(last):  # the last chunk may be shorter
             yield last
 
-    def first_wrong(self, first: int, data: memoryview) -> int | None:
+    def first_mismatch(self, first: int, data: memoryview) -> int | None:
         """Verify consecutive chunks starting at `first`; return the first bad index, or None."""
         hashed, step = HASHES[self.kind], self.chunk_bytes
         starts = range(0, max(1, len(data)), step)
         found = b"".join([hashed(data[at : at + step]).digest() for at in starts])
         stop = first + len(starts)
-        is_as_long = first >= 0 and len(data) == self.length_of(first, stop)
+        is_as_long = first >= 0 and len(data) == self.range_length(first, stop)
         if is_as_long and found == self.digests[first * DIGEST_BYTES : stop * DIGEST_BYTES]:
             return None
         chunks = enumerate(starts, first)
@@ -159,7 +159,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
     def matches(self, index: int, data: bytes | bytearray | memoryview) -> bool:
         """Return whether `data` is chunk `index`. All received data must pass this check."""
         is_as_long = len(data) == self.length(index)
-        return is_as_long and chunk_digest(data, self.kind) == self.digest_of(index)
+        return is_as_long and chunk_digest(data, self.kind) == self.digest_at(index)
 
 
 def encode(manifest: Manifest) -> bytes:
@@ -174,8 +174,8 @@ def decode(data: bytes, digest: str) -> Manifest:
     :raises BlixardError: INVALID_ARGUMENT, field ``manifest``, if the digest differs or the
         manifest is malformed.
     """
-    kind = Kind.of(digest)
-    if (actual := kind.spelled(chunk_digest(data, kind))) != digest:
+    kind = HashKind.from_digest(digest)
+    if (actual := kind.format_digest(chunk_digest(data, kind))) != digest:
         raise invalid("manifest", f"the manifest's digest is {actual}, not {digest}")
     try:
         manifest = msgspec.msgpack.decode(data, type=Manifest)
@@ -202,21 +202,21 @@ def decode(data: bytes, digest: str) -> Manifest:
     return manifest
 
 
-def pack(manifest: Manifest) -> bytes:
+def compress(manifest: Manifest) -> bytes:
     """Encode and compress a manifest. The manifest of a sparse image shrinks considerably."""
-    return packed(encode(manifest))
+    return deflate_metadata(encode(manifest))
 
 
-def unpack(data: bytes | memoryview, digest: str, size_bytes: int) -> Manifest:
-    """Verify and decode the output of `pack`, which may come from an untrusted source.
+def decompress(data: bytes | memoryview, digest: str, size_bytes: int) -> Manifest:
+    """Verify and decode the output of `compress`, which may come from an untrusted source.
 
     :param digest: as for `decode`.
     :param size_bytes: the size of the image, which limits the decompressed size.
     :raises BlixardError: as `decode` does.
     """
-    return decode(unpacked(data, most_bytes(size_bytes), "manifest"), digest)
+    return decode(inflate_metadata(data, max_manifest_bytes(size_bytes), "manifest"), digest)
 
 
-def most_bytes(size_bytes: int) -> int:
+def max_manifest_bytes(size_bytes: int) -> int:
     """Return the maximum length of the manifest of an image of this size, compressed or not."""
     return (size_bytes // 4096 + 1) * DIGEST_BYTES + 1024

@@ -19,14 +19,14 @@ LIMITS = Limits(wall_seconds=600.0, cpu_seconds=300, memory_bytes=1 << 30, file_
 """1 GiB of memory is ample for counting the clusters of a 16 TiB file with 64 KiB clusters."""
 
 CONCURRENCY = 2
-_LEAKED = 3  # exit status of `qemu-img check` for leaked clusters, which are harmless
+_EXIT_LEAKED_CLUSTERS = 3  # exit status of `qemu-img check` for leaked clusters, which are harmless
 
-_REWRITE = "rewrite the image: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
+_REWRITE_HINT = "rewrite the image: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
 
 _log = structlog.get_logger(__name__)
 
 
-class Examiner:
+class Qcow2Checker:
     """Runs `qemu-img check` on images, at most `CONCURRENCY` at a time."""
 
     def __init__(
@@ -35,7 +35,7 @@ class Examiner:
         self._sandbox = sandbox
         self._program = program
         self._limits = limits
-        self._turns = asyncio.Semaphore(CONCURRENCY)
+        self._slots = asyncio.Semaphore(CONCURRENCY)
 
     async def __call__(self, fd: int) -> None:
         """Check the tables of a world-readable qcow2 file. No other file is opened.
@@ -47,7 +47,7 @@ class Examiner:
         image = json.dumps({"driver": "qcow2", "backing": None, "file": file})
         arguments = ("check", "-q", f"json:{image}")
         try:
-            async with self._turns:
+            async with self._slots:
                 ended = await self._sandbox.run(
                     self._program, arguments, fds=(fd,), limits=self._limits
                 )
@@ -59,16 +59,16 @@ class Examiner:
             seconds = f"{self._limits.wall_seconds:g} s"
             raise invalid(
                 "source",
-                f"the tables of the qcow2 image could not be checked within {seconds}; {_REWRITE}",
+                f"the tables of the qcow2 image could not be checked within {seconds}; {_REWRITE_HINT}",
             ) from error
-        if ended.status not in {0, _LEAKED}:
-            output = (ended.output + ended.errors).decode("utf-8", "replace")
+        if ended.status not in {0, _EXIT_LEAKED_CLUSTERS}:
+            output = (ended.stdout + ended.stderr).decode("utf-8", "replace")
             # Only log the output: QEMU may quote from the untrusted file.
             _log.warning("image failed qemu-img check", status=ended.status, said=output[-2000:])
-            raise invalid("source", _refusal(ended.status, self._limits))
+            raise invalid("source", _rejection_message(ended.status, self._limits))
 
 
-def _refusal(status: int, limits: Limits) -> str:
+def _rejection_message(status: int, limits: Limits) -> str:
     if status == 2:
         return (
             "damaged qcow2 image: qemu-img check found errors in its tables; repair it: qemu-img "
@@ -77,5 +77,5 @@ def _refusal(status: int, limits: Limits) -> str:
     return (
         f"qemu-img cannot read the tables of the qcow2 image within {limits.memory_bytes >> 20} "
         f"MiB of memory and {limits.cpu_seconds} s of CPU time (it exited with status {status}); "
-        f"{_REWRITE}"
+        f"{_REWRITE_HINT}"
     )

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from blixard.aiokit.blocking import in_thread
-from blixard.images.importing.resume import Kept
+from blixard.images.importing.resume import SavedPrefix
 from blixard.model.errors import invalid
 from blixard.model.image import SourceFile
 
@@ -20,36 +20,36 @@ _SLICE_BYTES = 32 * _READ_BYTES
 
 
 @dataclass(frozen=True, kw_only=True)
-class Published:
+class ImportOptions:
     """Options for importing a source in any supported distribution format.
 
     :param sha512: the expected SHA-512 of the source, or ''.
-    :param keep_as: the key under which an interrupted import is saved for resuming, or ''.
-    :param kept: the prefix saved under that key, from which this import resumes.
+    :param resume_key: the key under which an interrupted import is saved for resuming, or ''.
+    :param saved_prefix: the prefix saved under that key, from which this import resumes.
     :param etag: the server's version identifier for the source, saved with the prefix.
     """
 
     progress: StepProgress = lambda step, done, total: None
     sha512: str = ""
-    keep_as: str = ""
-    kept: Kept | None = None
+    resume_key: str = ""
+    saved_prefix: SavedPrefix | None = None
     etag: str = ""
 
 
-def check_hashes(found: SourceFile, sha256: str, sha512: str) -> None:
+def check_hashes(source: SourceFile, sha256: str, sha512: str) -> None:
     """Raise INVALID_ARGUMENT if a source's hashes differ from the non-empty expected hashes."""
-    if sha256 not in {"", found.sha256}:
+    if sha256 not in {"", source.sha256}:
         raise invalid(
-            "sha256", f"checksum mismatch: expected {sha256}, the content has {found.sha256}"
+            "sha256", f"checksum mismatch: expected {sha256}, the content has {source.sha256}"
         )
-    if sha512 not in {"", found.sha512}:
+    if sha512 not in {"", source.sha512}:
         raise invalid(
             "checksum",
-            f"checksum mismatch: expected sha512 {sha512}, the content has {found.sha512}",
+            f"checksum mismatch: expected sha512 {sha512}, the content has {source.sha512}",
         )
 
 
-async def hashed(fd: int, *, with_sha512: bool) -> SourceFile:
+async def hash_file(fd: int, *, with_sha512: bool) -> SourceFile:
     """Return the hashes of an open file without changing its position. :raises OSError:"""
     hashes = [hashlib.sha256(), *([hashlib.sha512()] if with_sha512 else [])]
     buffer, offset = memoryview(bytearray(_READ_BYTES)), 0

@@ -8,80 +8,80 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from blixard.aiokit.blocking import in_thread
-from blixard.images.blobs.verify import Rehash
+from blixard.images.blobs.verify import FileHasher
 from blixard.model.errors import BlixardError, Code, invalid
 
 if TYPE_CHECKING:
     from blixard.images.blobs.stored import StoredImage
-    from blixard.images.blobs.verify import Progress
+    from blixard.images.blobs.verify import ProgressListener
 
 
-class Comparison:
+class VerifyOnlyUpload:
     """Replaces `Upload` when the store already has an image with the expected hash.
 
     The source is still read completely: the user asked for the source's content, and the given
     hash may be out of date.
 
-    :param look: returns the stored image with the given hash, or None.
+    :param get_image: returns the stored image with the given hash, or None.
     :param size: the expected number of bytes, or None if unknown.
     """
 
     def __init__(
         self,
         sha256: str,
-        look: Callable[[str], Awaitable[StoredImage | None]],
+        get_image: Callable[[str], Awaitable[StoredImage | None]],
         *,
         size: int | None,
         declared_format: str,
     ) -> None:
-        self._expected = sha256
-        self._look = look
+        self._expected_sha256 = sha256
+        self._get_image = get_image
         self._size = size
         self._declared_format = declared_format
-        self._arrived = 0
+        self._received_bytes = 0
         self._sha256 = hashlib.sha256()
         self._hexdigest = self._sha256.hexdigest
-        self._open = True
+        self._is_open = True
 
     async def write(self, data: bytes) -> None:
         """Hash the next bytes; see `Upload.write`."""
         self._check_open()
-        self._arrived += len(data)
-        if self._size is not None and self._arrived > self._size:
-            self._open = False
+        self._received_bytes += len(data)
+        if self._size is not None and self._received_bytes > self._size:
+            self._is_open = False
             raise invalid(
                 "size",
-                f"the declared size is {self._size} bytes, but at least {self._arrived} bytes "
+                f"the declared size is {self._size} bytes, but at least {self._received_bytes} bytes "
                 "were sent",
             )
         await in_thread(lambda: self._sha256.update(data))
 
-    async def copy_from(self, fd: int, progress: Progress | None) -> None:
+    async def copy_from(self, fd: int, progress: ProgressListener | None) -> None:
         """Hash an open file; see `Upload.copy_from`."""
         self._check_open()
-        work = Rehash(fd)
+        work = FileHasher(fd)
         while await in_thread(work.step):
             if progress is not None:
                 progress(work.done_bytes, work.size)
         if progress is not None:
             progress(work.done_bytes, work.size)
-        self._arrived, self._hexdigest = work.done_bytes, work.hexdigest
+        self._received_bytes, self._hexdigest = work.done_bytes, work.hexdigest
 
     async def commit(self) -> StoredImage:
         """Return the matching stored image. :raises BlixardError: as `Upload.commit` does."""
         self._check_open()
-        self._open = False
-        if self._size is not None and self._arrived < self._size:
+        self._is_open = False
+        if self._size is not None and self._received_bytes < self._size:
             raise invalid(
                 "size",
-                f"the declared size is {self._size} bytes, but only {self._arrived} bytes were "
+                f"the declared size is {self._size} bytes, but only {self._received_bytes} bytes were "
                 "received",
             )
-        if (found := self._hexdigest()) != self._expected:
+        if (found := self._hexdigest()) != self._expected_sha256:
             raise invalid(
-                "sha256", f"checksum mismatch: expected {self._expected}, the content has {found}"
+                "sha256", f"checksum mismatch: expected {self._expected_sha256}, the content has {found}"
             )
-        image = await self._look(self._expected)
+        image = await self._get_image(self._expected_sha256)
         if image is None:
             raise BlixardError(
                 Code.UNAVAILABLE,
@@ -94,7 +94,7 @@ class Comparison:
 
     async def abort(self) -> None:
         """End the comparison. There is no file to remove."""
-        self._open = False
+        self._is_open = False
 
     async def interrupt(self) -> None:
         """End the comparison. There is no data to keep for resuming."""
@@ -112,5 +112,5 @@ class Comparison:
         await self.abort()
 
     def _check_open(self) -> None:
-        if not self._open:
+        if not self._is_open:
             raise BlixardError(Code.FAILED_PRECONDITION, "the upload has ended")

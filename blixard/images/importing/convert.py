@@ -13,30 +13,30 @@ import structlog
 
 from blixard.aiokit.blocking import in_thread
 from blixard.images.formats import foreign
-from blixard.images.formats.containers import Form
+from blixard.images.formats.containers import SourceFormat
 from blixard.images.formats.detect import check_virtual_size
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.security.sandbox import Ended, Limits, Sandbox, fd_path
+from blixard.security.sandbox import RunResult, Limits, Sandbox, fd_path
 
-_DRIVERS = {Form.VHD: "vpc"}
+_DRIVERS = {SourceFormat.VHD: "vpc"}
 _PERCENT = re.compile(rb"\((\d+\.\d+)/100%\)")
 
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Disk:
+class SourceDisk:
     """A disk inside an open file that the sandbox user can read.
 
-    A disk in a tar archive is read in place. `is_bare` means that the bytes are raw disk content,
+    A disk in a tar archive is read in place. `is_raw_content` means that the bytes are raw disk content,
     such as the part of a fixed VHD before the footer.
     """
 
     fd: int
-    form: Form
+    form: SourceFormat
     size: int
     offset: int = 0
-    is_bare: bool = False
+    is_raw_content: bool = False
 
     def read(self, offset: int, count: int) -> bytes:
         """Read bytes at an offset relative to the disk's start. Blocking; raises OSError."""
@@ -49,7 +49,7 @@ class _Info(msgspec.Struct, rename="kebab"):
 
 async def convert(
     sandbox: Sandbox,
-    disk: Disk,
+    disk: SourceDisk,
     target: int,
     *,
     limits: Limits,
@@ -64,60 +64,60 @@ async def convert(
     :raises OSError: if a file cannot be read or written.
     :raises TimeoutError: if the time limit is exceeded.
     """
-    if not disk.is_bare:
-        await in_thread(lambda: foreign.check_whole(disk.form, disk.read, disk.size))
-    source = _described(disk)
+    if not disk.is_raw_content:
+        await in_thread(lambda: foreign.check_standalone(disk.form, disk.read, disk.size))
+    source = _source_spec(disk)
 
-    def heard(output: bytes) -> None:
+    def on_output(output: bytes) -> None:
         if found := _PERCENT.findall(output):
             progress(int(disk.size * min(float(found[-1]), 100.0) / 100))
 
-    async def run(*words: str, fds: Sequence[int] = ()) -> bytes:
+    async def run(*args: str, fds: Sequence[int] = ()) -> bytes:
         try:
             ended = await sandbox.run(
-                "qemu-img", words, fds=(disk.fd, *fds), limits=limits, on_output=heard
+                "qemu-img", args, fds=(disk.fd, *fds), limits=limits, on_output=on_output
             )
         except FileNotFoundError as error:
             message = f"{error.args[-1]} is not installed on this host"
             raise BlixardError(Code.FAILED_PRECONDITION, message) from error
         if ended.status:
-            raise _failure(disk.form, ended)
-        return ended.output
+            raise _conversion_error(disk.form, ended)
+        return ended.stdout
 
     info = msgspec.json.decode(await run("info", "--output=json", source), type=_Info)
     check_virtual_size(info.virtual_size, max_virtual_size_bytes)
-    if disk.form is Form.VMDK:  # the only way to detect tables that point past the end of the file
+    if disk.form is SourceFormat.VMDK:  # the only way to detect tables that point past the end of the file
         await run("check", "-q", source)
     await run("convert", "-p", "-O", "qcow2", source, fd_path(target), fds=(target,))
 
 
-def _described(disk: Disk) -> str:
+def _source_spec(disk: SourceDisk) -> str:
     """Return a qemu-img source description that rules out format probing and backing files."""
     file: dict[str, object] = {"driver": "file", "filename": fd_path(disk.fd)}
-    if disk.offset or disk.is_bare:
+    if disk.offset or disk.is_raw_content:
         # Tar pads a member's last sector with zeros.
         size = disk.size + -disk.size % foreign.SECTOR_BYTES
         file = {"driver": "raw", "offset": disk.offset, "size": size, "file": file}
-    driver = "raw" if disk.is_bare else _DRIVERS.get(disk.form, disk.form.value)
+    driver = "raw" if disk.is_raw_content else _DRIVERS.get(disk.form, disk.form.value)
     image = {"driver": driver, "file": file}
-    return "json:" + json.dumps({**image, "backing": None} if disk.form is Form.VMDK else image)
+    return "json:" + json.dumps({**image, "backing": None} if disk.form is SourceFormat.VMDK else image)
 
 
-def _failure(form: Form, ended: Ended) -> Exception:
-    stderr = ended.errors.decode("utf-8", "replace")
+def _conversion_error(form: SourceFormat, ended: RunResult) -> Exception:
+    stderr = ended.stderr.decode("utf-8", "replace")
     # Only log the output: QEMU may quote from the untrusted file.
     _log.warning("qemu-img failed to convert an image", status=ended.status, said=stderr[-2000:])
     if (known := ended.as_os_error()) is not None:
         return known
-    if form is Form.VHDX and "log that needs to be replayed" in stderr:
+    if form is SourceFormat.VHDX and "log that needs to be replayed" in stderr:
         return invalid(
             "source", "the VHDX was not closed cleanly; repair it: qemu-img check -r all SOURCE"
         )
-    if form is Form.VHDX and "Operation not supported" in stderr:
+    if form is SourceFormat.VHDX and "Operation not supported" in stderr:
         return invalid(
             "source",
             "the VHDX is a differencing disk (from a Hyper-V checkpoint) or has 4 KiB sectors: "
             "use Hyper-V to convert it to a single file with 512-byte sectors, and import that "
             "file",
         )
-    return foreign.cut_short(form)
+    return foreign.truncated_error(form)

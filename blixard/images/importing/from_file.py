@@ -1,4 +1,4 @@
-"""Copies a possibly sparse file into an `Importer`, one slice at a time."""
+"""Copies a possibly sparse file into an `ImageWriter`, one slice at a time."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import stat
 from blixard.fileio.sparse import data_end, next_data
 from blixard.images.formats.containers import STORED
 from blixard.images.formats.detect import HEADER_BYTES, MAX_VIRTUAL_SIZE_BYTES, probe
-from blixard.images.importing.prepare import form_of
-from blixard.images.importing.writer import BUFFER_BYTES, Importer
+from blixard.images.importing.prepare import detect_source_format
+from blixard.images.importing.writer import BUFFER_BYTES, ImageWriter
 from blixard.model.errors import BlixardError, Code, invalid
 
 SLICE_BYTES = 32 * BUFFER_BYTES
@@ -22,11 +22,11 @@ def precheck(
     declared_format: str,
     *,
     max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
-    any_form: bool = False,
+    any_format: bool = False,
 ) -> int:
     """Validate a source file and estimate the bytes that a copy needs, from its allocated size.
 
-    :param any_form: also accept formats that have to be unpacked or converted.
+    :param any_format: also accept formats that have to be unpacked or converted.
     :raises BlixardError: INVALID_ARGUMENT if the source is not a regular file or `probe` rejects
         it. Checking first avoids copying gigabytes in vain.
     :raises OSError: if the file cannot be read.
@@ -34,7 +34,7 @@ def precheck(
     facts = os.fstat(fd)
     if not stat.S_ISREG(facts.st_mode):
         raise invalid("source", "the image source is not a regular file")
-    if not any_form or form_of(fd, declared_format) in STORED:
+    if not any_format or detect_source_format(fd, declared_format) in STORED:
         probe(
             os.pread(fd, HEADER_BYTES, 0),
             facts.st_size,
@@ -51,20 +51,20 @@ class FileCopy:
     position changes. The descriptor remains owned by the caller.
     """
 
-    def __init__(self, fd: int, importer: Importer) -> None:
+    def __init__(self, fd: int, importer: ImageWriter) -> None:
         self._fd = fd
         self._importer = importer
-        self._before = os.fstat(fd)
+        self._initial_stat = os.fstat(fd)
         self._data_end = 0  # the end of the current data extent
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_SEQUENTIAL)
 
     @property
     def size(self) -> int:
         """The source's length in bytes when the copy began."""
-        return self._before.st_size
+        return self._initial_stat.st_size
 
     @property
-    def done(self) -> bool:
+    def is_done(self) -> bool:
         """Whether every byte has been copied."""
         return self._importer.size >= self.size
 
@@ -85,12 +85,12 @@ class FileCopy:
             view = self._importer.get_buffer()[: min(stop, self._data_end) - offset]
             count = os.preadv(self._fd, [view], offset)
             if not count:
-                raise _changed(self._before, os.fstat(self._fd))
+                raise _source_changed_error(self._initial_stat, os.fstat(self._fd))
             self._importer.buffer_filled(count)
 
     def check_unchanged(self) -> None:
         """Raise BlixardError if the source has changed since the copy began."""
-        check_unchanged(self._fd, self._before)
+        check_unchanged(self._fd, self._initial_stat)
 
 
 def check_unchanged(fd: int, before: os.stat_result) -> None:
@@ -100,10 +100,10 @@ def check_unchanged(fd: int, before: os.stat_result) -> None:
     """
     after = os.fstat(fd)
     if (after.st_size, after.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
-        raise _changed(before, after)
+        raise _source_changed_error(before, after)
 
 
-def _changed(before: os.stat_result, after: os.stat_result) -> BlixardError:
+def _source_changed_error(before: os.stat_result, after: os.stat_result) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"the image source changed while it was being read ({before.st_size} bytes at the start, "

@@ -17,9 +17,9 @@ from pathlib import Path
 from blixard.images.blobs.layout import IMAGE_MODE, Layout
 from blixard.images.blobs.publish import publish
 from blixard.images.blobs.stored import StoredImage, describe
-from blixard.images.formats.manifest import Kind
-from blixard.images.importing.resume import Keeping, Kept
-from blixard.images.importing.writer import Importer
+from blixard.images.formats.manifest import HashKind
+from blixard.images.importing.resume import ResumeState, SavedPrefix
+from blixard.images.importing.writer import ImageWriter
 from blixard.model.errors import BlixardError, Code
 
 _SUFFIX = ".partial"
@@ -29,9 +29,9 @@ class PartialFile:
     """An unpublished image file and its importer. Blocking; methods raise OSError.
 
     :param kind: the hash algorithm of the manifest.
-    :param keeping: the location for resume data, or None if the import is not resumable.
-    :param kept: the saved prefix to resume from. If None, any saved prefix is deleted.
-    :raises BlixardError: see `not_kept`.
+    :param resume_state: the location for resume data, or None if the import is not resumable.
+    :param saved_prefix: the saved prefix to resume from. If None, any saved prefix is deleted.
+    :raises BlixardError: see `no_saved_prefix_error`.
     """
 
     def __init__(
@@ -39,22 +39,22 @@ class PartialFile:
         layout: Layout,
         *,
         with_sha512: bool = False,
-        kind: Kind = Kind.SHA256,
-        keeping: Keeping | None = None,
-        kept: Kept | None = None,
+        kind: HashKind = HashKind.SHA256,
+        resume_state: ResumeState | None = None,
+        saved_prefix: SavedPrefix | None = None,
     ) -> None:
         self._layout = layout
-        self._keeping = keeping
-        if keeping is not None and kept is not None:
+        self._resume_state = resume_state
+        if resume_state is not None and saved_prefix is not None:
             self.path = _new_path(layout.partial)
-            if (fd := keeping.take(kept, self.path)) is None:
-                raise not_kept()
+            if (fd := resume_state.restore(saved_prefix, self.path)) is None:
+                raise no_saved_prefix_error()
             self._fd = fd
         else:
-            if keeping is not None:
-                keeping.drop()
+            if resume_state is not None:
+                resume_state.drop()
             self.path, self._fd = _create_locked(layout.partial)
-        self.importer = Importer(self._fd, with_sha512=with_sha512, kind=kind)
+        self.importer = ImageWriter(self._fd, with_sha512=with_sha512, kind=kind)
 
     @property
     def fd(self) -> int:
@@ -77,12 +77,12 @@ class PartialFile:
             max_virtual_size_bytes=max_virtual_size_bytes,
         )
 
-    def readable(self) -> int:
+    def make_readable(self) -> int:
         """Make the file world-readable, so that a sandbox can reopen it; return the descriptor."""
         os.fchmod(self._fd, IMAGE_MODE)
         return self._fd
 
-    def lend(self) -> int:
+    def make_writable(self) -> int:
         """Make the file world-writable, so that a sandbox can reopen it; return the descriptor."""
         os.fchmod(self._fd, 0o666)  # safe, because no other user can enter the directory
         return self._fd
@@ -90,19 +90,19 @@ class PartialFile:
     def publish(self, image: StoredImage) -> StoredImage:
         """Sync the file and add it to the store; see `blixard.images.blobs.publish.publish`."""
         # Drop the resume link first: a resumed import writes to it, and an image must never change.
-        self.keep_nothing()
-        self._keeping = None
+        self.drop_prefix()
+        self._resume_state = None
         return publish(self._layout, self.path, self._fd, image, self.importer.manifest)
 
-    def keep(self, kept: Kept) -> None:
+    def save_prefix(self, saved_prefix: SavedPrefix) -> None:
         """Save the file's prefix so that it survives `discard` and the exit of this process."""
-        if self._keeping is not None:
-            self._keeping.keep(self.path, self._fd, kept)
+        if self._resume_state is not None:
+            self._resume_state.save(self.path, self._fd, saved_prefix)
 
-    def keep_nothing(self) -> None:
-        """Undo `keep`."""
-        if self._keeping is not None:
-            self._keeping.drop(self._fd)
+    def drop_prefix(self) -> None:
+        """Undo `save_prefix`."""
+        if self._resume_state is not None:
+            self._resume_state.drop(self._fd)
 
     def discard(self) -> None:
         """Close the file and remove its temporary name, if that name still exists."""
@@ -114,7 +114,7 @@ class PartialFile:
             os.close(self._fd)
 
 
-def not_kept() -> BlixardError:
+def no_saved_prefix_error() -> BlixardError:
     """Return the error for an attempt to resume from a prefix that this node does not have."""
     return BlixardError(
         Code.FAILED_PRECONDITION,

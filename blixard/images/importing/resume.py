@@ -20,11 +20,11 @@ from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files
 from blixard.images.blobs.layout import Layout
 
-EVERY_BYTES = 256 << 20
+SAVE_INTERVAL_BYTES = 256 << 20
 """The interval between saves: the most data that a daemon crash or host failure can lose."""
 
 
-class Kept(msgspec.Struct, frozen=True, kw_only=True):
+class SavedPrefix(msgspec.Struct, frozen=True, kw_only=True):
     """Describes the saved prefix of a file.
 
     :param sha256: the hash of the first `size_bytes` bytes.
@@ -38,7 +38,7 @@ class Kept(msgspec.Struct, frozen=True, kw_only=True):
     etag: str = ""
 
 
-class Keeping:
+class ResumeState:
     """The saved resume data of one import.
 
     :param key: identifies the importing user and the source.
@@ -47,19 +47,19 @@ class Keeping:
     def __init__(self, layout: Layout, key: str) -> None:
         self._layout = layout
         digest = hashlib.sha256(key.encode(errors="replace")).hexdigest()
-        self._path = layout.arriving / f"import-{digest}"
-        self._note = self._path.with_suffix(".map")
+        self._path = layout.incoming / f"import-{digest}"
+        self._metadata_path = self._path.with_suffix(".map")
 
-    def look(self) -> Kept | None:
+    def load(self) -> SavedPrefix | None:
         """Return the saved prefix, or None if there is nothing to resume."""
         with suppress(FileNotFoundError, msgspec.MsgspecError):
-            kept = msgspec.json.decode(self._note.read_bytes(), type=Kept)
+            kept = msgspec.json.decode(self._metadata_path.read_bytes(), type=SavedPrefix)
             facts = self._path.stat()
             if facts.st_nlink == 1 and facts.st_size >= kept.size_bytes:
                 return kept
         return None
 
-    def take(self, kept: Kept, partial: Path) -> int | None:
+    def restore(self, saved_prefix: SavedPrefix, partial: Path) -> int | None:
         """Link the saved prefix to `partial` and return its descriptor, or None if unavailable."""
         try:
             fd = os.open(self._path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
@@ -68,31 +68,31 @@ class Keeping:
         try:
             with suppress(BlockingIOError, FileNotFoundError):  # another import took the file first
                 fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                if self.look() == kept and self._is(fd):
+                if self.load() == saved_prefix and self._is_saved_file(fd):
                     partial.hardlink_to(self._path)
                     fcntl.flock(fd, fcntl.LOCK_SH)
-                    os.ftruncate(fd, kept.size_bytes)
+                    os.ftruncate(fd, saved_prefix.size_bytes)
                     return os.dup(fd)
             return None
         finally:
             os.close(fd)
 
-    def keep(self, partial: Path, fd: int, kept: Kept) -> None:
+    def save(self, partial: Path, fd: int, saved_prefix: SavedPrefix) -> None:
         """Durably save the prefix of a partial file, unless another import uses the same key."""
         os.fchmod(fd, 0o600)
         os.fdatasync(fd)
         with suppress(FileExistsError):
             self._path.hardlink_to(partial)
-        if self._is(fd):
+        if self._is_saved_file(fd):
             written = self._path.with_suffix(".new")
-            written.write_bytes(msgspec.json.encode(kept))  # `look` ignores a torn file
-            written.replace(self._note)
+            written.write_bytes(msgspec.json.encode(saved_prefix))  # `load` ignores a torn file
+            written.replace(self._metadata_path)
             sync_directory(self._path.parent)
 
     def drop(self, fd: int | None = None) -> None:
         """Delete the saved data. If `fd` is given, do so only if `fd` is the saved file."""
-        if fd is None or self._is(fd):
+        if fd is None or self._is_saved_file(fd):
             incoming_files.remove(self._layout, self._path.name)
 
-    def _is(self, fd: int) -> bool:
-        return incoming_files.is_at(self._path, fd)
+    def _is_saved_file(self, fd: int) -> bool:
+        return incoming_files.is_same_file(self._path, fd)

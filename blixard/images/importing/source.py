@@ -20,11 +20,11 @@ _SYS_OPENAT2 = 437  # the same on every architecture except Alpha
 _RESOLVE_NO_MAGICLINKS = 0x02
 _RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_BENEATH = 0x08
-_AGAIN_MAX = 16
+_RETRIES_MAX = 16
 
 # O_PATH refers to a file without opening it, so the file type can be checked first. Opening a FIFO
 # would block, and opening a device can have side effects (rewinding a tape, arming a watchdog).
-_NAME_ONLY = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
+_PATH_ONLY_FLAGS = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class _OpenHow(ctypes.Structure):
@@ -54,11 +54,11 @@ def open_beneath(roots: Sequence[Path], path: str) -> int:
     try:
         root_fd = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:
-        raise _refusal(error, str(root)) from error
+        raise _open_error(error, str(root)) from error
     try:
         return _open_regular(root_fd, relative, path)
     except OSError as error:
-        raise _refusal(error, path) from error
+        raise _open_error(error, path) from error
     finally:
         os.close(root_fd)
 
@@ -81,7 +81,7 @@ def _split(roots: Sequence[Path], path: str) -> tuple[Path, PurePosixPath]:
 
 
 def _open_regular(root_fd: int, relative: PurePosixPath, path: str) -> int:
-    named = _name_file(root_fd, relative)
+    named = _open_path(root_fd, relative)
     try:
         mode = os.fstat(named).st_mode
         if stat.S_ISLNK(mode):
@@ -94,24 +94,24 @@ def _open_regular(root_fd: int, relative: PurePosixPath, path: str) -> int:
         os.close(named)
 
 
-def _name_file(root_fd: int, relative: PurePosixPath) -> int:
+def _open_path(root_fd: int, relative: PurePosixPath) -> int:
     """Return an O_PATH descriptor of the file, using openat2 if available. Raises OSError."""
     try:
-        return name_by_openat2(root_fd, relative)
+        return open_path_with_openat2(root_fd, relative)
     except OSError as error:
         # Seccomp profiles that predate openat2 return EPERM, which openat2 with O_PATH never does.
         if error.errno not in (errno.ENOSYS, errno.EPERM):
             raise
-        return name_by_walk(root_fd, relative)
+        return open_path_by_walking(root_fd, relative)
 
 
-def name_by_openat2(root_fd: int, relative: PurePosixPath) -> int:
+def open_path_with_openat2(root_fd: int, relative: PurePosixPath) -> int:
     """Return an O_PATH descriptor beneath ``root_fd`` without following links. Raises OSError."""
     resolve = _RESOLVE_BENEATH | _RESOLVE_NO_SYMLINKS | _RESOLVE_NO_MAGICLINKS
-    how = _OpenHow(flags=_NAME_ONLY, mode=0, resolve=resolve)
+    how = _OpenHow(flags=_PATH_ONLY_FLAGS, mode=0, resolve=resolve)
     name = os.fsencode(str(relative))
     number = errno.EAGAIN
-    for _ in range(_AGAIN_MAX):  # EAGAIN: a rename raced with the resolution
+    for _ in range(_RETRIES_MAX):  # EAGAIN: a rename raced with the resolution
         fd: int = _libc.syscall(
             ctypes.c_long(_SYS_OPENAT2),
             ctypes.c_int(root_fd),
@@ -127,8 +127,8 @@ def name_by_openat2(root_fd: int, relative: PurePosixPath) -> int:
     raise OSError(number, os.strerror(number))
 
 
-def name_by_walk(root_fd: int, relative: PurePosixPath) -> int:
-    """Emulate `name_by_openat2` by calling openat(2) for one component at a time.
+def open_path_by_walking(root_fd: int, relative: PurePosixPath) -> int:
+    """Emulate `open_path_with_openat2` by calling openat(2) for one component at a time.
 
     A symbolic link is opened but never followed. A path that continues beneath a link fails with
     ELOOP, as with openat2.
@@ -138,7 +138,7 @@ def name_by_walk(root_fd: int, relative: PurePosixPath) -> int:
         for component in relative.parts:
             if stat.S_ISLNK(os.fstat(current).st_mode):
                 raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
-            following = os.open(component, _NAME_ONLY, dir_fd=current)
+            following = os.open(component, _PATH_ONLY_FLAGS, dir_fd=current)
             os.close(current)
             current = following
     except BaseException:
@@ -147,7 +147,7 @@ def name_by_walk(root_fd: int, relative: PurePosixPath) -> int:
     return current
 
 
-def _refusal(error: OSError, path: str) -> BlixardError:
+def _open_error(error: OSError, path: str) -> BlixardError:
     match error.errno:
         case errno.ENOENT | errno.ENOTDIR:
             code, why = Code.NOT_FOUND, "there is no such file"

@@ -9,14 +9,14 @@ import sys
 import msgspec
 import structlog
 
-from blixard.images.formats.containers import UNPACK, Form
+from blixard.images.formats.containers import UNPACK_HINT, SourceFormat
 from blixard.model.errors import invalid
 from blixard.security.sandbox import Limits, Sandbox
 
 _log = structlog.get_logger(__name__)
 
 
-class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
+class UnpackResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result that the unpacker reports.
 
     :param layers: the compression and archive formats around the disk, outermost first.
@@ -24,7 +24,7 @@ class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
         if the disk was written to the target.
     """
 
-    layers: tuple[Form, ...] = ()
+    layers: tuple[SourceFormat, ...] = ()
     place: tuple[int, int] | None = None
     refusal: str = ""
     errno: int = 0
@@ -33,13 +33,13 @@ class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
 async def unpack(
     sandbox: Sandbox,
     source: int,
-    form: Form,
+    form: SourceFormat,
     target: int,
     *,
     declared_raw: bool,
     limits: Limits,
     as_tar: bool = False,
-) -> Unpacked:
+) -> UnpackResult:
     """Extract the disk in `source` into the empty `target`. The source's position shows progress.
 
     :param as_tar: write all files of a compressed tar or a zip archive instead, as a plain tar.
@@ -66,17 +66,17 @@ async def unpack(
         environment={"PYTHONPATH": os.pathsep.join(path for path in sys.path if path)},
     )
     try:
-        answer = msgspec.json.decode(ended.output, type=Unpacked)
+        answer = msgspec.json.decode(ended.stdout, type=UnpackResult)
     except msgspec.MsgspecError:
-        answer = Unpacked()
+        answer = UnpackResult()
     if answer.refusal:
         raise invalid("source", answer.refusal)
     if answer.errno:
         raise OSError(answer.errno, os.strerror(answer.errno))
     if not answer.layers:
-        stderr = ended.errors.decode("utf-8", "replace")[-2000:]
+        stderr = ended.stderr.decode("utf-8", "replace")[-2000:]
         _log.warning("the unpacker returned no result", status=ended.status, said=stderr)
         raise ended.as_os_error() or invalid(
-            "source", f"the {form.value} file could not be unpacked: {UNPACK}"
+            "source", f"the {form.value} file could not be unpacked: {UNPACK_HINT}"
         )
     return answer

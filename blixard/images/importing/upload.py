@@ -17,26 +17,26 @@ from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.writeback import start_writeback
 from blixard.images.formats import containers
 from blixard.images.formats.detect import HEADER_BYTES, probe
-from blixard.images.importing import resume as keeping
-from blixard.images.importing.checksums import Published, check_hashes
+from blixard.images.importing import resume
+from blixard.images.importing.checksums import ImportOptions, check_hashes
 from blixard.images.importing.from_file import FileCopy
-from blixard.images.importing.partial import PartialFile, not_kept
-from blixard.images.importing.prepare import Preparer, form_of
+from blixard.images.importing.partial import PartialFile, no_saved_prefix_error
+from blixard.images.importing.prepare import Preparer, detect_source_format
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.image import RESUMED_BYTES_MIN, ImageFormat, SourceFile
 
 if TYPE_CHECKING:
     from blixard.images.blobs.space import Reservation
     from blixard.images.blobs.stored import StoredImage
-    from blixard.images.blobs.usage import Room
-    from blixard.images.blobs.verify import Progress
+    from blixard.images.blobs.usage import StoreSpace
+    from blixard.images.blobs.verify import ProgressListener
 
 GROWTH_BYTES = 64 * 2**20
 """How much space an upload of unannounced size reserves at a time."""
 
 _log = structlog.get_logger(__name__)
 
-Examine = Callable[[int], Awaitable[None]]
+ImageCheck = Callable[[int], Awaitable[None]]
 """Checks an image, given its descriptor; raises BlixardError to reject the image."""
 
 
@@ -52,12 +52,12 @@ class Upload:
     Use an upload as an async context manager. On exit, uncommitted data is deleted, unless
     `published` asks to keep it for resuming and the data was not rejected.
 
-    :param published: None if the bytes must be a raw or qcow2 image that is stored unchanged.
+    :param options: None if the bytes must be a raw or qcow2 image that is stored unchanged.
     """
 
     def __init__(
         self,
-        room: Room,
+        space: StoreSpace,
         partial: PartialFile,
         reservation: Reservation,
         *,
@@ -65,26 +65,26 @@ class Upload:
         declared_format: str,
         expected_sha256: str,
         max_virtual_size_bytes: int,
-        examine: Examine | None,
+        check_tables: ImageCheck | None,
         preparer: Preparer,
-        published: Published | None,
+        options: ImportOptions | None,
     ) -> None:
         self._preparer = preparer
-        self._published = published
-        self._room = room
+        self._options = options
+        self._space = space
         self._partial = partial
         self._reservation = reservation
         self._size = size
         self._declared_format = declared_format
         self._expected_sha256 = expected_sha256
         self._max_virtual_size_bytes = max_virtual_size_bytes
-        self._examine = examine
+        self._check_tables = check_tables
         self._header = b""
         self._state = _State.OPEN
-        self._is_gone = False
-        self._keeps = published is not None and bool(published.keep_as)
-        self._kept_bytes = 0
-        self._settled: tuple[int, str] | None = None
+        self._is_cleaned_up = False
+        self._is_resumable = options is not None and bool(options.resume_key)
+        self._saved_bytes = 0
+        self._last_sync_point: tuple[int, str] | None = None
 
     async def write(self, data: bytes) -> None:
         """Append the next bytes. A write that fails or is cancelled ends the upload.
@@ -113,75 +113,75 @@ class Upload:
                 f"the declared size is {self._size} bytes, but at least {total} bytes were sent",
             )
         self._probe_early(data)
-        if total > self._reservation.promised_bytes:
-            needed = total - self._reservation.promised_bytes
-            await self._room.reserve(self._reservation, needed, wanted_bytes=GROWTH_BYTES)
-        if len(data) < importer.room:
+        if total > self._reservation.reserved_bytes:
+            needed = total - self._reservation.reserved_bytes
+            await self._space.reserve(self._reservation, needed, wanted_bytes=GROWTH_BYTES)
+        if len(data) < importer.buffer_free_bytes:
             importer.feed(data)  # only a memory copy, which is cheaper than a thread switch
         else:
-            with storage_errors(self._room.root, "write an image", needed_bytes=self._size):
+            with storage_errors(self._space.root, "write an image", needed_bytes=self._size):
                 await in_thread(lambda: importer.feed(data))
         self._reservation.written_bytes = importer.size
-        if self._keeps and importer.size - self._kept_bytes >= keeping.EVERY_BYTES:
-            with storage_errors(self._room.root, "write an image", needed_bytes=self._size):
-                await in_thread(self._keep)
+        if self._is_resumable and importer.size - self._saved_bytes >= resume.SAVE_INTERVAL_BYTES:
+            with storage_errors(self._space.root, "write an image", needed_bytes=self._size):
+                await in_thread(self._save_prefix)
 
-    async def go_on(self, kept: keeping.Kept, progress: Progress) -> None:
+    async def resume_upload(self, saved_prefix: resume.SavedPrefix, progress: ProgressListener) -> None:
         """Resume an earlier upload by hashing the prefix that is already in the file.
 
-        :raises BlixardError: see `not_kept`, if the prefix no longer matches `kept`.
+        :raises BlixardError: see `no_saved_prefix_error`, if the prefix no longer matches `saved_prefix`.
         """
         importer = self._partial.importer
-        importer.present_bytes = self._kept_bytes = kept.size_bytes
-        self._reservation.promised_bytes += kept.size_bytes
+        importer.present_bytes = self._saved_bytes = saved_prefix.size_bytes
+        self._reservation.reserved_bytes += saved_prefix.size_bytes
         self._header = bytes(HEADER_BYTES)  # the earlier upload has checked the header
         await self.copy_from(self._partial.fd, progress)
-        self._reservation.written_bytes = kept.size_bytes
-        if await in_thread(importer.settle) != (kept.size_bytes, kept.sha256):
+        self._reservation.written_bytes = saved_prefix.size_bytes
+        if await in_thread(importer.sync_point) != (saved_prefix.size_bytes, saved_prefix.sha256):
             await self.abort()
-            raise not_kept()
+            raise no_saved_prefix_error()
 
-    async def copy_from(self, fd: int, progress: Progress | None) -> None:
+    async def copy_from(self, fd: int, progress: ProgressListener | None) -> None:
         """Copy an entire open file, which must hold all of the image. Otherwise like `write`.
 
         :raises BlixardError: FAILED_PRECONDITION, field ``source``, if the file changes meanwhile.
         """
         self._check_open()
         copy = FileCopy(fd, self._partial.importer)
-        with storage_errors(self._room.root, "copy an image"):
-            while not copy.done:
+        with storage_errors(self._space.root, "copy an image"):
+            while not copy.is_done:
                 allocated = await in_thread(lambda: self._step(copy))
                 self._reservation.written_bytes = allocated
-                if (excess := allocated - self._reservation.promised_bytes) > 0:
+                if (excess := allocated - self._reservation.reserved_bytes) > 0:
                     # The data takes more space here than on the source's file system.
-                    await self._room.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
+                    await self._space.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
                 if progress is not None:
                     progress(self._partial.importer.size, copy.size)
             await in_thread(copy.check_unchanged)
 
-    def lend(self) -> int:
+    def lend_to_sandbox(self) -> int:
         """Return the empty file's descriptor, for a sandboxed program to write to."""
-        return self._partial.lend()
+        return self._partial.make_writable()
 
-    async def account(self) -> None:
+    async def reserve_written(self) -> None:
         """Reserve space for the data that the sandboxed program has written so far.
 
         :raises BlixardError: RESOURCE_EXHAUSTED.
         """
         await in_thread(lambda: start_writeback(self._partial.fd))  # shortens the final fsync
         self._reservation.written_bytes = allocated = self._partial.allocated_bytes
-        if (excess := allocated - self._reservation.promised_bytes) > 0:
-            await self._room.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
+        if (excess := allocated - self._reservation.reserved_bytes) > 0:
+            await self._space.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
 
-    async def take_written(self, progress: Progress) -> None:
+    async def hash_written(self, progress: ProgressListener) -> None:
         """Hash the output of the sandboxed program after the program has exited."""
 
         def take_back() -> int:
-            fd = self._partial.readable()
+            fd = self._partial.make_readable()
             self._partial.importer.present_bytes = os.fstat(fd).st_size
             return fd
 
-        with storage_errors(self._room.root, "store an image"):
+        with storage_errors(self._space.root, "store an image"):
             await self.copy_from(await in_thread(take_back), progress)
 
     async def commit(self) -> StoredImage:
@@ -210,13 +210,13 @@ class Upload:
     async def interrupt(self) -> None:
         """Like `abort`, but keep the received data if the upload is resumable."""
         if self._state is _State.OPEN:
-            await self._end(keep=self._keeps)
+            await self._end(keep=self._is_resumable)
 
-    async def leave(self) -> None:
+    async def cancel_unstarted(self) -> None:
         """End the upload before its first write, leaving an earlier upload's saved data intact."""
         self._state = _State.ABORTED
-        if not self._is_gone:
-            self._is_gone = True
+        if not self._is_cleaned_up:
+            self._is_cleaned_up = True
             await in_thread(self._partial.discard)
 
     async def __aenter__(self) -> Self:
@@ -242,7 +242,7 @@ class Upload:
         self._header += data[: wanted - len(self._header)]
         if len(self._header) < wanted:
             return
-        if self._published is not None:
+        if self._options is not None:
             declared_raw = self._declared_format == ImageFormat.RAW
             if (
                 containers.recognise(self._header, declared_raw=declared_raw)
@@ -270,21 +270,21 @@ class Upload:
                 f"the declared size is {self._size} bytes, but only {arrived} bytes were received",
             )
 
-        with storage_errors(self._room.root, "store an image", needed_bytes=arrived):
-            if self._keeps:  # a resumable prefix must end at a block boundary
-                self._settled = await in_thread(partial.importer.settle)
+        with storage_errors(self._space.root, "store an image", needed_bytes=arrived):
+            if self._is_resumable:  # a resumable prefix must end at a block boundary
+                self._last_sync_point = await in_thread(partial.importer.sync_point)
             sha256 = await in_thread(partial.importer.finish)
             source = SourceFile(sha256=sha256, sha512=partial.importer.sha512)
-            published, form = self._published, containers.Form.RAW
+            published, form = self._options, containers.SourceFormat.RAW
             if published is not None:
-                form = await in_thread(lambda: form_of(partial.fd, self._declared_format))
+                form = await in_thread(lambda: detect_source_format(partial.fd, self._declared_format))
             check_hashes(source, self._expected_sha256, published.sha512 if published else "")
             if published is not None and form not in containers.STORED:
                 image, layers = await self._preparer.prepare(
-                    await in_thread(partial.readable),
+                    await in_thread(partial.make_readable),
                     self._declared_format,
                     published.progress,
-                    done_with=self._end,
+                    release_source=self._end,
                 )
                 return replace(image, source=replace(source, form=layers))
             image = await in_thread(
@@ -294,42 +294,42 @@ class Upload:
                     max_virtual_size_bytes=self._max_virtual_size_bytes,
                 )
             )
-            if image.format is ImageFormat.QCOW2 and self._examine is not None:
-                await self._examine(await in_thread(partial.readable))
+            if image.format is ImageFormat.QCOW2 and self._check_tables is not None:
+                await self._check_tables(await in_thread(partial.make_readable))
             image = await in_thread(lambda: partial.publish(image))
             return replace(image, source=source) if source.sha512 else image
 
-    def _keep(self) -> bool:
+    def _save_prefix(self) -> bool:
         """Save the received data for resuming; return False if it is too little to be worth it."""
-        assert self._published is not None
-        size, sha256 = self._settled or self._partial.importer.settle()
+        assert self._options is not None
+        size, sha256 = self._last_sync_point or self._partial.importer.sync_point()
         if size < RESUMED_BYTES_MIN:
             return False
-        etag = self._published.etag
-        kept = keeping.Kept(size_bytes=size, sha256=sha256, total_bytes=self._size, etag=etag)
-        self._partial.keep(kept)
-        self._kept_bytes = size
+        etag = self._options.etag
+        kept = resume.SavedPrefix(size_bytes=size, sha256=sha256, total_bytes=self._size, etag=etag)
+        self._partial.save_prefix(kept)
+        self._saved_bytes = size
         return True
 
     async def _end(self, *, keep: bool = False) -> None:
         if self._state is _State.OPEN:
             self._state = _State.ABORTED
-        self._room.release(self._reservation)
-        if self._is_gone:
+        self._space.release(self._reservation)
+        if self._is_cleaned_up:
             return
-        self._is_gone = True
+        self._is_cleaned_up = True
 
-        def leave() -> None:
+        def clean_up() -> None:
             is_kept = False
             try:
-                is_kept = keep and self._keep()
+                is_kept = keep and self._save_prefix()
             except OSError as error:  # do not hide the error that interrupted the upload
                 _log.warning("failed to save a partially uploaded image: %s", error)
             try:
                 if not is_kept:
-                    self._partial.keep_nothing()
+                    self._partial.drop_prefix()
             finally:
                 self._partial.discard()
 
-        with storage_errors(self._room.root, "remove a partial image"):
-            await in_thread(leave)
+        with storage_errors(self._space.root, "remove a partial image"):
+            await in_thread(clean_up)

@@ -21,7 +21,7 @@ from functools import partial
 from blixard.fileio.sparse import BLOCK_BYTES, data_runs, write_all
 from blixard.images.blobs.writeback import Writeback
 from blixard.images.formats.chunking import Chunker
-from blixard.images.formats.manifest import Kind, Manifest
+from blixard.images.formats.manifest import HashKind, Manifest
 
 BUFFER_BYTES = 1 << 20
 _BUFFERS = 8  # lets hashing continue during a slow write
@@ -33,7 +33,7 @@ _ZERO_BUFFER = bytes(BUFFER_BYTES)
 _Update = Callable[[memoryview], None]
 
 
-class Importer:
+class ImageWriter:
     """Writes one stream to an empty file, leaving zero blocks as holes, and hashes the stream.
 
     Blocking and not thread-safe. Methods raise OSError on file errors. The owner must always call
@@ -43,18 +43,18 @@ class Importer:
     :param kind: the hash algorithm of the manifest.
     """
 
-    def __init__(self, fd: int, *, with_sha512: bool = False, kind: Kind = Kind.SHA256) -> None:
+    def __init__(self, fd: int, *, with_sha512: bool = False, kind: HashKind = HashKind.SHA256) -> None:
         self._fd = fd
         self._sha256 = hashlib.sha256()
-        self._wholes = [self._sha256, *([hashlib.sha512()] if with_sha512 else [])]
+        self._file_hashes = [self._sha256, *([hashlib.sha512()] if with_sha512 else [])]
         self._manifest: Manifest | None = None
         self._chunker = Chunker(kind=kind)
         self._hashers = [
             ThreadPoolExecutor(max_workers=1, thread_name_prefix=f"image-{what}")
-            for what in (*(whole.name for whole in self._wholes), "chunks")
+            for what in (*(whole.name for whole in self._file_hashes), "chunks")
         ]
         self._buffers = [bytearray(BUFFER_BYTES)]  # more are allocated on demand
-        self._hashing: list[tuple[Future[None], ...]] = [()] * _BUFFERS
+        self._hash_jobs: list[tuple[Future[None], ...]] = [()] * _BUFFERS
         self._holes: deque[tuple[int, tuple[Future[None], ...]]] = deque()  # (offset, hash jobs)
         self._writeback = Writeback(fd)
         self.present_bytes = 0
@@ -69,7 +69,7 @@ class Importer:
         return self._written + self._filled
 
     @property
-    def room(self) -> int:
+    def buffer_free_bytes(self) -> int:
         """The free bytes in the current buffer, at least 1. Filling the buffer causes a write."""
         return BUFFER_BYTES - self._filled
 
@@ -87,7 +87,7 @@ class Importer:
         """Append the next bytes of the stream."""
         rest = memoryview(data)
         while rest:
-            count = min(len(rest), self.room)
+            count = min(len(rest), self.buffer_free_bytes)
             self.get_buffer()[:count] = rest[:count]
             self.buffer_filled(count)
             rest = rest[count:]
@@ -104,19 +104,19 @@ class Importer:
             # Wait for the hashing threads, or `size` would run far ahead of them in a large hole.
             while self._holes and self._holes[0][0] < self._written - _HOLES_AHEAD_BYTES:
                 _wait(self._holes.popleft()[1])
-            hashing = self._hash(
+            hashing = self._submit_hash_jobs(
                 lambda update: _hash_zeros(update, whole), lambda: self._chunker.feed_zeros(whole)
             )
             self._holes.append((self._written, hashing))
             self._written += whole
         self.feed(memoryview(_ZERO_BLOCK)[: length - whole])
 
-    def settle(self) -> tuple[int, str]:
+    def sync_point(self) -> tuple[int, str]:
         """Return the length and SHA-256 of the data written so far. Feeding may continue."""
         if self._filled and not self._filled % BLOCK_BYTES:
             self._flush()
         os.ftruncate(self._fd, self._written)
-        for pending in (*self._hashing, *(hashing for _, hashing in self._holes)):
+        for pending in (*self._hash_jobs, *(hashing for _, hashing in self._holes)):
             _wait(pending)
         return self._written, self._sha256.hexdigest()
 
@@ -124,14 +124,14 @@ class Importer:
         """Give the file its full length and return its SHA-256 as 64 lowercase hex digits."""
         if self._filled:
             self._flush()
-        _, sha256 = self.settle()
+        _, sha256 = self.sync_point()
         self._manifest = self._chunker.finish(sha256)
         return sha256
 
     @property
     def sha512(self) -> str:
         """The SHA-512 after `finish`, or '' if `with_sha512` was not set."""
-        return "".join(whole.hexdigest() for whole in self._wholes[1:])
+        return "".join(whole.hexdigest() for whole in self._file_hashes[1:])
 
     @property
     def manifest(self) -> Manifest:
@@ -148,28 +148,28 @@ class Importer:
     def _flush(self) -> None:
         buffer, length = self._buffers[self._slot], self._filled
         view = memoryview(buffer)
-        self._hashing[self._slot] = self._hash(
+        self._hash_jobs[self._slot] = self._submit_hash_jobs(
             lambda update: update(view[:length]), lambda: self._chunker.feed(view[:length])
         )
         if self._written + length > self.present_bytes:
             for start, stop in data_runs(view[:length]):
                 write_all(self._fd, view[start:stop], self._written + start)
-                self._writeback.wrote(stop - start)
+                self._writeback.record_write(stop - start)
         self._written += length
         self._filled = 0
         self._slot = (self._slot + 1) % _BUFFERS
         if self._slot == len(self._buffers):
             self._buffers.append(bytearray(BUFFER_BYTES))
-        _wait(self._hashing[self._slot])
+        _wait(self._hash_jobs[self._slot])
 
-    def _hash(
-        self, whole: Callable[[_Update], None], chunks: Callable[[], None]
+    def _submit_hash_jobs(
+        self, hash_file: Callable[[_Update], None], hash_chunks: Callable[[], None]
     ) -> tuple[Future[None], ...]:
         """Queue the next job on each hashing thread. Each thread runs its jobs in order."""
         works: list[Callable[[], None]] = [
-            partial(whole, file_hash.update) for file_hash in self._wholes
+            partial(hash_file, file_hash.update) for file_hash in self._file_hashes
         ]
-        works.append(chunks)
+        works.append(hash_chunks)
         return tuple(hasher.submit(work) for hasher, work in zip(self._hashers, works, strict=True))
 
 
@@ -181,6 +181,6 @@ def _hash_zeros(update: _Update, length: int) -> None:
         length -= count
 
 
-def _wait(works: tuple[Future[None], ...]) -> None:
-    for work in works:
+def _wait(jobs: tuple[Future[None], ...]) -> None:
+    for work in jobs:
         work.result()

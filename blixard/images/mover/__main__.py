@@ -11,9 +11,9 @@ import socket
 import sys
 
 from blixard.dataplane.sidecar.confinement import confine
-from blixard.dataplane.sidecar.messages import hear
+from blixard.dataplane.sidecar.messages import receive_message
 from blixard.images.mover import messages as m
-from blixard.images.mover.worker import Worker, alone
+from blixard.images.mover.worker import Worker, lock_store
 
 NICENESS = 5
 """Gives the mover about a third of the CPU weight of the daemon or a guest."""
@@ -26,10 +26,10 @@ def main() -> None:
         signal.signal(number, signal.SIG_IGN)
     os.nice(NICENESS)
     control = socket.socket(fileno=int(sys.argv[1]))
-    begin, files = hear(control, m.to_mover.decode)
+    begin, files = receive_message(control, m.mover_decoder.decode)
     if isinstance(begin, m.Begin):
         listening = socket.socket(fileno=files[0]) if files else None
-        _lock = alone(begin.root)
+        _lock = lock_store(begin.root)
         confine(begin.root)
         Worker(control, begin, listening).run()
     sys.stderr.flush()

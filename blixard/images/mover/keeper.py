@@ -12,28 +12,28 @@ from blixard.images.mover.process import MOVER, MoverProcess
 from blixard.model.transfer import Carrier
 
 
-class Keeper(keeper.Keeper[m.ToDaemon]):
-    """The mover's supervisor; see `blixard.dataplane.sidecar.keeper.Keeper`."""
+class MoverSupervisor(keeper.Supervisor[m.ToDaemon]):
+    """The mover's supervisor; see `blixard.dataplane.sidecar.keeper.Supervisor`."""
 
     def __init__(
         self,
         start: Callable[[], Awaitable[MoverProcess]],
         *,
-        heard: Callable[[MoverProcess, m.ToDaemon], None],
-        died: Callable[[MoverProcess], None],
+        on_message: Callable[[MoverProcess, m.ToDaemon], None],
+        on_exit: Callable[[MoverProcess], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:
-        super().__init__(MOVER, start, heard=heard, died=died, on_failure=on_failure)
+        super().__init__(MOVER, start, on_message=on_message, on_exit=on_exit, on_failure=on_failure)
 
     async def admit(self, peer: Peer, sha256: str) -> tuple[int, bytes]:
         """Return the port and ticket for a peer's data channel. Port 0 means none is accepted.
 
         :raises BlixardError: if the mover cannot be started or has exited.
         """
-        process = await self.needed()
+        process = await self.ensure_running()
         if not process.port:
             return 0, b""
-        issued = await self.ask(
+        issued = await self.request(
             process, lambda call: m.Issue(call=call, peer=peer, sha256=sha256), m.Issued
         )
         return process.port, issued.ticket
@@ -45,8 +45,8 @@ class Keeper(keeper.Keeper[m.ToDaemon]):
 
         :raises BlixardError: as `admit`.
         """
-        process = await self.needed()
+        process = await self.ensure_running()
         try:
-            await process.say(m.Serve(peer=peer, sha256=sha256, carrier=carrier), [connection])
+            await process.send(m.Serve(peer=peer, sha256=sha256, carrier=carrier), [connection])
         except ConnectionError as error:
-            raise self.gone() from error
+            raise self.exited_error() from error

@@ -6,7 +6,7 @@ import msgspec
 
 from blixard.dataplane.channel.identity import Credentials, Peer
 from blixard.dataplane.sidecar.messages import Answer, Idle, Message
-from blixard.images.mover.ports import Offer
+from blixard.images.mover.ports import ChannelOffer
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier, Transfer
@@ -68,7 +68,7 @@ class Lane(Message, frozen=True):
     """An answer to `Dial`: the peer accepts a direct data channel."""
 
     call: int
-    offer: Offer
+    offer: ChannelOffer
 
 
 class Carried(Message, frozen=True):
@@ -134,5 +134,5 @@ ToMover = (
 )  # fmt: skip
 ToDaemon = Dial | Issued | Moved | Fetched | Refused | Idle
 
-to_mover: msgspec.msgpack.Decoder[ToMover] = msgspec.msgpack.Decoder(ToMover)
-to_daemon: msgspec.msgpack.Decoder[ToDaemon] = msgspec.msgpack.Decoder(ToDaemon)
+mover_decoder: msgspec.msgpack.Decoder[ToMover] = msgspec.msgpack.Decoder(ToMover)
+daemon_decoder: msgspec.msgpack.Decoder[ToDaemon] = msgspec.msgpack.Decoder(ToDaemon)

@@ -14,27 +14,27 @@ from blixard.images.ports import FetchOrder
 from blixard.model.errors import Code
 from blixard.model.transfer import Transfer, TransferPhase
 
-_ENDINGS = {None: TransferPhase.DONE, Code.CONFLICT: TransferPhase.CANCELLED}
+_FINAL_PHASES = {None: TransferPhase.DONE, Code.CONFLICT: TransferPhase.CANCELLED}
 
 
-class Order:
-    """The state of one fetch order. `ended` is set when the transfer has finished or failed.
+class TrackedFetch:
+    """The state of one fetch order. `result` is set when the transfer has finished or failed.
 
     `mover` is the process that last received the order. `is_cancelled` means that the transfer is
     being stopped for good. `is_interrupted` means that it is being stopped to restart with an
-    updated `order`. `deaths` counts the consecutive mover exits without any progress.
+    updated `order`. `crashes` counts the consecutive mover exits without any progress.
 
     :param now_ms: Unix time in milliseconds.
     """
 
     def __init__(self, order: FetchOrder, node: str, now_ms: int) -> None:
         self.order = order
-        self.ended: Fetched | None = None
+        self.result: Fetched | None = None
         self.ended_at = 0.0
         self.is_cancelled = False
         self.is_interrupted = False
         self.mover: MoverProcess | None = None
-        self.deaths = 0
+        self.crashes = 0
         self.transfer = Transfer(
             sha256=order.sha256,
             node=node,
@@ -42,48 +42,48 @@ class Order:
             total_bytes=order.size_bytes,
             started_at_ms=now_ms,
         )
-        self._steps = Watermark()
+        self._updates = Watermark()
 
-    def moved(self, transfer: Transfer) -> None:
+    def record_progress(self, transfer: Transfer) -> None:
         """Record new progress and notify the followers."""
         if self.is_interrupted and transfer.phase is TransferPhase.CANCELLED:
             return  # the transfer restarts immediately
         if transfer.done_bytes > self.transfer.done_bytes:
-            self.deaths = 0
+            self.crashes = 0
         # Keep the original start time, also when another mover has taken over.
         self.transfer = replace(transfer, started_at_ms=self.transfer.started_at_ms)
-        self._steps.advance(self._steps.value + 1)
+        self._updates.advance(self._updates.value + 1)
 
-    def goes_on_after(self, ended: Fetched) -> bool:
+    def should_restart(self, result: Fetched) -> bool:
         """Return whether the transfer stopped only to restart. If so, clear `mover`."""
-        goes_on = self.is_interrupted and ended.code is Code.CONFLICT
+        goes_on = self.is_interrupted and result.code is Code.CONFLICT
         self.is_interrupted = False
         if goes_on:
             self.mover = None
         return goes_on
 
-    def end(self, ended: Fetched) -> None:
+    def end(self, result: Fetched) -> None:
         """Record the final result of the transfer."""
-        self.ended = ended
+        self.result = result
         self.ended_at = time.monotonic()
-        phase = _ENDINGS.get(ended.code, TransferPhase.FAILED)
-        self.moved(
+        phase = _FINAL_PHASES.get(result.code, TransferPhase.FAILED)
+        self.record_progress(
             replace(
                 self.transfer,
                 phase=phase,
-                problem=ended.message,
+                problem=result.message,
                 bytes_per_second=0,
                 eta_seconds=0 if phase is TransferPhase.DONE else None,
             )
         )
-        self._steps.close()
+        self._updates.close()
 
     async def follow(self) -> AsyncGenerator[Transfer, None]:
         """Yield the progress after each change, until the transfer ends.
 
         :raises BlixardError: if the transfer failed or was cancelled.
         """
-        async for _ in self._steps.watch():
+        async for _ in self._updates.watch():
             yield self.transfer
-        assert self.ended is not None
-        self.ended.check()
+        assert self.result is not None
+        self.result.check()

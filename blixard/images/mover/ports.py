@@ -10,7 +10,7 @@ from blixard.model.base import Value
 from blixard.model.transfer import Carrier
 
 
-class Offer(Value, frozen=True):
+class ChannelOffer(Value, frozen=True):
     """The address and ticket with which to open a data channel to a peer."""
 
     peer: Peer
@@ -19,19 +19,19 @@ class Offer(Value, frozen=True):
     ticket: bytes
 
 
-class Ways(Protocol):
+class ImageTransport(Protocol):
     """The RPCs between daemons that set up an image transfer."""
 
-    async def ask(self, peer: str, sha256: str) -> Offer | None:
+    async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | None:
         """Request a data channel from a node; return None if the node accepts none.
 
         :raises BlixardError: if the node is unreachable or refuses.
         """
         ...
 
-    async def carry(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
+    async def open_relay(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
         """Return a socket that both daemons relay to a node's mover. The caller closes the socket.
 
-        :raises BlixardError: as `ask`.
+        :raises BlixardError: as `request_channel`.
         """
         ...

@@ -5,10 +5,10 @@ from __future__ import annotations
 import socket
 
 from blixard.dataplane.sidecar import process
-from blixard.dataplane.sidecar.process import Kind, Sidecar
+from blixard.dataplane.sidecar.process import SidecarKind, Sidecar
 from blixard.images.mover import messages as m
 
-MOVER = Kind("blixard.images.mover", "the image transfer process", m.to_daemon)
+MOVER = SidecarKind("blixard.images.mover", "the image transfer process", m.daemon_decoder)
 MoverProcess = Sidecar[m.ToDaemon]
 
 

@@ -16,23 +16,23 @@ from pathlib import Path
 from queue import SimpleQueue
 from weakref import WeakSet
 
-from blixard.dataplane.channel.identity import Contexts
+from blixard.dataplane.channel.identity import TlsContexts
 from blixard.dataplane.channel.link import SocketLink
 from blixard.dataplane.channel.listener import Listener
-from blixard.dataplane.channel.opening import NoWay, dial
-from blixard.dataplane.channel.ports import LinkBroken
-from blixard.dataplane.channel.tickets import Tickets
-from blixard.dataplane.sidecar.messages import Idle, encode, hear
+from blixard.dataplane.channel.opening import PeerUnreachableError, dial
+from blixard.dataplane.channel.ports import LinkBrokenError
+from blixard.dataplane.channel.tickets import TicketIssuer
+from blixard.dataplane.sidecar.messages import Idle, encode, receive_message
 from blixard.images.mover import messages as m
 from blixard.images.swarm.engine import Swarm
 from blixard.model.errors import BlixardError, Code
 
-ENDING_SECONDS = 30.0
+SHUTDOWN_SECONDS = 30.0
 """How long transfers may take to save their state during shutdown."""
-NO_WAY_SECONDS = 60.0
+RELAY_FALLBACK_SECONDS = 60.0
 """After a direct data channel to a peer fails, the daemon relays new connections for this long."""
 
-_Answer = tuple[m.Lane | m.Carried | m.NoAnswer, list[int]]
+_DialReply = tuple[m.Lane | m.Carried | m.NoAnswer, list[int]]
 
 
 class Worker:
@@ -40,31 +40,31 @@ class Worker:
 
     :param control: the socket to the daemon.
     :param begin: the daemon's first message.
-    :param listening: the listening socket for data channels, or None if this node accepts none.
+    :param listen_socket: the listening socket for data channels, or None if this node accepts none.
     """
 
     def __init__(
-        self, control: socket.socket, begin: m.Begin, listening: socket.socket | None
+        self, control: socket.socket, begin: m.Begin, listen_socket: socket.socket | None
     ) -> None:
         self._control = control
         self._idle_seconds = begin.idle_seconds
-        self._contexts = Contexts(begin.credentials)
+        self._contexts = TlsContexts(begin.credentials)
         self._swarm = Swarm(Path(begin.root), begin.node, self._dial)
-        self._tickets = Tickets()
-        self._answers: dict[int, SimpleQueue[_Answer]] = {}
-        self._numbers = itertools.count()
-        self._no_way: dict[str, tuple[float, str]] = {}
+        self._tickets = TicketIssuer()
+        self._pending_replies: dict[int, SimpleQueue[_DialReply]] = {}
+        self._call_ids = itertools.count()
+        self._direct_failures: dict[str, tuple[float, str]] = {}
         self._links: WeakSet[SocketLink] = WeakSet()
         self._changed = threading.Condition()
-        self._busy = 0
+        self._active_jobs = 0
         self._listener: Listener | None = None
-        if listening is not None:
+        if listen_socket is not None:
             self._listener = Listener(
-                listening,
+                listen_socket,
                 self._contexts,
                 self._tickets,
                 serve=self._serve,
-                refused=lambda why: self._say(m.Refused(why=why)),
+                on_refused=lambda why: self._send(m.Refused(why=why)),
             )
             self._listener.start()
 
@@ -72,42 +72,42 @@ class Worker:
         """Handle commands until the daemon exits or shuts down the control socket."""
         while True:
             if not select.select([self._control], [], [], self._idle_seconds)[0]:
-                if not self._busy:
-                    self._say(Idle())
+                if not self._active_jobs:
+                    self._send(Idle())
                 continue
-            message, files = hear(self._control, m.to_mover.decode)
+            message, files = receive_message(self._control, m.mover_decoder.decode)
             if message is None:
                 break
-            self._take(message, files)
+            self._handle(message, files)
         if self._listener is not None:
             self._listener.close()
         self._swarm.close()
         with self._changed:
-            self._changed.wait_for(lambda: not self._busy, ENDING_SECONDS)
+            self._changed.wait_for(lambda: not self._active_jobs, SHUTDOWN_SECONDS)
 
-    def _say(self, message: m.ToDaemon) -> None:
+    def _send(self, message: m.ToDaemon) -> None:
         with suppress(OSError):  # the daemon has exited, which `run` detects too
             self._control.send(encode(message))
 
-    def _take(self, message: m.ToMover, files: list[int]) -> None:
+    def _handle(self, message: m.ToMover, fds: list[int]) -> None:
         match message:
             case m.Fetch():
-                _in_thread("fetch", lambda: self._fetch(message))
+                _start_thread("fetch", lambda: self._fetch(message))
             case m.Cancel(sha256=sha256):
                 self._swarm.cancel(sha256)
             case m.Issue():
                 ticket = self._tickets.issue(message.peer, message.sha256)
-                self._say(m.Issued(call=message.call, ticket=ticket))
+                self._send(m.Issued(call=message.call, ticket=ticket))
             case m.Serve():
-                link = SocketLink(socket.socket(fileno=files[0]), message.peer, message.carrier)
-                _in_thread("serve", lambda: self._serve(link, message.sha256))
+                link = SocketLink(socket.socket(fileno=fds[0]), message.peer, message.carrier)
+                _start_thread("serve", lambda: self._serve(link, message.sha256))
             case m.Lane() | m.Carried() | m.NoAnswer():
-                self._answers.pop(message.call).put((message, files))
+                self._pending_replies.pop(message.call).put((message, fds))
             case m.Forget(peer=peer):
-                for link in [known for known in self._known() if known.peer == peer]:
-                    _in_thread("forget", link.close)  # closing may block on the peer
+                for link in [known for known in self._tracked_links() if known.peer == peer]:
+                    _start_thread("forget", link.close)  # closing may block on the peer
             case m.Present():
-                self._contexts = Contexts(message.credentials)
+                self._contexts = TlsContexts(message.credentials)
                 if self._listener is not None:
                     self._listener.contexts = self._contexts
             case m.Begin():
@@ -115,9 +115,9 @@ class Worker:
 
     def _fetch(self, message: m.Fetch) -> None:
         sha256 = message.order.sha256
-        with self._working():
+        with self._track_job():
             try:
-                self._swarm.fetch(message.order, lambda now: self._say(m.Moved(transfer=now)))
+                self._swarm.fetch(message.order, lambda now: self._send(m.Moved(transfer=now)))
                 ended = m.Fetched(sha256=sha256)
             except BlixardError as error:
                 ended = m.Fetched(
@@ -128,68 +128,68 @@ class Worker:
                 ended = m.Fetched(
                     sha256=sha256, code=Code.INTERNAL, message=f"the transfer failed: {error!r}"
                 )
-            self._say(ended)
+            self._send(ended)
 
     def _serve(self, link: SocketLink, sha256: str) -> None:
-        self._keep(link)
-        with self._working():
+        self._track_link(link)
+        with self._track_job():
             self._swarm.serve(link, sha256)
 
     def _dial(self, peer: str, sha256: str) -> SocketLink:
         """Connect directly or by relay. Implements `blixard.images.swarm.fetching.Dial`."""
-        until, no_way = self._no_way.get(peer, (0.0, ""))
-        answer, files = self._ask(peer, sha256, no_way if time.monotonic() < until else "")
+        until, no_way = self._direct_failures.get(peer, (0.0, ""))
+        answer, files = self._request_connection(peer, sha256, no_way if time.monotonic() < until else "")
         if isinstance(answer, m.Lane):
             try:
                 lane = dial(
                     answer.offer.host,
                     answer.offer.port,
                     answer.offer.peer,
-                    about=sha256,
+                    subject=sha256,
                     ticket=answer.offer.ticket,
                     context=self._contexts.client,
                 )
-                return self._keep(lane)
-            except NoWay as error:
-                self._no_way[peer] = time.monotonic() + NO_WAY_SECONDS, str(error)
-                answer, files = self._ask(peer, sha256, str(error))
+                return self._track_link(lane)
+            except PeerUnreachableError as error:
+                self._direct_failures[peer] = time.monotonic() + RELAY_FALLBACK_SECONDS, str(error)
+                answer, files = self._request_connection(peer, sha256, str(error))
         if not isinstance(answer, m.Carried):
-            raise LinkBroken(
+            raise LinkBrokenError(
                 answer.why
                 if isinstance(answer, m.NoAnswer)
                 else "no connection to the node is available"
             )
-        return self._keep(SocketLink(socket.socket(fileno=files[0]), peer, answer.carrier))
+        return self._track_link(SocketLink(socket.socket(fileno=files[0]), peer, answer.carrier))
 
-    def _ask(self, peer: str, sha256: str, no_way: str) -> _Answer:
+    def _request_connection(self, peer: str, sha256: str, direct_failure: str) -> _DialReply:
         """Ask the daemon for a connection to a peer. The daemon always answers."""
-        call, answer = next(self._numbers), SimpleQueue[_Answer]()
-        self._answers[call] = answer
-        self._say(m.Dial(call=call, peer=peer, sha256=sha256, no_way=no_way))
+        call, answer = next(self._call_ids), SimpleQueue[_DialReply]()
+        self._pending_replies[call] = answer
+        self._send(m.Dial(call=call, peer=peer, sha256=sha256, no_way=direct_failure))
         return answer.get()
 
-    def _keep(self, link: SocketLink) -> SocketLink:
+    def _track_link(self, link: SocketLink) -> SocketLink:
         with self._changed:
             self._links.add(link)
         return link
 
-    def _known(self) -> list[SocketLink]:
+    def _tracked_links(self) -> list[SocketLink]:
         with self._changed:
             return list(self._links)
 
     @contextmanager
-    def _working(self) -> Iterator[None]:
+    def _track_job(self) -> Iterator[None]:
         with self._changed:
-            self._busy += 1
+            self._active_jobs += 1
         try:
             yield
         finally:
             with self._changed:
-                self._busy -= 1
+                self._active_jobs -= 1
                 self._changed.notify_all()
 
 
-def alone(root: str) -> int:
+def lock_store(root: str) -> int:
     """Lock a store against other movers. The mover of a killed daemon may briefly still be running.
 
     Return a descriptor that holds the lock until it is closed.
@@ -199,5 +199,5 @@ def alone(root: str) -> int:
     return directory
 
 
-def _in_thread(name: str, work: Callable[[], None]) -> None:
+def _start_thread(name: str, work: Callable[[], None]) -> None:
     threading.Thread(target=work, name=name, daemon=True).start()

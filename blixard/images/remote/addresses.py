@@ -26,7 +26,7 @@ _GLOBAL_UNICAST = IPv6Network("2000::/3")
 _NAT64 = IPv6Network("64:ff9b::/96")  # RFC 6052, 2.1: the IPv4 address is the last 32 bits
 # Special-purpose blocks (IANA registries of RFC 6890) that Python versions classify differently,
 # and the deprecated 6to4 relays (RFC 7526). The few global addresses in them serve no files.
-_SPECIAL: tuple[Network, ...] = (
+_SPECIAL_NETWORKS: tuple[Network, ...] = (
     IPv4Network("192.0.0.0/24"),
     IPv4Network("192.88.99.0/24"),
     IPv6Network("2001::/23"),
@@ -56,7 +56,7 @@ def _is_permitted(address: Address, allowed: tuple[Network, ...]) -> bool:
         return _is_permitted(address.ipv4_mapped, allowed)
     if any(address in network for network in allowed):
         return True
-    if any(address in network for network in _SPECIAL):
+    if any(address in network for network in _SPECIAL_NETWORKS):
         return False
     if isinstance(address, IPv4Address):
         return address.is_global and not address.is_multicast

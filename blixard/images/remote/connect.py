@@ -15,8 +15,8 @@ from yarl import URL
 
 from blixard import __version__
 from blixard.images.remote.addresses import Network
-from blixard.images.remote.resolving import Interrupted, Resolve, permitted_addresses
-from blixard.images.remote.urls import shown
+from blixard.images.remote.resolving import DownloadInterruptedError, Resolver, permitted_addresses
+from blixard.images.remote.urls import redact_url
 from blixard.model.errors import BlixardError, Code
 
 
@@ -33,7 +33,7 @@ class Connector:
         self,
         *,
         allowed: tuple[Network, ...],
-        resolve: Resolve,
+        resolve: Resolver,
         connect_seconds: float,
         idle_seconds: float,
         tls: ssl.SSLContext | bool,
@@ -59,7 +59,7 @@ class Connector:
         :raises BlixardError: PERMISSION_DENIED for a forbidden address; FAILED_PRECONDITION if the
             host does not exist or its certificate is not accepted.
         """
-        pinned = _Pinned(await self._addresses(url))
+        pinned = _PinnedResolver(await self._addresses(url))
         connector = aiohttp.TCPConnector(
             resolver=pinned, use_dns_cache=False, force_close=True, ssl=self._tls
         )
@@ -83,18 +83,18 @@ class Connector:
         except aiohttp.ClientConnectorCertificateError as error:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the certificate of {shown(url.origin())} is not accepted: "
+                f"the certificate of {redact_url(url.origin())} is not accepted: "
                 f"{error.certificate_error}",
                 field="url",
             ) from error
         except aiohttp.InvalidURL as error:  # a numeric host that getaddrinfo accepts as an address
             raise BlixardError(
-                Code.INVALID_ARGUMENT, f"{shown(url.origin())} has no valid host name", field="url"
+                Code.INVALID_ARGUMENT, f"{redact_url(url.origin())} has no valid host name", field="url"
             ) from error
         except TimeoutError as error:
-            raise Interrupted("the server stopped responding") from error
+            raise DownloadInterruptedError("the server stopped responding") from error
         except (aiohttp.ClientError, OSError) as error:
-            raise Interrupted(_described(error)) from error
+            raise DownloadInterruptedError(_describe_error(error)) from error
 
     async def _addresses(self, url: URL) -> list[str]:
         host, port = url.raw_host, url.port
@@ -104,11 +104,11 @@ class Connector:
             port,
             allowed=self._allowed,
             resolve=self._resolve,
-            seconds=self._connect_seconds,
+            timeout_seconds=self._connect_seconds,
         )
 
 
-class _Pinned(AbstractResolver):
+class _PinnedResolver(AbstractResolver):
     """A resolver that returns only the checked addresses, which prevents DNS rebinding."""
 
     def __init__(self, addresses: list[str]) -> None:
@@ -133,7 +133,7 @@ class _Pinned(AbstractResolver):
         """Do nothing, because the resolver holds no resources."""
 
 
-def _described(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """Describe a failure without the exception's text, which may quote what the server sent."""
     if isinstance(error, aiohttp.ClientConnectorSSLError):
         return "connection failed: the TLS handshake was rejected"

@@ -14,17 +14,17 @@ import structlog
 from yarl import URL
 
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.blobs.verify import Progress
-from blixard.images.importing.checksums import Published
-from blixard.images.importing.compare import Comparison
-from blixard.images.importing.resume import Kept
+from blixard.images.blobs.verify import ProgressListener
+from blixard.images.importing.checksums import ImportOptions
+from blixard.images.importing.compare import VerifyOnlyUpload
+from blixard.images.importing.resume import SavedPrefix
 from blixard.images.importing.upload import Upload
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.connect import Connector
-from blixard.images.remote.replies import Again, Body, Moved, Position, judge
-from blixard.images.remote.resolving import Interrupted, Resolve, resolve_with_system
-from blixard.images.remote.ssh import Sftp, SftpAccess
-from blixard.images.remote.urls import parse_url, redirected, same_origin, shown
+from blixard.images.remote.replies import Retry, Body, Redirect, Position, classify_response
+from blixard.images.remote.resolving import DownloadInterruptedError, Resolver, resolve_with_system
+from blixard.images.remote.ssh import SftpClient, SftpCredentials
+from blixard.images.remote.urls import parse_url, redirect_target, have_same_origin, redact_url
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code, invalid
 
@@ -34,7 +34,7 @@ READ_BYTES = 1 << 20
 _log = structlog.get_logger(__name__)
 
 
-class Limits(msgspec.Struct, frozen=True, kw_only=True):
+class DownloadLimits(msgspec.Struct, frozen=True, kw_only=True):
     """The timeouts and retry limits of one import.
 
     :param total_seconds: the limit for the entire download, including pauses.
@@ -52,7 +52,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     longest_pause_seconds: float = 30.0
 
 
-class Fetcher:
+class Downloader:
     """Downloads images into one store, at most `concurrency` at a time. Further imports wait."""
 
     def __init__(
@@ -61,14 +61,14 @@ class Fetcher:
         *,
         allowed: tuple[Network, ...] = (),
         concurrency: int = 2,
-        limits: Limits = Limits(),  # noqa: B008 - frozen
-        resolve: Resolve = resolve_with_system,
+        limits: DownloadLimits = DownloadLimits(),  # noqa: B008 - frozen
+        resolve: Resolver = resolve_with_system,
         tls: ssl.SSLContext | bool = True,
-        sftp: SftpAccess = SftpAccess(),  # noqa: B008 - frozen
+        sftp: SftpCredentials = SftpCredentials(),  # noqa: B008 - frozen
     ) -> None:
         self._store = store
         self._limits = limits
-        self._turns = asyncio.Semaphore(concurrency)
+        self._slots = asyncio.Semaphore(concurrency)
         self._connector = Connector(
             allowed=allowed,
             resolve=resolve,
@@ -76,7 +76,7 @@ class Fetcher:
             idle_seconds=limits.idle_seconds,
             tls=tls,
         )
-        self._sftp = Sftp(
+        self._sftp = SftpClient(
             sftp,
             allowed=allowed,
             resolve=resolve,
@@ -90,25 +90,25 @@ class Fetcher:
         *,
         declared_format: str = "",
         expected_sha256: str = "",
-        progress: Progress | None = None,
-        published: Published | None = None,
+        progress: ProgressListener | None = None,
+        options: ImportOptions | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> StoredImage:
-        """Import the file at a URL. On failure, the data is deleted unless `published` keeps it.
+        """Import the file at a URL. On failure, the data is deleted unless `options` keeps it.
 
         :param expected_sha256: the content's hash, or ``""`` to accept any content.
-        :param published: as for `ImageStore.begin`. A download saved under its key is resumed.
+        :param options: as for `ImageStore.begin`. A download saved under its key is resumed.
         :param headers: sent only to the URL's own origin, never to other origins after a redirect.
         :raises BlixardError: as `ImageStore.begin` and `Upload.commit` do. With field ``url``:
             INVALID_ARGUMENT; PERMISSION_DENIED for a forbidden address; NOT_FOUND;
             FAILED_PRECONDITION if the server does not deliver the complete file; DEADLINE_EXCEEDED.
         """
         start = parse_url(url)
-        async with self._turns:
-            transfer = _Transfer(self._store, declared_format, expected_sha256, progress, published)
+        async with self._slots:
+            transfer = _Download(self._store, declared_format, expected_sha256, progress, options)
             try:
-                await transfer.look_for_beginning()
-                await self._receive_in_time(start, headers or {}, transfer)
+                await transfer.load_saved_prefix()
+                await self._receive_with_deadline(start, headers or {}, transfer)
                 return await transfer.commit()
             finally:
                 await transfer.interrupt()
@@ -119,21 +119,21 @@ class Fetcher:
         try:
             async with (
                 asyncio.timeout(self._limits.connect_seconds + self._limits.idle_seconds),
-                self._reply(start, headers, Position(verified=True)) as (reply, answer),
+                self._open_response(start, headers, Position(verified=True)) as (reply, answer),
             ):
-                if isinstance(answer, Again):
-                    raise Interrupted(answer.reason)
+                if isinstance(answer, Retry):
+                    raise DownloadInterruptedError(answer.reason)
                 async for piece in reply:
                     data += piece
                     if len(data) > max_bytes:
-                        raise invalid("url", f"{shown(start)} is longer than {max_bytes} bytes")
-        except (Interrupted, TimeoutError) as error:
-            message = f"{shown(start)}: {str(error) or 'the server is too slow'}"
+                        raise invalid("url", f"{redact_url(start)} is longer than {max_bytes} bytes")
+        except (DownloadInterruptedError, TimeoutError) as error:
+            message = f"{redact_url(start)}: {str(error) or 'the server is too slow'}"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="url") from error
         return data
 
-    async def _receive_in_time(
-        self, start: URL, headers: Mapping[str, str], transfer: _Transfer
+    async def _receive_with_deadline(
+        self, start: URL, headers: Mapping[str, str], transfer: _Download
     ) -> None:
         try:
             async with asyncio.timeout(self._limits.total_seconds):
@@ -141,23 +141,23 @@ class Fetcher:
         except TimeoutError as error:
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
-                f"{shown(start)} was not downloaded within {self._limits.total_seconds:.0f} s",
+                f"{redact_url(start)} was not downloaded within {self._limits.total_seconds:.0f} s",
                 field="url",
             ) from error
 
-    async def _receive(self, start: URL, headers: Mapping[str, str], transfer: _Transfer) -> None:
+    async def _receive(self, start: URL, headers: Mapping[str, str], transfer: _Download) -> None:
         """Receive the complete file, reconnecting when a connection breaks."""
         failures = restarts = 0
         while True:
             before = transfer.position.offset
             try:
-                async with self._reply(start, headers, transfer.position) as (reply, answer):
+                async with self._open_response(start, headers, transfer.position) as (reply, answer):
                     if isinstance(answer, Body):
-                        await transfer.take(answer.position, reply)
+                        await transfer.write_body(answer.position, reply)
                         return
                     problem = answer
-            except Interrupted as error:
-                problem = Again(reason=str(error), restart=error.restart)
+            except DownloadInterruptedError as error:
+                problem = Retry(reason=str(error), restart=error.restart)
             if problem.restart:
                 restarts += 1
                 await transfer.restart()
@@ -166,14 +166,14 @@ class Fetcher:
             if failures > self._limits.failures or restarts > self._limits.restarts:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"{shown(start)}: {problem.reason}; gave up after {transfer.position.offset} "
+                    f"{redact_url(start)}: {problem.reason}; gave up after {transfer.position.offset} "
                     "bytes",
                     field="url",
                 )
-            pause = self._pause(failures)
+            pause = self._backoff_seconds(failures)
             _log.info(
                 "image download interrupted, retrying",
-                url=shown(start),
+                url=redact_url(start),
                 reason=problem.reason,
                 offset=transfer.position.offset,
                 pause_seconds=round(pause, 1),
@@ -181,9 +181,9 @@ class Fetcher:
             await asyncio.sleep(pause)
 
     @asynccontextmanager
-    async def _reply(
+    async def _open_response(
         self, start: URL, headers: Mapping[str, str], position: Position
-    ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Again]]:
+    ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Retry]]:
         """Follow redirects and yield the final response. Each hop's address is checked."""
         url = start
         if url.scheme == "sftp":
@@ -191,24 +191,24 @@ class Fetcher:
                 yield found
             return
         for _ in range(REDIRECTS_MAX + 1):
-            sent = headers if same_origin(url, start) else {}
+            sent = headers if have_same_origin(url, start) else {}
             async with self._connector.get(url, {**sent, **position.request_headers()}) as reply:
                 try:
-                    answer = judge(reply.status, reply.headers, position)
+                    answer = classify_response(reply.status, reply.headers, position)
                 except BlixardError as error:
-                    error.message = f"{shown(url)}: {error.message}"
+                    error.message = f"{redact_url(url)}: {error.message}"
                     raise
-                if not isinstance(answer, Moved):
+                if not isinstance(answer, Redirect):
                     yield reply.content.iter_chunked(READ_BYTES), answer
                     return
-                url = redirected(url, answer.location)
+                url = redirect_target(url, answer.location)
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{shown(start)} redirects more than {REDIRECTS_MAX} times",
+            f"{redact_url(start)} redirects more than {REDIRECTS_MAX} times",
             field="url",
         )
 
-    def _pause(self, failures: int) -> float:
+    def _backoff_seconds(self, failures: int) -> float:
         limits = self._limits
         pause = min(
             limits.first_pause_seconds * 2.0 ** max(0, failures - 1), limits.longest_pause_seconds
@@ -216,7 +216,7 @@ class Fetcher:
         return pause * random.uniform(0.5, 1.0)  # noqa: S311 - jitter, not used for security
 
 
-class _Transfer:
+class _Download:
     """The position of a download and the upload that receives its bytes."""
 
     def __init__(
@@ -224,29 +224,29 @@ class _Transfer:
         store: ImageStore,
         declared_format: str,
         sha256: str,
-        progress: Progress | None,
-        published: Published | None,
+        progress: ProgressListener | None,
+        options: ImportOptions | None,
     ) -> None:
         self._store = store
         self._declared_format = declared_format
         self._sha256 = sha256
         self._progress = progress
-        self._upload: Upload | Comparison | None = None
-        self._published = published
-        self._kept: Kept | None = None
-        self.position = Position(verified=bool(sha256 or (published and published.sha512)))
+        self._upload: Upload | VerifyOnlyUpload | None = None
+        self._options = options
+        self._saved_prefix: SavedPrefix | None = None
+        self.position = Position(verified=bool(sha256 or (options and options.sha512)))
 
-    async def look_for_beginning(self) -> None:
+    async def load_saved_prefix(self) -> None:
         """Set the position to the end of an interrupted import's saved prefix, if there is one."""
-        if self._published is None or not self._published.keep_as:
+        if self._options is None or not self._options.resume_key:
             return
-        self._kept = kept = await self._store.kept(self._published.keep_as)
+        self._saved_prefix = kept = await self._store.saved_prefix(self._options.resume_key)
         if kept is not None:
             self.position = msgspec.structs.replace(
                 self.position, offset=kept.size_bytes, total=kept.total_bytes, etag=kept.etag
             )
 
-    async def take(self, position: Position, body: AsyncIterator[bytes]) -> None:
+    async def write_body(self, position: Position, body: AsyncIterator[bytes]) -> None:
         """Write a response body, which starts at ``position``, to the upload.
 
         :raises Interrupted: if the body ends before the announced length.
@@ -255,7 +255,7 @@ class _Transfer:
             await self.restart()
         self.position = position
         if self._upload is None:
-            self._upload = await self._begin(position)
+            self._upload = await self._begin_upload(position)
         self._report()
         async for data in body:
             await self._upload.write(data)
@@ -263,24 +263,24 @@ class _Transfer:
             self.position = msgspec.structs.replace(self.position, offset=offset)
             self._report()
         if self.position.total is not None and self.position.offset < self.position.total:
-            raise Interrupted("the server sent fewer bytes than it announced")
+            raise DownloadInterruptedError("the server sent fewer bytes than it announced")
 
-    async def _begin(self, position: Position) -> Upload | Comparison:
-        published = self._published
+    async def _begin_upload(self, position: Position) -> Upload | VerifyOnlyUpload:
+        published = self._options
         if published is not None:
-            published = replace(published, kept=self._kept, etag=position.etag)
+            published = replace(published, saved_prefix=self._saved_prefix, etag=position.etag)
             if not position.etag and not position.verified:  # a resume could not be validated
-                published = replace(published, keep_as="")
+                published = replace(published, resume_key="")
         try:
             return await self._store.begin(
                 size=position.total,
                 declared_format=self._declared_format,
                 expected_sha256=self._sha256,
-                published=published,
+                options=published,
             )
         except BlixardError as error:
             if error.field == "offset_bytes":
-                raise Interrupted(
+                raise DownloadInterruptedError(
                     "the partially downloaded data is no longer available", restart=True
                 ) from error
             raise
@@ -289,7 +289,7 @@ class _Transfer:
         """Discard the received data."""
         if self._upload is not None:
             await self._upload.abort()
-        self._upload = self._kept = None
+        self._upload = self._saved_prefix = None
         self.position = Position(verified=self.position.verified)
 
     async def commit(self) -> StoredImage:

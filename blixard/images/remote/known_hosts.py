@@ -32,19 +32,19 @@ class KnownKeys(msgspec.Struct, frozen=True, kw_only=True):
     revoked: frozenset[bytes]
 
 
-def spelled(host: str, port: int) -> str:
+def format_host(host: str, port: int) -> str:
     """Return the known_hosts notation of a host and port."""
     return host if port == SSH_PORT else f"[{host}]:{port}"
 
 
 def known_keys(text: str, host: str, port: int) -> KnownKeys:
     """Return a host's keys from known_hosts text, ignoring malformed and CA lines."""
-    name = spelled(host.lower(), port)
+    name = format_host(host.lower(), port)
     accepted: dict[str, frozenset[bytes]] = {}
     revoked: set[bytes] = set()
     for line in text.splitlines():
-        marker, names, type_, key = _fields(line)
-        if not key or not _names(names, name):
+        marker, names, type_, key = _parse_line(line)
+        if not key or not _matches_patterns(names, name):
             continue
         if marker == "@revoked":
             revoked.add(key)
@@ -53,7 +53,7 @@ def known_keys(text: str, host: str, port: int) -> KnownKeys:
     return KnownKeys(accepted=accepted, revoked=frozenset(revoked))
 
 
-def usable(types: Sequence[str], known: KnownKeys) -> tuple[str, ...]:
+def usable_algorithms(types: Sequence[str], known: KnownKeys) -> tuple[str, ...]:
     """Filter a client's host key algorithms down to those for which a key is known."""
     wanted = {name for type_ in known.accepted for name in _ALGORITHMS.get(type_, (type_,))}
     return tuple(name for name in types if name in wanted)
@@ -65,7 +65,7 @@ def fingerprint(key: bytes) -> str:
     return f"SHA256:{digest}"
 
 
-def _fields(line: str) -> tuple[str, str, str, bytes]:
+def _parse_line(line: str) -> tuple[str, str, str, bytes]:
     """Return a line's marker, host names, key type and key. The key is empty if it is missing."""
     words = line.split()
     marker = words.pop(0) if words and words[0].startswith("@") else ""
@@ -77,7 +77,7 @@ def _fields(line: str) -> tuple[str, str, str, bytes]:
         return "", "", "", b""
 
 
-def _names(patterns: str, name: str) -> bool:
+def _matches_patterns(patterns: str, name: str) -> bool:
     """Return whether `name` matches any of a line's patterns and no negated (``!``) pattern."""
     found = False
     for pattern in patterns.split(","):

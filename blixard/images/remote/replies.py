@@ -34,14 +34,14 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
     verified: bool = False
 
     @property
-    def resumable(self) -> bool:
+    def is_resumable(self) -> bool:
         """Whether the remainder can be requested and validated as part of the same content."""
         return self.offset > 0 and (bool(self.etag) or self.verified)
 
     def request_headers(self) -> dict[str, str]:
-        """Return the headers that request the remainder if `resumable`, or else the entire file."""
+        """Return the headers that request the remainder if `is_resumable`, or else the entire file."""
         headers = {"Accept-Encoding": "identity"}
-        if self.resumable:
+        if self.is_resumable:
             headers["Range"] = f"bytes={self.offset}-"
             if self.etag:
                 headers["If-Range"] = self.etag
@@ -54,13 +54,13 @@ class Body(msgspec.Struct, frozen=True, kw_only=True):
     position: Position
 
 
-class Moved(msgspec.Struct, frozen=True):
+class Redirect(msgspec.Struct, frozen=True):
     """A redirect."""
 
     location: str
 
 
-class Again(msgspec.Struct, frozen=True, kw_only=True):
+class Retry(msgspec.Struct, frozen=True, kw_only=True):
     """The request should be retried after a pause.
 
     :param restart: the received data must be discarded, because the content has changed.
@@ -70,8 +70,8 @@ class Again(msgspec.Struct, frozen=True, kw_only=True):
     restart: bool = False
 
 
-def judge(status: int, headers: Mapping[str, str], at: Position) -> Body | Moved | Again:
-    """Classify the response to a request made with ``at.request_headers()``.
+def classify_response(status: int, headers: Mapping[str, str], position: Position) -> Body | Redirect | Retry:
+    """Classify the response to a request made with ``position.request_headers()``.
 
     :param headers: a case-insensitive mapping.
     :raises BlixardError: NOT_FOUND, or FAILED_PRECONDITION if a retry cannot help, both with field
@@ -79,64 +79,64 @@ def judge(status: int, headers: Mapping[str, str], at: Position) -> Body | Moved
         that truncation could not be detected.
     """
     if status in _REDIRECTS and headers.get("Location"):
-        return Moved(headers["Location"])
+        return Redirect(headers["Location"])
     if status in _TRANSIENT:
-        return Again(reason=f"the server responded with status {status}")
+        return Retry(reason=f"the server responded with status {status}")
     if status in {404, 410}:
         raise BlixardError(
             Code.NOT_FOUND, f"the server responded with status {status}", field="url"
         )
     if status in {401, 403}:
-        raise _refused(
+        raise _download_error(
             f"the server responded with status {status}: credentials are missing or were "
             "rejected; pass a user and password, or a header (--user, --header)"
         )
-    if status == 416 and at.resumable:
-        return Again(reason="the file on the server became shorter", restart=True)
-    if status not in {200, 206} or (status == 206 and not at.resumable):
-        raise _refused(f"the server responded with status {status} instead of 200")
+    if status == 416 and position.is_resumable:
+        return Retry(reason="the file on the server became shorter", restart=True)
+    if status not in {200, 206} or (status == 206 and not position.is_resumable):
+        raise _download_error(f"the server responded with status {status} instead of 200")
     if headers.get("Content-Encoding", "identity").lower() != "identity":
-        raise _refused("the server applied a content encoding, although identity was requested")
-    return _partial(headers, at) if status == 206 else _whole(headers, at)
+        raise _download_error("the server applied a content encoding, although identity was requested")
+    return _partial_response(headers, position) if status == 206 else _full_response(headers, position)
 
 
-def _whole(headers: Mapping[str, str], at: Position) -> Body:
-    total = _number(headers)
-    if total is None and not at.verified:
+def _full_response(headers: Mapping[str, str], position: Position) -> Body:
+    total = _content_length(headers)
+    if total is None and not position.verified:
         raise invalid(
             "sha256",
             "missing: the server does not report the file's length, so a checksum is required to "
             "verify that the download is complete",
         )
-    return Body(position=Position(total=total, etag=_etag(headers), verified=at.verified))
+    return Body(position=Position(total=total, etag=_etag(headers), verified=position.verified))
 
 
-def _partial(headers: Mapping[str, str], at: Position) -> Body | Again:
+def _partial_response(headers: Mapping[str, str], position: Position) -> Body | Retry:
     match = _CONTENT_RANGE.fullmatch(headers.get("Content-Range", ""))
-    if match is None or int(match[1]) != at.offset:
-        return Again(reason="the server sent a different range than was requested", restart=True)
+    if match is None or int(match[1]) != position.offset:
+        return Retry(reason="the server sent a different range than was requested", restart=True)
     stop = int(match[2]) + 1
-    total = at.total if match[3] == "*" else int(match[3])
-    length = _number(headers)
+    total = position.total if match[3] == "*" else int(match[3])
+    length = _content_length(headers)
     etag = _etag(headers)
     same = (
-        at.total in {None, total}
-        and (not etag or not at.etag or etag == at.etag)
-        and stop > at.offset
+        position.total in {None, total}
+        and (not etag or not position.etag or etag == position.etag)
+        and stop > position.offset
         and (total is None or stop <= total)
-        and length in {None, stop - at.offset}
+        and length in {None, stop - position.offset}
     )
     if not same:
-        return Again(reason="the file changed during the download", restart=True)
-    return Body(position=msgspec.structs.replace(at, total=total))
+        return Retry(reason="the file changed during the download", restart=True)
+    return Body(position=msgspec.structs.replace(position, total=total))
 
 
-def _number(headers: Mapping[str, str]) -> int | None:
+def _content_length(headers: Mapping[str, str]) -> int | None:
     text = headers.get("Content-Length")
     if text is None or "Transfer-Encoding" in headers:  # RFC 9112, 6.3: it overrides the length
         return None
     if not _LENGTH.fullmatch(text):
-        raise _refused("the server sent a Content-Length that is not a number")
+        raise _download_error("the server sent a Content-Length that is not a number")
     return int(text)
 
 
@@ -146,5 +146,5 @@ def _etag(headers: Mapping[str, str]) -> str:
     return etag if _STRONG_ETAG.fullmatch(etag) else ""
 
 
-def _refused(message: str) -> BlixardError:
+def _download_error(message: str) -> BlixardError:
     return BlixardError(Code.FAILED_PRECONDITION, message, field="url")

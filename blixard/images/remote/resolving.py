@@ -13,11 +13,11 @@ from blixard.model.errors import BlixardError, Code
 
 _log = structlog.get_logger(__name__)
 
-Resolve = Callable[[str, int], Awaitable[list[str]]]
+Resolver = Callable[[str, int], Awaitable[list[str]]]
 """Returns the IP addresses for a host name and port. :raises OSError: if the lookup fails."""
 
 
-class Interrupted(Exception):
+class DownloadInterruptedError(Exception):
     """A download failed for a reason that a retry may overcome. The message gives the reason.
 
     :param restart: the received data must be discarded, because the content has changed.
@@ -36,29 +36,29 @@ async def resolve_with_system(host: str, port: int) -> list[str]:
 
 
 async def permitted_addresses(
-    host: str, port: int, *, allowed: tuple[Network, ...], resolve: Resolve, seconds: float
+    host: str, port: int, *, allowed: tuple[Network, ...], resolve: Resolver, timeout_seconds: float
 ) -> list[str]:
     """Return the permitted addresses of a host. The list is never empty.
 
     :param allowed: the networks permitted in addition to public addresses.
-    :param seconds: the timeout for the lookup.
+    :param timeout_seconds: the timeout for the lookup.
     :raises Interrupted: if the lookup fails temporarily.
     :raises BlixardError: PERMISSION_DENIED if none of the addresses is permitted;
         FAILED_PRECONDITION for a host that does not exist.
     """
     try:
-        async with asyncio.timeout(seconds):
+        async with asyncio.timeout(timeout_seconds):
             found = await resolve(host.rstrip("."), port)
     except TimeoutError as error:
-        raise Interrupted(f"temporary failure resolving {host}") from error
+        raise DownloadInterruptedError(f"temporary failure resolving {host}") from error
     except socket.gaierror as error:
         if error.errno != socket.EAI_NONAME:
-            raise Interrupted(f"temporary failure resolving {host}") from error
+            raise DownloadInterruptedError(f"temporary failure resolving {host}") from error
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"there is no host {host}", field="url"
         ) from error
     except (OSError, UnicodeError) as error:
-        raise Interrupted(f"cannot resolve {host}") from error
+        raise DownloadInterruptedError(f"cannot resolve {host}") from error
     good = [address for address in found if is_permitted(address, allowed)]
     if not good:
         # Only log the addresses. Returning them would let the caller map internal networks.

@@ -20,7 +20,7 @@ OPEN_TO_READ = 1
 READ_BYTES = 32 << 10
 """The size of one read request: the largest that every server supports (section 3)."""
 
-AHEAD = 64
+READ_AHEAD_REQUESTS = 64
 """The number of outstanding reads: 2 MiB, enough for 160 Mbit/s at a round trip of 100 ms."""
 
 PACKET_BYTES_MAX = 256 << 10
@@ -62,7 +62,7 @@ class Attributes:
     modified: int | None = None
 
 
-def request(kind: int, id_: int, *fields: bytes | int) -> bytes:
+def encode_request(kind: int, id_: int, *fields: bytes | int) -> bytes:
     """Encode a request, with bytes as strings and ints as uint32. INIT's `id_` is the version."""
     body = struct.pack(">BI", kind, id_)
     for value in fields:
@@ -71,12 +71,12 @@ def request(kind: int, id_: int, *fields: bytes | int) -> bytes:
     return struct.pack(">I", len(body)) + body
 
 
-def read_request(id_: int, handle: bytes, offset: int, length: int) -> bytes:
+def encode_read_request(id_: int, handle: bytes, offset: int, length: int) -> bytes:
     """Encode a request to read part of a file."""
-    return request(READ, id_, handle, offset >> 32, offset & 0xFFFFFFFF, length)
+    return encode_request(READ, id_, handle, offset >> 32, offset & 0xFFFFFFFF, length)
 
 
-class Packets:
+class PacketDecoder:
     """Splits a byte stream into reply packets."""
 
     def __init__(self) -> None:
@@ -97,7 +97,7 @@ class Packets:
             yield Packet(kind, id_, payload)
 
 
-def attributes(packet: Packet) -> Attributes:
+def decode_attributes(packet: Packet) -> Attributes:
     """Decode an ATTRS reply. :raises ProtocolError: if the reply is truncated."""
     (flags,), at = _unpack(">I", packet.payload), 4
     size = mode = modified = None
@@ -119,33 +119,33 @@ class ReadAhead:
     """
 
     def __init__(self, offset: int, stop: int | None) -> None:
-        self._next = offset
+        self._next_offset = offset
         self._stop = stop
         self._reads: deque[_Read] = deque()
         self._id = 1000  # far from the IDs of the other requests
         self.ended = False
 
-    def wanted(self) -> Iterator[tuple[int, int, int]]:
+    def next_requests(self) -> Iterator[tuple[int, int, int]]:
         """Yield the requests to send now, as ``(id, offset, length)``."""
         for read in self._reads:
             if read.id == 0:
                 read.id = self._new_id()
                 yield read.id, read.offset, read.length
-        while len(self._reads) < AHEAD and not self.ended:
-            length = READ_BYTES if self._stop is None else min(READ_BYTES, self._stop - self._next)
+        while len(self._reads) < READ_AHEAD_REQUESTS and not self.ended:
+            length = READ_BYTES if self._stop is None else min(READ_BYTES, self._stop - self._next_offset)
             if length <= 0:
                 return
-            read = _Read(self._next, length, self._new_id())
+            read = _Read(self._next_offset, length, self._new_id())
             self._reads.append(read)
-            self._next += length
+            self._next_offset += length
             yield read.id, read.offset, read.length
 
     @property
-    def done(self) -> bool:
+    def is_done(self) -> bool:
         """Whether all data has been returned."""
-        return not self._reads and (self.ended or self._next == self._stop)
+        return not self._reads and (self.ended or self._next_offset == self._stop)
 
-    def take(self, packet: Packet) -> None:
+    def on_reply(self, packet: Packet) -> None:
         """Record the reply to a read request.
 
         :raises ProtocolError: if the reply is unexpected, an error, or longer than requested.
@@ -162,7 +162,7 @@ class ReadAhead:
         else:
             raise ProtocolError("the reply to a read request is invalid")
 
-    def data(self) -> Iterator[bytes]:
+    def take_data(self) -> Iterator[bytes]:
         """Yield the contiguous data received since the last call."""
         while self._reads and (data := self._reads[0].data) is not None:
             read = self._reads.popleft()
@@ -190,8 +190,8 @@ class _Read:
     data: bytes | None = None
 
 
-def _unpack(form: str, payload: bytes, at: int = 0) -> tuple[int, ...]:
+def _unpack(layout: str, payload: bytes, offset: int = 0) -> tuple[int, ...]:
     try:
-        return struct.unpack_from(form, payload, at)
+        return struct.unpack_from(layout, payload, offset)
     except struct.error:
         raise ProtocolError("a reply is truncated") from None

@@ -19,11 +19,11 @@ import msgspec
 from yarl import URL
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.own_thread import OwnThread
+from blixard.aiokit.own_thread import DedicatedThread
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.known_hosts import SSH_PORT, KnownKeys, known_keys
-from blixard.images.remote.replies import Again, Body, Position
-from blixard.images.remote.resolving import Interrupted, Resolve, permitted_addresses
+from blixard.images.remote.replies import Retry, Body, Position
+from blixard.images.remote.resolving import DownloadInterruptedError, Resolver, permitted_addresses
 from blixard.images.remote.urls import sftp_path
 from blixard.model.errors import BlixardError, Code
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 KNOWN_HOSTS_BYTES_MAX = 16 << 20
 
 
-class SftpAccess(msgspec.Struct, frozen=True, kw_only=True):
+class SftpCredentials(msgspec.Struct, frozen=True, kw_only=True):
     """This node's SFTP credentials. SFTP imports are refused unless both files are set.
 
     :param known_hosts_file: the accepted host keys, in OpenSSH's known_hosts format.
@@ -45,15 +45,15 @@ class SftpAccess(msgspec.Struct, frozen=True, kw_only=True):
     key_file: Path | None = None
 
 
-class Sftp:
+class SftpClient:
     """Opens files on SFTP servers. See `blixard.images.remote.connect.Connector` for parameters."""
 
     def __init__(
         self,
-        access: SftpAccess,
+        access: SftpCredentials,
         *,
         allowed: tuple[Network, ...],
-        resolve: Resolve,
+        resolve: Resolver,
         connect_seconds: float,
         idle_seconds: float,
     ) -> None:
@@ -66,8 +66,8 @@ class Sftp:
     @asynccontextmanager
     async def read(
         self, url: URL, position: Position
-    ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Again]]:
-        """Yield a file's bytes from `position`, with a `Body` or `Again`. Disconnects on exit.
+    ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Retry]]:
+        """Yield a file's bytes from `position`, with a `Body` or `Retry`. Disconnects on exit.
 
         :raises Interrupted: also during iteration, if the connection breaks or times out, or if
             the file changes while it is read.
@@ -77,16 +77,16 @@ class Sftp:
         """
         host, port = url.raw_host, url.port or SSH_PORT
         assert host is not None
-        connect, key, known = await self._prepare(host, port)
+        connect, key, known = await self._load_credentials(host, port)
         found = await permitted_addresses(
             host,
             port,
             allowed=self._allowed,
             resolve=self._resolve,
-            seconds=self._connect_seconds,
+            timeout_seconds=self._connect_seconds,
         )
-        sock = await _connected(found, port, self._connect_seconds)
-        thread = OwnThread("sftp", lambda: _shut(sock))
+        sock = await _connect(found, port, self._connect_seconds)
+        thread = DedicatedThread("sftp", lambda: _shut_down(sock))
         try:
             file = await thread.run(
                 lambda: connect(
@@ -100,45 +100,45 @@ class Sftp:
             )
             try:
                 await thread.run(lambda: file.open(sftp_path(url)))
-                answer = _judged(file, position)
+                answer = _plan_resume(file, position)
                 if isinstance(answer, Body):
                     at = answer.position
-                    await thread.run(lambda: file.begin(at.offset, at.total))
+                    await thread.run(lambda: file.set_range(at.offset, at.total))
                 yield _chunks(thread, file), answer
             finally:
-                _shut(sock)  # so that closing does not wait for the server
+                _shut_down(sock)  # so that closing does not wait for the server
                 await thread.run(file.close)
         finally:
             thread.close()
             await in_thread(sock.close)
 
-    async def _prepare(
+    async def _load_credentials(
         self, host: str, port: int
     ) -> tuple[Callable[..., SftpFile], Key, KnownKeys]:
         """Load the SSH code, the private key and the host's known keys, before any network use."""
         known_file, key_file = self._access.known_hosts_file, self._access.key_file
         if known_file is None or key_file is None:
-            raise _no_access(
+            raise _credentials_error(
                 "sftp needs the settings images.sftp_known_hosts_file and images.sftp_key_file"
             )
         try:
             # paramiko is an optional dependency that HTTP imports do not need.
             from blixard.images.remote import ssh_session  # noqa: PLC0415
         except ImportError as error:
-            raise _no_access(
+            raise _credentials_error(
                 f"sftp needs the Python package paramiko ({error}): pip install paramiko"
             ) from error
-        text = await in_thread(lambda: _text(known_file))
-        key = await in_thread(lambda: ssh_session.private_key(key_file))
+        text = await in_thread(lambda: _read_known_hosts(known_file))
+        key = await in_thread(lambda: ssh_session.load_private_key(key_file))
         return ssh_session.connect, key, known_keys(text, host, port)
 
 
-def _judged(file: SftpFile, position: Position) -> Body | Again:
+def _plan_resume(file: SftpFile, position: Position) -> Body | Retry:
     """Decide whether to resume at `position` or to start from the beginning."""
     if position.offset and not position.verified:
         # Without a hash, an mtime in whole seconds cannot prove that the file is unchanged.
         position = Position()
-    size = file.facts.size
+    size = file.attributes.size
     if size is None and not position.verified:
         raise BlixardError(
             Code.INVALID_ARGUMENT,
@@ -147,17 +147,17 @@ def _judged(file: SftpFile, position: Position) -> Body | Again:
             field="sha256",
         )
     if position.offset and (size != position.total or position.offset > (size or 0)):
-        return Again(reason="the file changed during the download", restart=True)
+        return Retry(reason="the file changed during the download", restart=True)
     return Body(position=msgspec.structs.replace(position, total=size))
 
 
-async def _chunks(thread: OwnThread, file: SftpFile) -> AsyncIterator[bytes]:
+async def _chunks(thread: DedicatedThread, file: SftpFile) -> AsyncIterator[bytes]:
     while data := await thread.run(file.read):
         yield data
     await thread.run(file.check_unchanged)
 
 
-async def _connected(addresses: list[str], port: int, seconds: float) -> socket.socket:
+async def _connect(addresses: list[str], port: int, timeout_seconds: float) -> socket.socket:
     """Return a blocking socket connected to the first address that accepts."""
     loop = asyncio.get_running_loop()
     reason = "the host did not respond"
@@ -166,7 +166,7 @@ async def _connected(addresses: list[str], port: int, seconds: float) -> socket.
         sock = socket.socket(family, socket.SOCK_STREAM)
         try:
             sock.setblocking(False)
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout(timeout_seconds):
                 await loop.sock_connect(sock, (address, port))
         except BaseException as error:
             sock.close()
@@ -176,25 +176,25 @@ async def _connected(addresses: list[str], port: int, seconds: float) -> socket.
             continue
         sock.setblocking(True)
         return sock
-    raise Interrupted(f"connection failed: {reason}")
+    raise DownloadInterruptedError(f"connection failed: {reason}")
 
 
-def _shut(sock: socket.socket) -> None:
+def _shut_down(sock: socket.socket) -> None:
     with suppress(OSError):  # the server has already closed the connection
         sock.shutdown(socket.SHUT_RDWR)
 
 
-def _text(path: Path) -> str:
+def _read_known_hosts(path: Path) -> str:
     try:
         if not path.is_file():
-            raise _no_access(f"images.sftp_known_hosts_file {path} does not exist or is not a file")
+            raise _credentials_error(f"images.sftp_known_hosts_file {path} does not exist or is not a file")
         with path.open("rb") as file:
             return file.read(KNOWN_HOSTS_BYTES_MAX).decode("utf-8", "replace")
     except OSError as error:
-        raise _no_access(
+        raise _credentials_error(
             f"images.sftp_known_hosts_file {path} cannot be read: {error.strerror}"
         ) from error
 
 
-def _no_access(message: str) -> BlixardError:
+def _credentials_error(message: str) -> BlixardError:
     return BlixardError(Code.FAILED_PRECONDITION, message, field="url")

@@ -13,9 +13,9 @@ from pathlib import Path
 import paramiko
 from yarl import URL
 
-from blixard.images.remote.known_hosts import KnownKeys, fingerprint, spelled, usable
-from blixard.images.remote.sftp_file import SftpFile, refused, translated
-from blixard.images.remote.urls import shown
+from blixard.images.remote.known_hosts import KnownKeys, fingerprint, format_host, usable_algorithms
+from blixard.images.remote.sftp_file import SftpFile, sftp_error, translate_io_errors
+from blixard.images.remote.urls import redact_url
 
 Key = paramiko.PKey
 
@@ -25,7 +25,7 @@ HANDSHAKE_BYTES_MAX = 1 << 20
 logging.getLogger("paramiko").setLevel(logging.CRITICAL + 1)
 
 
-def private_key(path: Path) -> Key:
+def load_private_key(path: Path) -> Key:
     """Load the private key with which this node logs in.
 
     :raises BlixardError: FAILED_PRECONDITION, field ``url``, naming the setting.
@@ -34,18 +34,18 @@ def private_key(path: Path) -> Key:
     try:
         mode = path.stat().st_mode
         if not stat.S_ISREG(mode):
-            raise refused(f"{setting} is not a regular file")
+            raise sftp_error(f"{setting} is not a regular file")
         if mode & 0o077:
-            raise refused(f"{setting} is accessible to other users: chmod 0600 {path}")
+            raise sftp_error(f"{setting} is accessible to other users: chmod 0600 {path}")
         return paramiko.PKey.from_path(path)
     except OSError as error:
-        raise refused(f"{setting} cannot be read: {error.strerror}") from error
+        raise sftp_error(f"{setting} cannot be read: {error.strerror}") from error
     except TypeError as error:  # cryptography raises TypeError for a missing passphrase
-        raise refused(
+        raise sftp_error(
             f"{setting} is protected by a passphrase, which the daemon cannot enter"
         ) from error
     except (ValueError, paramiko.SSHException) as error:
-        raise refused(f"{setting} is not a usable private key") from error
+        raise sftp_error(f"{setting} is not a usable private key") from error
 
 
 def connect(
@@ -63,25 +63,25 @@ def connect(
     :raises BlixardError: FAILED_PRECONDITION, field ``url``, if the host key is unknown or the
         login is refused.
     """
-    guarded = _Guarded(sock)
-    transport = translated(lambda: paramiko.Transport(guarded))  # type: ignore[arg-type] # socket-like
+    guarded = _LimitedSocket(sock)
+    transport = translate_io_errors(lambda: paramiko.Transport(guarded))  # type: ignore[arg-type] # socket-like
     try:
         transport.banner_timeout = transport.handshake_timeout = connect_seconds
         transport.auth_timeout = connect_seconds
-        _prefer(transport, known)
+        _prefer_known_key_types(transport, known)
         _handshake(transport, url, known, connect_seconds)
         guarded.trusted = True
         _log_in(transport, url, key)
-        channel = translated(lambda: transport.open_session(timeout=connect_seconds))
+        channel = translate_io_errors(lambda: transport.open_session(timeout=connect_seconds))
         channel.settimeout(idle_seconds)
-        translated(lambda: channel.invoke_subsystem("sftp"))
+        translate_io_errors(lambda: channel.invoke_subsystem("sftp"))
         return SftpFile(transport, channel, url)
     except BaseException:
         transport.close()
         raise
 
 
-class _Guarded:
+class _LimitedSocket:
     """A socket wrapper that limits the bytes received until the host key has been verified.
 
     Without the limit, paramiko would buffer a packet of any length.
@@ -111,37 +111,37 @@ class _Guarded:
         self._closed = True
 
 
-def _prefer(transport: paramiko.Transport, known: KnownKeys) -> None:
+def _prefer_known_key_types(transport: paramiko.Transport, known: KnownKeys) -> None:
     """Request a host key type for which a key is known, because a server presents only one key."""
     options = transport.get_security_options()
-    options.key_types = usable(options.key_types, known) or options.key_types
+    options.key_types = usable_algorithms(options.key_types, known) or options.key_types
 
 
 def _handshake(
     transport: paramiko.Transport, url: URL, known: KnownKeys, connect_seconds: float
 ) -> None:
-    host = spelled(url.raw_host or "", url.port or 22)
+    host = format_host(url.raw_host or "", url.port or 22)
     try:
-        translated(lambda: transport.start_client(timeout=connect_seconds))
-        key = translated(transport.get_remote_server_key)
+        translate_io_errors(lambda: transport.start_client(timeout=connect_seconds))
+        key = translate_io_errors(transport.get_remote_server_key)
     except paramiko.ssh_exception.IncompatiblePeer as error:
-        raise refused(
+        raise sftp_error(
             f"{host} and this node have no SSH algorithm in common, or the host has no key of a "
             "type that images.sftp_known_hosts_file lists for it "
             f"({', '.join(known.accepted) or 'none'})"
         ) from error
     shown_key = f"{key.get_name()} {fingerprint(key.asbytes())}"
     if key.asbytes() in known.revoked:
-        raise refused(f"the host key of {host}, {shown_key}, is marked as revoked")
+        raise sftp_error(f"the host key of {host}, {shown_key}, is marked as revoked")
     if key.asbytes() in known.accepted.get(key.get_name(), frozenset()):
         return
     if known.accepted:
-        raise refused(
+        raise sftp_error(
             f"the host key of {host} is {shown_key}, but images.sftp_known_hosts_file lists a "
             "different key: another machine may be impersonating the host, or the host was "
             "reinstalled"
         )
-    raise refused(
+    raise sftp_error(
         f"{host} is not in images.sftp_known_hosts_file: verify its host key, {shown_key}, with "
         "the host's administrator, then add the key"
     )
@@ -150,11 +150,11 @@ def _handshake(
 def _log_in(transport: paramiko.Transport, url: URL, key: Key) -> None:
     user = url.raw_user or ""
     try:
-        more = translated(lambda: transport.auth_publickey(user, key))
+        more = translate_io_errors(lambda: transport.auth_publickey(user, key))
     except paramiko.AuthenticationException as error:
-        raise refused(
-            f"{shown(url.origin())} rejected the login of {user} with the key in "
+        raise sftp_error(
+            f"{redact_url(url.origin())} rejected the login of {user} with the key in "
             f"images.sftp_key_file ({key.get_name()} {fingerprint(key.asbytes())})"
         ) from error
     if more:
-        raise refused(f"{shown(url.origin())} requires more than key authentication for {user}")
+        raise sftp_error(f"{redact_url(url.origin())} requires more than key authentication for {user}")

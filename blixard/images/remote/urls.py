@@ -11,8 +11,8 @@ from yarl import URL
 from blixard.model.errors import BlixardError, Code, invalid
 
 URL_MAX = 4096
-WEB = ("http", "https")
-SCHEMES = (*WEB, "sftp")
+WEB_SCHEMES = ("http", "https")
+SCHEMES = (*WEB_SCHEMES, "sftp")
 
 _VISIBLE = re.compile(r"[!-~]+")
 _USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
@@ -51,7 +51,7 @@ def parse_url(text: str) -> URL:
     return url.with_fragment(None)
 
 
-def redirected(url: URL, location: str) -> URL:
+def redirect_target(url: URL, location: str) -> URL:
     """Return the target of a redirect.
 
     :raises BlixardError: FAILED_PRECONDITION, field ``url``, if the target is not a valid http or
@@ -59,25 +59,25 @@ def redirected(url: URL, location: str) -> URL:
     """
     try:
         target = parse_url(str(url.join(URL(location, encoded=True))))
-        if target.scheme not in WEB:
-            raise invalid("url", f"{target.scheme!r} is not one of {', '.join(WEB)}")
+        if target.scheme not in WEB_SCHEMES:
+            raise invalid("url", f"{target.scheme!r} is not one of {', '.join(WEB_SCHEMES)}")
     except (BlixardError, ValueError) as error:
         why = error.message if isinstance(error, BlixardError) else "the target is not a valid URL"
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{shown(url)} redirects to a location that is not allowed: {why}",
+            f"{redact_url(url)} redirects to a location that is not allowed: {why}",
             field="url",
         ) from None
     if url.scheme == "https" and target.scheme == "http":
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{shown(url)} redirects from https to {shown(target)}, which is not protected by TLS",
+            f"{redact_url(url)} redirects from https to {redact_url(target)}, which is not protected by TLS",
             field="url",
         )
     return target
 
 
-def same_origin(original: URL, other: URL) -> bool:
+def have_same_origin(original: URL, other: URL) -> bool:
     """Return whether two URLs have the same origin, and so may receive the same credentials."""
     first, second = (
         (url.scheme, (url.raw_host or "").lower(), url.port) for url in (original, other)
@@ -85,7 +85,7 @@ def same_origin(original: URL, other: URL) -> bool:
     return first == second
 
 
-def shown(url: URL) -> str:
+def redact_url(url: URL) -> str:
     """Format a URL for messages and logs, without the query, which holds a signed URL's secret."""
     return str(url.with_query(None).with_fragment(None))
 

@@ -8,23 +8,23 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from weakref import WeakValueDictionary
 
-from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.dataplane.channel.ports import Link, LinkBrokenError
 from blixard.images.blobs.serving import open_stored
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.formats.manifest import Kind, Manifest
+from blixard.images.formats.manifest import HashKind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.beginning import send_manifest
-from blixard.images.swarm.fetching import Dial, Fetching
-from blixard.images.swarm.older import Olders
-from blixard.images.swarm.patches import Patcher
-from blixard.images.swarm.precedence import Precedence
-from blixard.images.swarm.serving import Serving, refuse
-from blixard.images.swarm.shared import Shared
+from blixard.images.swarm.fetching import Dial, ImageFetch
+from blixard.images.swarm.older import PatchBaseCache
+from blixard.images.swarm.patches import PatchEncoder
+from blixard.images.swarm.precedence import PriorityGate
+from blixard.images.swarm.serving import ReaderSession, send_refusal
+from blixard.images.swarm.shared import SharedImage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
 
-BEGIN_SECONDS = 10.0
+MANIFEST_WAIT_SECONDS = 10.0
 """How long a reader waits for a local fetch of the same image to obtain its manifest."""
 
 
@@ -34,7 +34,7 @@ class Swarm:
     :param root: the directory of the image store.
     :param node: this node's name.
     :param dial: opens a link, given a node name and an image's SHA-256. Blocking; raises
-        `LinkBroken` with the reason on failure.
+        `LinkBrokenError` with the reason on failure.
     """
 
     def __init__(self, root: Path, node: str, dial: Dial) -> None:
@@ -42,14 +42,14 @@ class Swarm:
         self._node = node
         self._dial = dial
         self._lock = threading.Lock()
-        self._fetching: dict[str, Fetching] = {}
-        self._stored: dict[str, Shared] = {}
-        self._opening = WeakValueDictionary[str, threading.Lock]()
+        self._fetches: dict[str, ImageFetch] = {}
+        self._stored: dict[str, SharedImage] = {}
+        self._open_locks = WeakValueDictionary[str, threading.Lock]()
         self._links: set[Link] = set()
-        self._numbers = itertools.count()
-        self._precedence = Precedence()
+        self._reader_ids = itertools.count()
+        self._priority_gate = PriorityGate()
         self._closed = False
-        self._olders = Olders(self._whole)
+        self._base_cache = PatchBaseCache(self._acquire_stored)
 
     def fetch(self, order: FetchOrder, report: Callable[[Transfer], None]) -> StoredImage:
         """Fetch an image into the store. Blocks until the image is stored.
@@ -60,26 +60,26 @@ class Swarm:
         :raises BlixardError: UNAVAILABLE if no reachable node has the image; RESOURCE_EXHAUSTED
             if the disk is full; CONFLICT if the fetch was cancelled or is already running.
         """
-        fetching = Fetching(self._root, self._node, self._dial, order)
+        fetching = ImageFetch(self._root, self._node, self._dial, order)
         with self._lock:
-            if self._closed or order.sha256 in self._fetching:
+            if self._closed or order.sha256 in self._fetches:
                 why = (
                     "the node is shutting down"
                     if self._closed
                     else "the image is already being fetched"
                 )
                 raise BlixardError(Code.CONFLICT, f"image {order.sha256}: {why}")
-            self._fetching[order.sha256] = fetching
+            self._fetches[order.sha256] = fetching
         try:
             return fetching.run(report)
         finally:
             with self._lock:
-                del self._fetching[order.sha256]
+                del self._fetches[order.sha256]
 
     def cancel(self, sha256: str) -> None:
         """Cancel the fetch of an image, if any, so that `fetch` raises CONFLICT."""
         with self._lock:
-            fetching = self._fetching.get(sha256)
+            fetching = self._fetches.get(sha256)
         if fetching is not None:
             fetching.cancel()
 
@@ -91,13 +91,13 @@ class Swarm:
                 return
             self._links.add(link)
         try:
-            frame = link.receive()
-            if frame is not None and isinstance(begin := m.from_fetching(frame[0]), m.Begin):
+            frame = link.receive_snapshot()
+            if frame is not None and isinstance(begin := m.decode_from_fetcher(frame[0]), m.Begin):
                 self._serve(link, sha256, begin)
-        except LinkBroken:
+        except LinkBrokenError:
             pass  # the fetching node retries
         except BlixardError as error:
-            refuse(link, str(error))
+            send_refusal(link, str(error))
         finally:
             link.close()
             with self._lock:
@@ -107,41 +107,41 @@ class Swarm:
         """Cancel all fetches and close all links."""
         with self._lock:
             self._closed = True
-            fetching, links = list(self._fetching.values()), list(self._links)
+            fetching, links = list(self._fetches.values()), list(self._links)
         for fetch in fetching:
             fetch.cancel()
         for link in links:
             link.close()
-        self._olders.close()
+        self._base_cache.close()
 
     def _serve(self, link: Link, sha256: str, begin: m.Begin) -> None:
         # Two nodes that start at the same time must not wait for each other's manifest.
-        wait_seconds = 0.0 if begin.manifest else BEGIN_SECONDS
-        kinds = begin.kinds if begin.manifest else tuple(Kind)
-        shared = self._arriving(link.peer, sha256, wait_seconds) or self._whole(sha256, kinds)
-        patcher = Patcher(shared, self._olders.get)
+        wait_seconds = 0.0 if begin.manifest else MANIFEST_WAIT_SECONDS
+        kinds = begin.kinds if begin.manifest else tuple(HashKind)
+        shared = self._acquire_incoming(link.peer, sha256, wait_seconds) or self._acquire_stored(sha256, kinds)
+        patcher = PatchEncoder(shared, self._base_cache.get)
         try:
             if begin.manifest:
                 send_manifest(link, self._manifest(shared, kinds))
-            Serving(
-                link, shared, f"{link.peer} {next(self._numbers)}", patcher, self._precedence
+            ReaderSession(
+                link, shared, f"{link.peer} {next(self._reader_ids)}", patcher, self._priority_gate
             ).run(begin)
         finally:
             patcher.close()
             shared.release()
             self._forget_closed()
 
-    def _arriving(self, reader: str, sha256: str, wait_seconds: float) -> Shared | None:
+    def _acquire_incoming(self, reader: str, sha256: str, wait_seconds: float) -> SharedImage | None:
         """Return an incoming image with a reference held, or None if none is available."""
         with self._lock:
-            fetching = self._fetching.get(sha256)
+            fetching = self._fetches.get(sha256)
         if fetching is None:
             return None
-        fetching.heard_of(reader)
+        fetching.add_peer(reader)
         shared = fetching.wait_shared(wait_seconds)
-        return shared if shared is not None and shared.hold() else None
+        return shared if shared is not None and shared.acquire() else None
 
-    def _manifest(self, shared: Shared, kinds: Sequence[Kind]) -> Manifest:
+    def _manifest(self, shared: SharedImage, kinds: Sequence[HashKind]) -> Manifest:
         """Return an image's manifest of one of `kinds`. All kinds use the same chunks and pieces.
 
         :raises BlixardError: as `open_stored` does, also if the image is still being fetched with
@@ -149,26 +149,26 @@ class Swarm:
         """
         if shared.manifest.kind in kinds:
             return shared.manifest
-        with self._turn(shared.manifest.sha256):
+        with self._open_lock(shared.manifest.sha256):
             stored = open_stored(self._root, shared.manifest.sha256, kinds)
         stored.close()
         return stored.manifest
 
-    def _turn(self, sha256: str) -> threading.Lock:
+    def _open_lock(self, sha256: str) -> threading.Lock:
         """Return the lock for opening an image, so that a missing manifest is computed once."""
         with self._lock:
-            return self._opening.setdefault(sha256, threading.Lock())
+            return self._open_locks.setdefault(sha256, threading.Lock())
 
-    def _whole(self, sha256: str, kinds: Sequence[Kind] = tuple(Kind)) -> Shared:
+    def _acquire_stored(self, sha256: str, kinds: Sequence[HashKind] = tuple(HashKind)) -> SharedImage:
         """Return a stored image with a reference held. Raises BlixardError like `open_stored`."""
-        with self._turn(sha256):
+        with self._open_lock(sha256):
             with self._lock:
                 shared = self._stored.get(sha256)
-                if shared is not None and shared.hold():
+                if shared is not None and shared.acquire():
                     return shared
             stored = open_stored(self._root, sha256, kinds)
             try:
-                opened = Shared(stored.manifest, stored.fileno(), whole=True)
+                opened = SharedImage(stored.manifest, stored.fileno(), is_complete=True)
             finally:
                 stored.close()
             with self._lock:

@@ -10,20 +10,20 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.dataplane.channel.ports import Link, LinkBrokenError
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.formats.manifest import Kind, Manifest
+from blixard.images.formats.manifest import HashKind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m
-from blixard.images.swarm.allowance import Allowance
-from blixard.images.swarm.beginning import Wrong, receive_manifest
+from blixard.images.swarm.allowance import TokenBucket
+from blixard.images.swarm.beginning import InvalidPeerDataError, receive_manifest
 from blixard.images.swarm.contacts import Contacts
-from blixard.images.swarm.intake import Intake
-from blixard.images.swarm.neighbour import Neighbour
-from blixard.images.swarm.pieces import own_share, set_of
-from blixard.images.swarm.planner import Planner
-from blixard.images.swarm.progress import Progress
-from blixard.images.swarm.shared import Shared
+from blixard.images.swarm.intake import PieceReceiver
+from blixard.images.swarm.neighbour import NeighbourLink
+from blixard.images.swarm.pieces import own_share, piece_set
+from blixard.images.swarm.planner import RequestPlanner
+from blixard.images.swarm.progress import ProgressTracker
+from blixard.images.swarm.shared import SharedImage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Priority, Transfer, TransferPhase
 
@@ -36,19 +36,19 @@ STALL_SECONDS = 15.0
 """A neighbour that leaves requests unanswered for this long is disconnected."""
 MANIFEST_SECONDS = 5.0
 """How long to wait for a holder's manifest before asking the other fetching nodes."""
-_SILENT = f"the peer sent nothing for {STALL_SECONDS:.0f} s"
+_STALLED_MESSAGE = f"the peer sent nothing for {STALL_SECONDS:.0f} s"
 GIVE_UP_SECONDS = 60.0
 """The fetch fails if no neighbour offers any missing piece for this long."""
 
 
-class _Work(NamedTuple):
+class _FetchState(NamedTuple):
     """The state that exists once the manifest has been received."""
 
-    intake: Intake
-    planner: Planner
+    intake: PieceReceiver
+    planner: RequestPlanner
 
 
-class Fetching:
+class ImageFetch:
     """The fetch of one image to this node.
 
     :param dial: see `blixard.images.swarm.engine.Swarm`.
@@ -59,30 +59,30 @@ class Fetching:
         self._root = root
         self._node = node
         self._dial = dial
-        self._progress = Progress(order, node)
+        self._progress = ProgressTracker(order, node)
         self._changed = threading.Condition()  # guards the fields below and the planner
         self._contacts = Contacts(
             [peer for peer in order.holders if peer != node],
             [peer for peer in order.others if peer != node],
         )
-        self._work: _Work | None = None
+        self._state: _FetchState | None = None
         self._links: dict[str, Link] = {}
-        self._neighbours: dict[str, Neighbour] = {}
+        self._neighbours: dict[str, NeighbourLink] = {}
         self._failure: BlixardError | None = None
         self._ended = False
-        self._hoped_at = time.monotonic()
-        self._gives_manifest: tuple[str, float] | None = None  # node and time of the request
+        self._last_viable_at = time.monotonic()
+        self._manifest_request: tuple[str, float] | None = None  # node and time of the request
         self._is_opening = False
-        self._is_relayed = any(peer != node for peer in order.others)
-        self._left: dict[str, str] = {}  # by node, the reason why this side closed the link
-        self._talking: list[threading.Thread] = []  # excludes threads that are still dialling
-        self._beginning = threading.Lock()  # held by the thread that receives the manifest
+        self._has_other_fetchers = any(peer != node for peer in order.others)
+        self._disconnect_reasons: dict[str, str] = {}  # by node, the reason why this side closed the link
+        self._peer_threads: list[threading.Thread] = []  # excludes threads that are still dialling
+        self._manifest_lock = threading.Lock()  # held by the thread that receives the manifest
 
     def run(self, report: Callable[[Transfer], None]) -> StoredImage:
         """Fetch the image; see `blixard.images.swarm.engine.Swarm.fetch`."""
         try:
             while True:
-                work = self._watch(report)
+                work = self._supervise(report)
                 if (image := self._finish(work, report)) is not None:
                     return image
         except BlixardError as error:
@@ -92,98 +92,98 @@ class Fetching:
             self._fail(error)
             raise
         finally:
-            self._end()
+            self._shut_down()
 
     def cancel(self) -> None:
         """Cancel the fetch, so that `run` raises CONFLICT."""
         self._fail(BlixardError(Code.CONFLICT, f"the fetch of {self.order.sha256} was cancelled"))
 
-    def heard_of(self, node: str) -> None:
+    def add_peer(self, node: str) -> None:
         """Record that another node is also fetching the image."""
         with self._changed:
             if node != self._node:
                 self._contacts.add(node)
-                self._is_relayed = True
+                self._has_other_fetchers = True
 
-    def wait_shared(self, seconds: float) -> Shared | None:
+    def wait_shared(self, seconds: float) -> SharedImage | None:
         """Wait until the image can be served and return it; None on timeout or an early end."""
         with self._changed:
-            self._changed.wait_for(lambda: self._work is not None or self._ended, seconds)
-            return None if self._work is None else self._work.intake.shared
+            self._changed.wait_for(lambda: self._state is not None or self._ended, seconds)
+            return None if self._state is None else self._state.intake.shared
 
-    def _watch(self, report: Callable[[Transfer], None]) -> _Work:
+    def _supervise(self, report: Callable[[Transfer], None]) -> _FetchState:
         """Dial nodes, send requests and report progress until no piece is missing."""
         while True:
             with self._changed:
                 if self._failure is not None:
                     raise self._failure
-                work, now = self._work, time.monotonic()
+                work, now = self._state, time.monotonic()
                 if work is not None and not work.planner.missing:
                     return work
-                self._meet(self._contacts.due(now))
-                self._check_hope(now)
+                self._start_peer_threads(self._contacts.take_due(now))
+                self._check_sources(now)
                 neighbours = list(self._neighbours.items())
-                silent = self._silent(now)
+                silent = self._stalled_manifest_link(now)
             if silent is not None:
                 silent.close()
             if work is not None:
                 work.intake.shared.announce()
                 for node, neighbour in neighbours:
-                    self._steer(work, node, neighbour, again=True)
+                    self._request_more(work, node, neighbour, retry_overdue=True)
             self._report(report)
             with self._changed:
-                self._changed.wait_for(self._is_decided, TICK_SECONDS)
+                self._changed.wait_for(self._is_finished, TICK_SECONDS)
 
-    def _is_decided(self) -> bool:
+    def _is_finished(self) -> bool:
         """Return whether the fetch has failed or has received all pieces."""
         return self._failure is not None or (
-            self._work is not None and not self._work.planner.missing
+            self._state is not None and not self._state.planner.missing
         )
 
-    def _silent(self, now: float) -> Link | None:
+    def _stalled_manifest_link(self, now: float) -> Link | None:
         """Return the link of a stalled manifest request, which blocks the other threads, if any."""
-        if self._gives_manifest is None or now - self._gives_manifest[1] <= STALL_SECONDS:
+        if self._manifest_request is None or now - self._manifest_request[1] <= STALL_SECONDS:
             return None
-        node, self._gives_manifest = self._gives_manifest[0], None
-        self._left[node] = _SILENT
+        node, self._manifest_request = self._manifest_request[0], None
+        self._disconnect_reasons[node] = _STALLED_MESSAGE
         return self._links.get(node)
 
-    def _check_hope(self, now: float) -> None:
+    def _check_sources(self, now: float) -> None:
         """Raise UNAVAILABLE if no node is left that could provide a missing piece."""
-        if self._is_opening or (self._work is not None and self._work.planner.has_hope):
-            self._hoped_at = now
-        if self._contacts.are_exhausted or now - self._hoped_at > GIVE_UP_SECONDS:
+        if self._is_opening or (self._state is not None and self._state.planner.has_source):
+            self._last_viable_at = now
+        if self._contacts.is_exhausted or now - self._last_viable_at > GIVE_UP_SECONDS:
             why = self._contacts.problems() or "no other node has the complete image"
             raise BlixardError(
                 Code.UNAVAILABLE, f"image {self.order.sha256} could not be fetched: {why}"
             )
 
-    def _finish(self, work: _Work, report: Callable[[Transfer], None]) -> StoredImage | None:
+    def _finish(self, state: _FetchState, report: Callable[[Transfer], None]) -> StoredImage | None:
         """Publish the image; return None if chunks were corrupted on disk and must be refetched."""
         self._report(report, TransferPhase.VERIFYING)
         try:
-            image = work.intake.arriving.finish()
+            image = state.intake.incoming.finish()
         except BlixardError as error:
-            if error.code is not Code.FAILED_PRECONDITION or not work.intake.missing():
+            if error.code is not Code.FAILED_PRECONDITION or not state.intake.missing():
                 raise
             with self._changed:
-                work.planner.missing = work.intake.missing()
+                state.planner.missing = state.intake.missing()
                 self._progress.phase = TransferPhase.FETCHING
             return None
         self._report(report, TransferPhase.DONE)
         return image
 
-    def _end(self) -> None:
+    def _shut_down(self) -> None:
         with self._changed:
             self._ended = True
             links = list(self._links.values())
             self._changed.notify_all()
         for link in links:
             link.close()
-        for thread in self._talking:
+        for thread in self._peer_threads:
             thread.join()
-        if self._work is not None:
-            self._work.intake.close(self._failure)
+        if self._state is not None:
+            self._state.intake.close(self._failure)
 
     def _fail(self, error: BlixardError) -> None:
         with self._changed:
@@ -204,14 +204,14 @@ class Fetching:
 
     # The methods below start and run the per-neighbour threads.
 
-    def _meet(self, nodes: list[str]) -> None:
-        self._talking = [thread for thread in self._talking if thread.is_alive()]
+    def _start_peer_threads(self, nodes: list[str]) -> None:
+        self._peer_threads = [thread for thread in self._peer_threads if thread.is_alive()]
         for node in nodes:
             threading.Thread(
-                target=self._talk, args=(node,), name=f"fetch-{node}", daemon=True
+                target=self._fetch_from, args=(node,), name=f"fetch-{node}", daemon=True
             ).start()
 
-    def _talk(self, node: str) -> None:
+    def _fetch_from(self, node: str) -> None:
         """Connect to one node and fetch from it until either side closes the link."""
         link = None
         try:
@@ -220,18 +220,18 @@ class Fetching:
                 if self._ended:
                     return
                 self._links[node] = link
-                self._talking.append(threading.current_thread())
-                self._progress.met(node, link.carrier)
-            work = self._begin(node, link)
+                self._peer_threads.append(threading.current_thread())
+                self._progress.record_link(node, link.carrier)
+            work = self._handshake(node, link)
             with self._changed:
                 is_far = bool(self.order.near) and node not in self.order.near
-                work.planner.join(node, time.monotonic(), is_far=is_far)
-                neighbour = self._neighbours[node] = Neighbour(link, work.intake.shared)
-            self._take_all(work, node, neighbour)
+                work.planner.join(node, time.monotonic(), is_distant=is_far)
+                neighbour = self._neighbours[node] = NeighbourLink(link, work.intake.shared)
+            self._receive_loop(work, node, neighbour)
             problem = self._contacts.tried[node].problem or "the peer closed the connection"
-        except LinkBroken as error:
-            problem = self._left.get(node) or str(error)
-        except Wrong as error:
+        except LinkBrokenError as error:
+            problem = self._disconnect_reasons.get(node) or str(error)
+        except InvalidPeerDataError as error:
             problem = str(error)
             with self._changed:
                 self._contacts.ban(node, problem)
@@ -247,132 +247,132 @@ class Fetching:
                 link.close()
             with self._changed:
                 self._links.pop(node, None)
-                self._left.pop(node, None)
-                if self._neighbours.pop(node, None) is not None and self._work is not None:
-                    self._work.planner.leave(node)
+                self._disconnect_reasons.pop(node, None)
+                if self._neighbours.pop(node, None) is not None and self._state is not None:
+                    self._state.planner.leave(node)
         with self._changed:
-            self._contacts.lost(node, problem, time.monotonic())
+            self._contacts.record_failure(node, problem, time.monotonic())
 
-    def _begin(self, node: str, link: Link) -> _Work:
-        """Send `Begin` and `Alike`, and receive the manifest if it is still needed."""
+    def _handshake(self, node: str, link: Link) -> _FetchState:
+        """Send `Begin` and `PatchBases`, and receive the manifest if it is still needed."""
         holders = self.order.holders
         if node not in holders:
             self.wait_shared(MANIFEST_SECONDS)
-        with self._beginning:
-            work = self._work
+        with self._manifest_lock:
+            work = self._state
             place = holders.index(node) if node in holders else 0
             digest = self.order.manifest_digest
-            kinds = (Kind.of(digest),) if digest else tuple(Kind)
+            kinds = (HashKind.from_digest(digest),) if digest else tuple(HashKind)
             begin = m.Begin(work is None, self.order.priority, place, max(1, len(holders)), kinds)
             link.send(m.encode(begin))
             if work is None:
-                work = self._open(self._manifest_of(node, link))
-        patched = work.intake.patched
+                work = self._open(self._receive_manifest(node, link))
+        patched = work.intake.patch_decoder
         sparing = self.order.max_bytes_per_second is not None or patched.is_used
-        with suppress(LinkBroken):  # still read the peer's `Refuse` and `Readers` messages
-            link.send(m.encode(m.Alike(patched.alike, sparing, patched.packer)))
+        with suppress(LinkBrokenError):  # still read the peer's `Refuse` and `Readers` messages
+            link.send(m.encode(m.PatchBases(patched.bases, sparing, patched.zlib_fingerprint)))
         return work
 
-    def _manifest_of(self, node: str, link: Link) -> Manifest:
+    def _receive_manifest(self, node: str, link: Link) -> Manifest:
         with self._changed:
-            self._gives_manifest = node, time.monotonic()
+            self._manifest_request = node, time.monotonic()
         try:
             return receive_manifest(link, self.order)
         finally:
             with self._changed:
-                self._gives_manifest = None
+                self._manifest_request = None
 
-    def _open(self, manifest: Manifest) -> _Work:
+    def _open(self, manifest: Manifest) -> _FetchState:
         """Open the incoming file, resuming an earlier fetch if possible, and create the planner."""
         self._is_opening = True  # opening is slow if much of the data is already on this node
         try:
             is_confirmed = self.order.is_confirmed and manifest.digest == self.order.manifest_digest
-            intake = Intake(self._root, manifest, self._copied, is_confirmed=is_confirmed)
+            intake = PieceReceiver(self._root, manifest, self._on_chunks_reused, is_confirmed=is_confirmed)
         finally:
             self._is_opening = False
         if self.order.priority is not Priority.BOOT:  # for BOOT, a guest reads the image next
-            intake.arriving.is_read_soon = lambda: self._is_relayed
+            intake.incoming.will_be_read_soon = lambda: self._has_other_fetchers
         cap, now = self.order.max_bytes_per_second, time.monotonic()
-        allowance = Allowance(None if cap is None else cap / intake.shared.pieces.bytes, now)
-        planner = Planner(
+        allowance = TokenBucket(None if cap is None else cap / intake.shared.pieces.piece_bytes, now)
+        planner = RequestPlanner(
             intake.missing(),
             salt=zlib.crc32(self._node.encode()),
-            allowance=allowance,
-            own=own_share(self._node, self.order, intake.shared.pieces.count),
-            probes=bool(intake.patched.alike),
+            rate_limit=allowance,
+            own_share=own_share(self._node, self.order, intake.shared.pieces.count),
+            probe_first=bool(intake.patch_decoder.bases),
         )
-        work = _Work(intake, planner)
+        work = _FetchState(intake, planner)
         with self._changed:
-            self._work = work
+            self._state = work
             self._progress.phase = TransferPhase.FETCHING
             self._progress.done_bytes = intake.done_bytes()
             self._changed.notify_all()
         return work
 
-    def _copied(self, reused_bytes: int) -> None:
+    def _on_chunks_reused(self, reused_bytes: int) -> None:
         """Record the bytes copied from other local images. Raise if the fetch has failed."""
         if self._failure is not None:
             raise self._failure
         self._progress.phase = TransferPhase.COPYING
         self._progress.reused_bytes = reused_bytes
 
-    def _take_all(self, work: _Work, node: str, neighbour: Neighbour) -> None:
-        while (frame := neighbour.link.receive()) is not None:
+    def _receive_loop(self, state: _FetchState, node: str, neighbour: NeighbourLink) -> None:
+        while (frame := neighbour.link.receive_snapshot()) is not None:
             news: tuple[int, ...] = ()
-            match m.from_serving(frame[0]):
-                case m.Give(news=news) | m.Patches(news=news) as message:
-                    self._take(work, node, message, frame[1])
-                case m.News(news, partly):
+            match m.decode_from_server(frame[0]):
+                case m.PieceData(news=news) | m.Patches(news=news) as message:
+                    self._store_chunks(state, node, message, frame[1])
+                case m.HavePieces(news, partly):
                     if partly:
-                        neighbour.wants_news = True
+                        neighbour.wants_updates = True
                         with self._changed:
-                            work.planner.chooses(node)
+                            state.planner.mark_super_seeding(node)
                 case m.Refuse() as refusal:
-                    raise LinkBroken(refusal.said)
+                    raise LinkBrokenError(refusal.printable_reason)
                 case m.Readers(nodes):
                     for peer in nodes:
-                        self.heard_of(peer)
+                        self.add_peer(peer)
                 case m.ManifestPart():
-                    raise Wrong("the peer sent an unrequested manifest")
+                    raise InvalidPeerDataError("the peer sent an unrequested manifest")
             if news:
                 with self._changed:
-                    work.planner.offered(node, set_of(news, work.intake.shared.pieces.count))
-            self._steer(work, node, neighbour)
+                    state.planner.record_offer(node, piece_set(news, state.intake.shared.pieces.count))
+            self._request_more(state, node, neighbour)
 
-    def _take(self, work: _Work, node: str, message: m.Give | m.Patches, body: memoryview) -> None:
+    def _store_chunks(self, state: _FetchState, node: str, message: m.PieceData | m.Patches, body: memoryview) -> None:
         """Store received chunks. If a piece is complete, cancel the duplicate requests for it."""
-        new_bytes = work.intake.take(message, body)
+        new_bytes = state.intake.store(message, body)
         piece = message.piece
         with self._changed:
-            self._progress.received(node, len(body))
-            work.planner.saved(work.intake.saved(message, len(body)))
+            self._progress.record_received(node, len(body))
+            state.planner.refund(state.intake.saved_pieces(message, len(body)))
             self._progress.done_bytes += new_bytes
-            self._contacts.gave(node)
-            if work.intake.missing_chunks(piece):
+            self._contacts.record_success(node)
+            if state.intake.missing_chunks(piece):
                 return
-            is_new = work.planner.missing >> piece & 1
-            others = work.planner.arrived(node, piece, time.monotonic())
+            is_new = state.planner.missing >> piece & 1
+            others = state.planner.record_arrival(node, piece, time.monotonic())
             if is_new:
-                work.intake.shared.add([piece])
+                state.intake.shared.add([piece])
             unasked = [self._neighbours[peer] for peer in others]
-            if not work.planner.missing:
+            if not state.planner.missing:
                 self._changed.notify_all()
         for neighbour in unasked:
-            neighbour.unask(piece)
+            neighbour.cancel(piece)
 
-    def _steer(self, work: _Work, node: str, neighbour: Neighbour, *, again: bool = False) -> None:
-        """Request more pieces from a neighbour, or disconnect a stalled one; see `Planner.ask`."""
+    def _request_more(self, state: _FetchState, node: str, neighbour: NeighbourLink, *, retry_overdue: bool = False) -> None:
+        """Request more pieces from a neighbour, or disconnect a stalled one; see `RequestPlanner.next_requests`."""
         with self._changed:
-            planner, now = work.planner, time.monotonic()
-            if node not in planner.neighbours or (not again and planner.is_supplied(node)):
+            planner, now = state.planner, time.monotonic()
+            if node not in planner.neighbours or (not retry_overdue and planner.has_enough_requests(node)):
                 return
-            silent_since = planner.silent_since(node)
+            silent_since = planner.stalled_since(node)
             is_stalled = silent_since is not None and now - silent_since > STALL_SECONDS
             if is_stalled:
-                self._left[node] = _SILENT
-            asked = [] if is_stalled else planner.ask(node, now, again=again)
-            wanted = tuple((piece, work.intake.missing_chunks(piece)) for piece in asked)
+                self._disconnect_reasons[node] = _STALLED_MESSAGE
+            asked = [] if is_stalled else planner.next_requests(node, now, retry_overdue=retry_overdue)
+            wanted = tuple((piece, state.intake.missing_chunks(piece)) for piece in asked)
         if is_stalled:
             neighbour.link.close()
         else:
-            neighbour.ask(wanted)
+            neighbour.request(wanted)

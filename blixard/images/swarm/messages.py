@@ -1,8 +1,8 @@
 """Defines the image transfer protocol. Each message is a MessagePack frame header. No I/O.
 
 The fetching side starts with `Begin`. If `Begin` requests the manifest, the serving side first
-sends `ManifestPart` messages. The fetching side may then send `Alike`, followed by `Ask` and
-`Unask`, and receives `Give` or `Patches`, and `News`.
+sends `ManifestPart` messages. The fetching side may then send `PatchBases`, followed by `RequestPieces` and
+`CancelPieces`, and receives `PieceData` or `Patches`, and `HavePieces`.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from blixard.dataplane.channel.ports import LinkBroken
-from blixard.images.formats.manifest import Kind
+from blixard.dataplane.channel.ports import LinkBrokenError
+from blixard.images.formats.manifest import HashKind
 from blixard.model.transfer import Priority
 
 Node = Annotated[str, msgspec.Meta(max_length=253)]
 """A node name received from a peer. The length is limited because the name is passed on."""
 
 
-MOST_SAID = 300
+REASON_CHARACTERS_MAX = 300
 """The maximum number of characters of a peer's refusal that are shown."""
 
 
@@ -30,7 +30,7 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Begin(Message, tag=0, frozen=True):
     """The first message of the fetching side.
 
-    :param manifest: whether the manifest is requested. If not, `Ask` follows directly.
+    :param manifest: whether the manifest is requested. If not, `RequestPieces` follows directly.
     :param place: the serving node's index among the `places` holders that the fetching side knows,
         so that each holder starts with different pieces.
     :param kinds: the accepted kinds of manifest. Older versions, which support only SHA-256,
@@ -41,7 +41,7 @@ class Begin(Message, tag=0, frozen=True):
     priority: Priority = Priority.PREFETCH
     place: Annotated[int, msgspec.Meta(ge=0)] = 0
     places: Annotated[int, msgspec.Meta(ge=1)] = 1
-    kinds: Annotated[tuple[Kind, ...], msgspec.Meta(min_length=1)] = (Kind.SHA256,)
+    kinds: Annotated[tuple[HashKind, ...], msgspec.Meta(min_length=1)] = (HashKind.SHA256,)
 
 
 class ManifestPart(Message, tag=1, frozen=True):
@@ -55,7 +55,7 @@ class ManifestPart(Message, tag=1, frozen=True):
     total_bytes: int
 
 
-class Ask(Message, tag=2, frozen=True):
+class RequestPieces(Message, tag=2, frozen=True):
     """Requests pieces, and reports the pieces that the fetching side has received.
 
     :param pieces: pairs of a piece and a bit mask of its wanted chunks (lowest bit: first chunk).
@@ -68,17 +68,17 @@ class Ask(Message, tag=2, frozen=True):
     got: tuple[int, ...] = ()
 
 
-class Unask(Message, tag=3, frozen=True):
+class CancelPieces(Message, tag=3, frozen=True):
     """Cancels the requests for pieces that have arrived from another node."""
 
     pieces: tuple[int, ...]
 
 
-class Give(Message, tag=4, frozen=True):
+class PieceData(Message, tag=4, frozen=True):
     """Carries chunks of one piece, concatenated in the frame body.
 
-    :param chunks: the bit mask of the included chunks, as in `Ask`.
-    :param news: as in `News`.
+    :param chunks: the bit mask of the included chunks, as in `RequestPieces`.
+    :param news: as in `HavePieces`.
     """
 
     piece: int
@@ -86,23 +86,23 @@ class Give(Message, tag=4, frozen=True):
     news: tuple[int, ...] = ()
 
 
-class News(Message, tag=5, frozen=True):
+class HavePieces(Message, tag=5, frozen=True):
     """Announces more pieces that can be requested.
 
     :param partly: the sender is super-seeding: it announces only some of its pieces, and announces
-        more as the reader reports received pieces in `Ask`.
+        more as the reader reports received pieces in `RequestPieces`.
     """
 
     pieces: tuple[int, ...]
     partly: bool = False
 
 
-class Alike(Message, tag=7, frozen=True):
+class PatchBases(Message, tag=7, frozen=True):
     """Lists the images that the serving side may use as bases for patches.
 
     :param images: the SHA-256 hashes of images that the fetching side has, most similar first.
     :param sparing: whether to send patches even on a fast link.
-    :param packer: the zlib fingerprint (`blixard.images.download.qcow2_clusters.packer`), or 0 if
+    :param packer: the zlib fingerprint (`blixard.images.download.qcow2_clusters.zlib_fingerprint`), or 0 if
         the fetching side must not be asked to recompress clusters.
     """
 
@@ -111,7 +111,7 @@ class Alike(Message, tag=7, frozen=True):
     packer: int = 0
 
 
-class Part(NamedTuple):
+class PatchPart(NamedTuple):
     """Describes one patch, which yields part of a piece; see `blixard.images.download.delta`.
 
     :param patch_bytes: the length of the patch.
@@ -136,7 +136,7 @@ class Part(NamedTuple):
 
 
 class Patches(Message, tag=8, frozen=True):
-    """Like `Give`, but the body holds patches that yield the chunks' bytes in order.
+    """Like `PieceData`, but the body holds patches that yield the chunks' bytes in order.
 
     :param base: the SHA-256 of the image that the patches refer to, or '' for none.
     """
@@ -144,7 +144,7 @@ class Patches(Message, tag=8, frozen=True):
     piece: int
     chunks: int
     base: str
-    parts: tuple[Part, ...]
+    parts: tuple[PatchPart, ...]
     news: tuple[int, ...] = ()
 
 
@@ -154,9 +154,9 @@ class Refuse(Message, tag=6, frozen=True):
     reason: str
 
     @property
-    def said(self) -> str:
+    def printable_reason(self) -> str:
         """The untrusted reason as printable text of limited length."""
-        cut = self.reason[:MOST_SAID]
+        cut = self.reason[:REASON_CHARACTERS_MAX]
         return "".join(character if character.isprintable() else "?" for character in cut)
 
 
@@ -166,30 +166,30 @@ class Readers(Message, tag=9, frozen=True):
     nodes: tuple[Node, ...]
 
 
-FromFetching = Begin | Ask | Unask | Alike
-FromServing = ManifestPart | Give | Patches | News | Refuse | Readers
+FetcherMessage = Begin | RequestPieces | CancelPieces | PatchBases
+ServerMessage = ManifestPart | PieceData | Patches | HavePieces | Refuse | Readers
 
 _encoder = msgspec.msgpack.Encoder()
-_from_fetching = msgspec.msgpack.Decoder(FromFetching)
-_from_serving = msgspec.msgpack.Decoder(FromServing)
+_fetcher_decoder = msgspec.msgpack.Decoder(FetcherMessage)
+_server_decoder = msgspec.msgpack.Decoder(ServerMessage)
 
 
-def encode(message: FromFetching | FromServing) -> bytes:
+def encode(message: FetcherMessage | ServerMessage) -> bytes:
     """Encode a message as a frame header."""
     return _encoder.encode(message)
 
 
-def from_fetching(header: bytes) -> FromFetching:
-    """Decode a message from the fetching side. :raises LinkBroken: if the message is invalid."""
+def decode_from_fetcher(header: bytes) -> FetcherMessage:
+    """Decode a message from the fetching side. :raises LinkBrokenError: if the message is invalid."""
     try:
-        return _from_fetching.decode(header)
+        return _fetcher_decoder.decode(header)
     except msgspec.MsgspecError as error:
-        raise LinkBroken(f"the peer sent an invalid message: {error}") from error
+        raise LinkBrokenError(f"the peer sent an invalid message: {error}") from error
 
 
-def from_serving(header: bytes) -> FromServing:
-    """Decode a message from the serving side. :raises LinkBroken: if the message is invalid."""
+def decode_from_server(header: bytes) -> ServerMessage:
+    """Decode a message from the serving side. :raises LinkBrokenError: if the message is invalid."""
     try:
-        return _from_serving.decode(header)
+        return _server_decoder.decode(header)
     except msgspec.MsgspecError as error:
-        raise LinkBroken(f"the peer sent an invalid message: {error}") from error
+        raise LinkBrokenError(f"the peer sent an invalid message: {error}") from error

@@ -5,12 +5,12 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 
-from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.dataplane.channel.ports import Link, LinkBrokenError
 from blixard.images.swarm import messages as m
-from blixard.images.swarm.shared import Shared
+from blixard.images.swarm.shared import SharedImage
 
 
-class Neighbour:
+class NeighbourLink:
     """The sending side of the link to a neighbour. Tracks which pieces have been reported.
 
     Thread-safe. Send errors are ignored, because the receiving thread detects a broken link too.
@@ -18,22 +18,22 @@ class Neighbour:
     :param shared: the local state of the image.
     """
 
-    def __init__(self, link: Link, shared: Shared) -> None:
+    def __init__(self, link: Link, shared: SharedImage) -> None:
         self.link = link
-        self.wants_news = False
+        self.wants_updates = False
         self._shared = shared
-        self._told = 0
-        self._sending = threading.Lock()
+        self._reported_count = 0
+        self._send_lock = threading.Lock()
 
-    def ask(self, pieces: tuple[tuple[int, int], ...]) -> None:
+    def request(self, pieces: tuple[tuple[int, int], ...]) -> None:
         """Request pieces, and report the newly received pieces if the neighbour needs to know."""
-        with self._sending, suppress(LinkBroken):
-            got = self._shared.arrived_since(self._told) if self.wants_news else ()
+        with self._send_lock, suppress(LinkBrokenError):
+            got = self._shared.arrived_since(self._reported_count) if self.wants_updates else ()
             if pieces or got:
-                self._told += len(got)
-                self.link.send(m.encode(m.Ask(pieces, got=got)))
+                self._reported_count += len(got)
+                self.link.send(m.encode(m.RequestPieces(pieces, got=got)))
 
-    def unask(self, piece: int) -> None:
+    def cancel(self, piece: int) -> None:
         """Cancel the request for a piece."""
-        with suppress(LinkBroken):
-            self.link.send(m.encode(m.Unask((piece,))))
+        with suppress(LinkBrokenError):
+            self.link.send(m.encode(m.CancelPieces((piece,))))

@@ -9,193 +9,193 @@ begins.
 
 from __future__ import annotations
 
-from blixard.images.swarm.pieces import lowest, set_of
+from blixard.images.swarm.pieces import first_piece, piece_set
 
 AHEAD_SECONDS = 0.5
-LEAST_AHEAD = 4
+WINDOW_PIECES_MIN = 4
 """The minimum window of pieces that a reader has been offered but has not yet received."""
-PACE_SECONDS = 0.25
-FIRST_ALLOWANCE = 8.0
-USUAL_SECONDS = 0.5
+RATE_INTERVAL_SECONDS = 0.25
+INITIAL_ALLOWANCE = 8.0
+INITIAL_RELAY_SECONDS = 0.5
 """The initial estimate of the time that relaying a piece takes."""
-PATIENCE = 4.0
-LEAST_PATIENCE_SECONDS = 1.0
-MOST_PATIENCE_SECONDS = 4.0
-SILENT_SECONDS = 3.0
+TIMEOUT_FACTOR = 4.0
+TIMEOUT_SECONDS_MIN = 1.0
+TIMEOUT_SECONDS_MAX = 4.0
+UNRESPONSIVE_SECONDS = 3.0
 """A reader with outstanding offers that sends nothing for this long is assumed to be frozen or
 disconnected. Such a reader is not expected to relay, and no other reader waits for it."""
 
 
-class Reader:
+class ReaderState:
     """The super-seeding state of one fetching node.
 
     `allowance` is the number of unrelayed pieces that the reader may have. It grows while the
-    reader relays in time and is halved otherwise. `relays` is true once it has relayed any piece.
+    reader relays in time and is halved otherwise. `has_relayed` is true once it has relayed any piece.
     """
 
     __slots__ = (
         "allowance",
-        "got",
-        "got_at",
-        "grows_fast",
-        "has",
-        "heard_at",
-        "preferred",
+        "received_count",
+        "rate_updated_at",
+        "in_slow_start",
+        "owned_pieces",
+        "last_message_at",
+        "preferred_pieces",
         "rate",
-        "relays",
-        "shown",
+        "has_relayed",
+        "offered_pieces",
     )
 
     def __init__(self, preferred: int, now: float) -> None:
-        self.has = 0
-        self.preferred = preferred  # the set of pieces to offer first
-        self.shown = 0  # the set of pieces offered in this round
+        self.owned_pieces = 0
+        self.preferred_pieces = preferred  # the set of pieces to offer first
+        self.offered_pieces = 0  # the set of pieces offered in this round
         self.rate = 0.0  # offered pieces received per second
-        self.got = 0
-        self.got_at = now
-        self.heard_at = now
-        self.allowance = FIRST_ALLOWANCE
-        self.grows_fast = True
-        self.relays = False
+        self.received_count = 0
+        self.rate_updated_at = now
+        self.last_message_at = now
+        self.allowance = INITIAL_ALLOWANCE
+        self.in_slow_start = True
+        self.has_relayed = False
 
-    def is_silent(self, now: float) -> bool:
+    def is_unresponsive(self, now: float) -> bool:
         """Return whether the reader has outstanding offers and has been silent for too long."""
-        return now - self.heard_at > SILENT_SECONDS and self.shown & ~self.has != 0
+        return now - self.last_message_at > UNRESPONSIVE_SECONDS and self.offered_pieces & ~self.owned_pieces != 0
 
-    def pace(self, pieces: int, now: float) -> None:
+    def update_rate(self, pieces: int, now: float) -> None:
         """Count received offered pieces and update the rate, averaged over about half a second."""
-        self.got += pieces
-        if (seconds := now - self.got_at) >= PACE_SECONDS:
-            self.rate += (self.got / seconds - self.rate) * 0.5
-            self.got, self.got_at = 0, now
+        self.received_count += pieces
+        if (seconds := now - self.rate_updated_at) >= RATE_INTERVAL_SECONDS:
+            self.rate += (self.received_count / seconds - self.rate) * 0.5
+            self.received_count, self.rate_updated_at = 0, now
 
-    def relayed(self) -> None:
+    def on_relayed(self) -> None:
         """Increase the allowance because another reader has a piece offered to this reader."""
-        self.relays = True
-        self.allowance += 1.0 if self.grows_fast else 1.0 / self.allowance
+        self.has_relayed = True
+        self.allowance += 1.0 if self.in_slow_start else 1.0 / self.allowance
 
-    def was_late(self) -> None:
+    def on_relay_timeout(self) -> None:
         """Halve the allowance because a piece offered to this reader was not relayed in time."""
         self.allowance = max(1.0, self.allowance / 2)
-        self.grows_fast = False
+        self.in_slow_start = False
 
 
-class Offers:
+class SuperSeeder:
     """Tracks which pieces of one complete image are offered to which readers.
 
     :param count: the number of pieces in the image.
     """
 
     def __init__(self, count: int) -> None:
-        self._all = (1 << count) - 1
+        self._all_pieces = (1 << count) - 1
         self._count = count
-        self._readers: dict[str, Reader] = {}
-        self._shown = 0
+        self._readers: dict[str, ReaderState] = {}
+        self._offered = 0
         self._unrelayed: dict[str, dict[int, float]] = {}  # reader -> piece -> time of the offer
         self._late = 0  # pieces not relayed in time and not yet offered again
-        self._hoped = 0  # late pieces offered to a reader that has relayed other pieces
+        self._late_at_relayers = 0  # late pieces offered to a reader that has relayed other pieces
         self._round_at = 0.0  # the time of the last offer
-        self._usual_seconds = USUAL_SECONDS
+        self._relay_seconds = INITIAL_RELAY_SECONDS
 
-    def join(self, node: str, now: float, *, place: int = 0, places: int = 1) -> None:
-        """Add a reader, which regards this node as holder number `place` of `places`."""
-        preferred = sum(1 << piece for piece in range(place, self._count, places))
-        self._readers[node] = Reader(preferred if places > 1 else self._all, now)
+    def join(self, node: str, now: float, *, holder_index: int = 0, holder_count: int = 1) -> None:
+        """Add a reader, which regards this node as holder number `holder_index` of `holder_count`."""
+        preferred = sum(1 << piece for piece in range(holder_index, self._count, holder_count))
+        self._readers[node] = ReaderState(preferred if holder_count > 1 else self._all_pieces, now)
         self._unrelayed[node] = {}
 
     def leave(self, node: str) -> None:
         """Remove a reader. The pieces that it has not relayed can be offered to others."""
         del self._readers[node]
         for piece in self._unrelayed.pop(node):
-            self._shown &= ~(1 << piece)
+            self._offered &= ~(1 << piece)
 
-    def got(self, node: str, pieces: int, now: float) -> None:
+    def record_received(self, node: str, pieces: int, now: float) -> None:
         """Record that a reader has these pieces, from any source."""
         reader = self._readers[node]
-        reader.heard_at = now
-        new = pieces & ~reader.has
-        reader.has |= new
-        self._late &= ~(new & ~reader.shown)  # these pieces were relayed after all
-        self._shown |= new & ~self._late
+        reader.last_message_at = now
+        new = pieces & ~reader.owned_pieces
+        reader.owned_pieces |= new
+        self._late &= ~(new & ~reader.offered_pieces)  # these pieces were relayed after all
+        self._offered |= new & ~self._late
         for name, unrelayed in self._unrelayed.items():
             if name == node:
                 continue
             for piece in [offered for offered in unrelayed if new >> offered & 1]:
                 took = now - unrelayed.pop(piece)
-                self._usual_seconds += (took - self._usual_seconds) * 0.05
-                self._readers[name].relayed()
-        reader.pace((new & reader.shown).bit_count(), now)
+                self._relay_seconds += (took - self._relay_seconds) * 0.05
+                self._readers[name].on_relayed()
+        reader.update_rate((new & reader.offered_pieces).bit_count(), now)
 
-    def show(self, node: str, now: float) -> list[int]:
+    def next_offers(self, node: str, now: float) -> list[int]:
         """Return the pieces to offer to a reader now, and record the offers."""
-        self._notice_late(now)
+        self._expire_offers(now)
         reader, unrelayed = self._readers[node], self._unrelayed[node]
-        on_the_way = (reader.shown & ~reader.has).bit_count()
-        room = LEAST_AHEAD + int(reader.rate * AHEAD_SECONDS) - on_the_way
-        relays = self._is_relayed(node, now)
+        on_the_way = (reader.offered_pieces & ~reader.owned_pieces).bit_count()
+        room = WINDOW_PIECES_MIN + int(reader.rate * AHEAD_SECONDS) - on_the_way
+        relays = self._can_relay(node, now)
         if relays:
             room = min(room, int(reader.allowance) - len(unrelayed))
-        lacked = self._all & ~reader.has & ~reader.shown
+        lacked = self._all_pieces & ~reader.owned_pieces & ~reader.offered_pieces
         if room <= 0 or not lacked:
             return []
-        if not lacked & ~self._shown:
-            self._look_again(node, now)
+        if not lacked & ~self._offered:
+            self._start_new_round(node, now)
         shown: list[int] = []
-        while len(shown) < room and (fresh := lacked & ~self._shown):
-            fresh = fresh & ~(self._late & self._hoped) or fresh  # those may still be relayed
-            piece = lowest(fresh & reader.preferred or fresh)
-            self._shown |= 1 << piece
+        while len(shown) < room and (fresh := lacked & ~self._offered):
+            fresh = fresh & ~(self._late & self._late_at_relayers) or fresh  # those may still be relayed
+            piece = first_piece(fresh & reader.preferred_pieces or fresh)
+            self._offered |= 1 << piece
             shown.append(piece)
         if shown:
             self._round_at = now
-            pieces = set_of(shown, self._count)
-            reader.shown |= pieces
+            pieces = piece_set(shown, self._count)
+            reader.offered_pieces |= pieces
             self._late &= ~pieces
             if relays:
                 unrelayed.update(dict.fromkeys(shown, now))
         return shown
 
-    def _is_relayed(self, node: str, now: float) -> bool:
+    def _can_relay(self, node: str, now: float) -> bool:
         """Return whether `node` has another responsive reader to relay pieces to."""
         return any(
-            name != node and not reader.is_silent(now) for name, reader in self._readers.items()
+            name != node and not reader.is_unresponsive(now) for name, reader in self._readers.items()
         )
 
-    def _look_again(self, node: str, now: float) -> None:
+    def _start_new_round(self, node: str, now: float) -> None:
         """Make pieces available again after every piece that `node` lacks has been offered."""
         for name, reader in self._readers.items():
-            if name != node and reader.allowance < FIRST_ALLOWANCE:
-                self._give_up(name, len(self._unrelayed[name]))  # do not wait for a slow reader
-        if now - self._round_at > self._patience_seconds:
-            self._shown = 0
+            if name != node and reader.allowance < INITIAL_ALLOWANCE:
+                self._release_offers(name, len(self._unrelayed[name]))  # do not wait for a slow reader
+        if now - self._round_at > self._timeout_seconds:
+            self._offered = 0
             for reader in self._readers.values():
-                reader.shown &= ~reader.has
+                reader.offered_pieces &= ~reader.owned_pieces
 
     @property
-    def _patience_seconds(self) -> float:
-        usual = PATIENCE * self._usual_seconds
-        return min(max(LEAST_PATIENCE_SECONDS, usual), MOST_PATIENCE_SECONDS)
+    def _timeout_seconds(self) -> float:
+        usual = TIMEOUT_FACTOR * self._relay_seconds
+        return min(max(TIMEOUT_SECONDS_MIN, usual), TIMEOUT_SECONDS_MAX)
 
-    def _notice_late(self, now: float) -> None:
+    def _expire_offers(self, now: float) -> None:
         """Make the pieces that were not relayed in time available to other readers."""
-        usual = self._patience_seconds
+        usual = self._timeout_seconds
         for node, unrelayed in self._unrelayed.items():
-            patience = min(usual, SILENT_SECONDS) if self._readers[node].is_silent(now) else usual
+            patience = min(usual, UNRESPONSIVE_SECONDS) if self._readers[node].is_unresponsive(now) else usual
             late = 0
             for shown_at in unrelayed.values():  # oldest first
                 if now - shown_at <= patience:
                     break
                 late += 1
             if late:
-                self._give_up(node, late)
-                if self._is_relayed(node, now):
-                    self._readers[node].was_late()
+                self._release_offers(node, late)
+                if self._can_relay(node, now):
+                    self._readers[node].on_relay_timeout()
 
-    def _give_up(self, node: str, count: int) -> None:
+    def _release_offers(self, node: str, count: int) -> None:
         """Make a reader's `count` oldest unrelayed pieces available to other readers."""
         unrelayed = self._unrelayed[node]
         for piece in list(unrelayed)[:count]:
             del unrelayed[piece]
-            self._shown &= ~(1 << piece)
+            self._offered &= ~(1 << piece)
             self._late |= 1 << piece
-            self._hoped = self._hoped & ~(1 << piece) | self._readers[node].relays << piece
+            self._late_at_relayers = self._late_at_relayers & ~(1 << piece) | self._readers[node].has_relayed << piece

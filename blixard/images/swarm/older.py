@@ -5,48 +5,48 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from blixard.images.download.delta import Likeness, make_patch
-from blixard.images.download.delta_sources import contents_of
-from blixard.images.swarm.shared import Shared
+from blixard.images.download.delta import SimilarityIndex, make_patch
+from blixard.images.download.delta_sources import open_delta_source
+from blixard.images.swarm.shared import SharedImage
 from blixard.model.errors import BlixardError
 
-LEARN_SECONDS = 4.0
+INDEX_WAIT_SECONDS = 4.0
 """The longest that each piece waits for the index to be built. This is far below the time after
 which a reader disconnects."""
 
-MOST_LEARNED_BYTES = 4 << 30
+INDEXED_BYTES_MAX = 4 << 30
 """Only the first this many bytes of an older version's data are indexed."""
 
 
-class Older:
+class PatchBase:
     """A base image for patches. A background thread builds its similarity index.
 
     :param shared: the image, with a reference that `close` releases.
     :raises OSError: on a disk error.
     """
 
-    def __init__(self, shared: Shared) -> None:
+    def __init__(self, shared: SharedImage) -> None:
         self.shared = shared
-        self._contents = contents_of(shared.manifest, shared.fileno())
-        most = MOST_LEARNED_BYTES // shared.manifest.chunk_bytes
-        self._numbers = self._contents.numbers()[:most]
-        self._likeness = Likeness(len(self._numbers))
-        self._learned = threading.Event()
+        self._source = open_delta_source(shared.manifest, shared.fileno())
+        most = INDEXED_BYTES_MAX // shared.manifest.chunk_bytes
+        self._part_numbers = self._source.part_numbers()[:most]
+        self._index = SimilarityIndex(len(self._part_numbers))
+        self._indexed = threading.Event()
         self._closed = False
-        self._thread = threading.Thread(target=self._learn, name="learn-older-image")
+        self._thread = threading.Thread(target=self._build_index, name="learn-older-image")
         self._thread.start()
 
     def wait(self) -> None:
-        """Wait up to `LEARN_SECONDS` for the index to be complete."""
-        self._learned.wait(LEARN_SECONDS)
+        """Wait up to `INDEX_WAIT_SECONDS` for the index to be complete."""
+        self._indexed.wait(INDEX_WAIT_SECONDS)
 
     def patch(self, content: bytes) -> tuple[tuple[int, ...], bytes]:
         """Return the numbers of the referenced parts and the patch that yields `content`.
 
         :raises OSError: on a disk error.
         """
-        references = self._likeness.like(content)
-        return references, make_patch(content, b"".join(map(self._contents.read, references)))
+        references = self._index.find_similar(content)
+        return references, make_patch(content, b"".join(map(self._source.read, references)))
 
     def close(self) -> None:
         """Stop indexing and release the image."""
@@ -54,60 +54,60 @@ class Older:
         self._thread.join()
         self.shared.release()
 
-    def _learn(self) -> None:
+    def _build_index(self) -> None:
         try:
-            for number in self._numbers:
+            for number in self._part_numbers:
                 if self._closed:
                     break
-                self._likeness.add(number, self._contents.read(number))
+                self._index.add(number, self._source.read(number))
         except OSError:
             pass  # a partial index is still useful
         finally:
-            self._learned.set()
+            self._indexed.set()
 
 
-class Olders:
+class PatchBaseCache:
     """Caches the most recently used base image and its index.
 
     :param open_image: returns a stored image with a reference held, or raises BlixardError.
     """
 
-    def __init__(self, open_image: Callable[[str], Shared]) -> None:
+    def __init__(self, open_image: Callable[[str], SharedImage]) -> None:
         self._open_image = open_image
         self._lock = threading.Lock()
-        self._last: Older | None = None
+        self._cached: PatchBase | None = None
         self._closed = False
 
-    def get(self, images: tuple[str, ...]) -> Older | None:
-        """Return one of `images`, or None if none is usable. The caller releases `Older.shared`."""
+    def get(self, images: tuple[str, ...]) -> PatchBase | None:
+        """Return one of `images`, or None if none is usable. The caller releases `PatchBase.shared`."""
         with self._lock:
             if self._closed:
                 return None
-            if self._last is None or self._last.shared.manifest.sha256 not in images:
+            if self._cached is None or self._cached.shared.manifest.sha256 not in images:
                 for sha256 in images:
                     try:
                         shared = self._open_image(sha256)
                     except BlixardError:
                         continue  # absent or damaged
-                    self._forget()
+                    self._evict()
                     try:
-                        self._last = Older(shared)
+                        self._cached = PatchBase(shared)
                     except OSError:  # the image cannot be read
                         shared.release()
                         continue
                     break
                 else:
                     return None
-            self._last.shared.hold()
-            return self._last
+            self._cached.shared.acquire()
+            return self._cached
 
     def close(self) -> None:
         """Release the cached image and refuse further requests."""
         with self._lock:
             self._closed = True
-            self._forget()
+            self._evict()
 
-    def _forget(self) -> None:
-        if self._last is not None:
-            self._last.close()
-            self._last = None
+    def _evict(self) -> None:
+        if self._cached is not None:
+            self._cached.close()
+            self._cached = None

@@ -15,41 +15,41 @@ from blixard.dataplane.channel.ports import MAX_BODY_BYTES
 from blixard.images.formats.manifest import Manifest
 from blixard.images.ports import FetchOrder
 
-WANTED_PIECES = 2048
+TARGET_PIECE_COUNT = 2048
 """The piece size grows if an image has more pieces than this. Fewer pieces would delay relaying."""
 
 
-class Pieces:
+class PieceLayout:
     """Maps the chunks of one image to pieces.
 
-    :param per_piece: the number of chunks in each piece except the last.
+    :param chunks_per_piece: the number of chunks in each piece except the last.
     """
 
     def __init__(self, manifest: Manifest) -> None:
         most = max(1, MAX_BODY_BYTES // manifest.chunk_bytes)
         per_piece = 1
-        while per_piece < most and manifest.count > per_piece * WANTED_PIECES:
+        while per_piece < most and manifest.count > per_piece * TARGET_PIECE_COUNT:
             per_piece *= 2
-        self.per_piece = per_piece
-        self.chunks = manifest.count
+        self.chunks_per_piece = per_piece
+        self.chunk_count = manifest.count
         self.count = -(-manifest.count // per_piece)
-        self.bytes = per_piece * manifest.chunk_bytes
+        self.piece_bytes = per_piece * manifest.chunk_bytes
 
     def chunks_of(self, piece: int) -> range:
         """Return the chunk indexes of a piece."""
-        start = piece * self.per_piece
-        return range(start, min(start + self.per_piece, self.chunks))
+        start = piece * self.chunks_per_piece
+        return range(start, min(start + self.chunks_per_piece, self.chunk_count))
 
-    def chosen(self, piece: int, chunks: int) -> list[int]:
+    def selected_chunks(self, piece: int, chunks: int) -> list[int]:
         """Return the chunk indexes that a bit mask selects in a piece (lowest bit: first chunk)."""
         return [chunk for at, chunk in enumerate(self.chunks_of(piece)) if chunks >> at & 1]
 
-    def touched_by(self, chunks: Iterable[int]) -> int:
+    def pieces_containing(self, chunks: Iterable[int]) -> int:
         """Return the set of the pieces that contain at least one of the chunks."""
-        return set_of({chunk // self.per_piece for chunk in chunks}, self.count)
+        return piece_set({chunk // self.chunks_per_piece for chunk in chunks}, self.count)
 
 
-def set_of(pieces: Iterable[int], count: int) -> int:
+def piece_set(pieces: Iterable[int], count: int) -> int:
     """Return the set that contains the given pieces.
 
     :param count: the total number of pieces. Out-of-range numbers from a peer are ignored.
@@ -61,7 +61,7 @@ def set_of(pieces: Iterable[int], count: int) -> int:
     return int.from_bytes(bits, "little")
 
 
-def lowest(pieces: int) -> int:
+def first_piece(pieces: int) -> int:
     """Return the first piece of a non-empty set."""
     return (pieces & -pieces).bit_length() - 1
 
@@ -72,4 +72,4 @@ def own_share(node: str, order: FetchOrder, count: int) -> int:
     :param count: the total number of pieces.
     """
     sharing = sorted(({*order.near} & {*order.others}) | {node})
-    return set_of(range(sharing.index(node), count, len(sharing)), count)
+    return piece_set(range(sharing.index(node), count, len(sharing)), count)

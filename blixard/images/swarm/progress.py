@@ -25,7 +25,7 @@ class Rate:
         self._counted = self.total
 
 
-class Progress:
+class ProgressTracker:
     """Counts the received bytes per source and builds the `Transfer` reports."""
 
     def __init__(self, order: FetchOrder, node: str) -> None:
@@ -35,19 +35,19 @@ class Progress:
         self._order = order
         self._node = node
         self._started_at_ms = time.time_ns() // 1_000_000
-        self._all = Rate()
+        self._total_rate = Rate()
         self._sources: dict[str, Rate] = {}
         self._carriers: dict[str, Carrier] = {}
         self._advanced_at = time.monotonic()
 
-    def met(self, node: str, carrier: Carrier) -> None:
+    def record_link(self, node: str, carrier: Carrier) -> None:
         """Record the carrier of a new link to a node."""
         self._carriers[node] = carrier
 
-    def received(self, node: str, wire_bytes: int) -> None:
+    def record_received(self, node: str, network_bytes: int) -> None:
         """Count verified bytes received from a node."""
-        self._all.total += wire_bytes
-        self._sources.setdefault(node, Rate()).total += wire_bytes
+        self._total_rate.total += network_bytes
+        self._sources.setdefault(node, Rate()).total += network_bytes
 
     def transfer(self, problems: dict[str, str], problem: str = "") -> Transfer:
         """Return the current progress.
@@ -57,9 +57,9 @@ class Progress:
         now = time.monotonic()
         if (seconds := now - self._advanced_at) >= 0.1:
             self._advanced_at = now
-            for rate in (self._all, *self._sources.values()):
+            for rate in (self._total_rate, *self._sources.values()):
                 rate.advance(seconds)
-        per_second = int(self._all.per_second)
+        per_second = int(self._total_rate.per_second)
         left = self._order.size_bytes - self.done_bytes
         return Transfer(
             sha256=self._order.sha256,
@@ -69,7 +69,7 @@ class Progress:
             total_bytes=self._order.size_bytes,
             done_bytes=self.done_bytes,
             reused_bytes=self.reused_bytes,
-            wire_bytes=self._all.total,
+            wire_bytes=self._total_rate.total,
             bytes_per_second=per_second,
             eta_seconds=-(-left // per_second) if per_second else None,
             started_at_ms=self._started_at_ms,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-class Rarity:
+class RarityCounter:
     """Per-piece counters stored as bit planes: plane k is the set of pieces with count bit k set.
 
     Adding or removing a set takes a few integer operations, regardless of its number of pieces.
@@ -30,9 +30,9 @@ class Rarity:
             self._planes[at] = changed = plane ^ pieces
             pieces &= changed
 
-    def rarest(self, among: int) -> int:
-        """Return the subset of `among` that the fewest neighbours have."""
+    def rarest(self, candidates: int) -> int:
+        """Return the subset of `candidates` that the fewest neighbours have."""
         for plane in reversed(self._planes):
-            if fewer := among & ~plane:
-                among = fewer
-        return among
+            if fewer := candidates & ~plane:
+                candidates = fewer
+        return candidates

@@ -9,51 +9,51 @@ from collections.abc import Callable, Iterable
 
 from blixard.images.formats.bitmap import Bitmap
 from blixard.images.formats.manifest import Manifest
-from blixard.images.swarm.offers import Offers
-from blixard.images.swarm.pieces import Pieces
+from blixard.images.swarm.offers import SuperSeeder
+from blixard.images.swarm.pieces import PieceLayout
 
-MOST_READERS = 24
+READERS_MAX = 24
 """The maximum number of simultaneous readers per image. Refused nodes fetch from other readers."""
-MOST_NEWS = 10_000
+ANNOUNCED_PIECES_MAX = 10_000
 """The maximum number of pieces announced in one message."""
 
 
-class Shared:
+class SharedImage:
     """The locally available pieces of one image. Reference-counted, and shared by serving threads.
 
     The descriptor is duplicated, so received data stays readable after the local fetch has ended.
 
     :param fd: the image file; remains owned by the caller.
-    :param whole: whether the image is complete. A complete image is super-seeded: each reader is
+    :param is_complete: whether the image is complete. A complete image is super-seeded: each reader is
         first offered only some pieces, so that the readers have pieces to exchange.
     """
 
-    def __init__(self, manifest: Manifest, fd: int, *, whole: bool) -> None:
+    def __init__(self, manifest: Manifest, fd: int, *, is_complete: bool) -> None:
         self.manifest = manifest
-        self.pieces = Pieces(manifest)
-        self._here = Bitmap.full(self.pieces.count) if whole else Bitmap(self.pieces.count)
+        self.pieces = PieceLayout(manifest)
+        self._present = Bitmap.full(self.pieces.count) if is_complete else Bitmap(self.pieces.count)
         self._arrived: list[int] = []  # pieces in order of arrival; append-only
         self._announced = 0
         self._nodes: list[str] = []  # every node that has asked for the image, in order
-        self._wakes: dict[str, Callable[[], None]] = {}
-        self._offers = Offers(self.pieces.count) if whole else None
+        self._wakeups: dict[str, Callable[[], None]] = {}
+        self._super_seeder = SuperSeeder(self.pieces.count) if is_complete else None
         self._lock = threading.Lock()
-        self._holds = 1
+        self._references = 1
         self._fd = os.dup(fd)
 
     def add(self, pieces: Iterable[int]) -> None:
         """Record that these pieces are complete."""
         for piece in pieces:
-            self._here.add(piece)
+            self._present.add(piece)
             self._arrived.append(piece)
 
-    def arrived_since(self, told: int) -> tuple[int, ...]:
-        """Return up to `MOST_NEWS` pieces that arrived after the first ``told`` pieces."""
-        return tuple(self._arrived[told : told + MOST_NEWS])
+    def arrived_since(self, known_count: int) -> tuple[int, ...]:
+        """Return up to `ANNOUNCED_PIECES_MAX` pieces that arrived after the first ``known_count`` pieces."""
+        return tuple(self._arrived[known_count : known_count + ANNOUNCED_PIECES_MAX])
 
     def has(self, piece: int) -> bool:
         """Return whether a piece is complete on this node."""
-        return piece in self._here
+        return piece in self._present
 
     def announce(self) -> None:
         """Wake the serving threads if pieces have arrived. Call this a few times per second."""
@@ -61,16 +61,16 @@ class Shared:
             return
         self._announced = len(self._arrived)
         with self._lock:
-            wakes = list(self._wakes.values())
+            wakes = list(self._wakeups.values())
         for wake in wakes:
             wake()
 
-    def nodes_since(self, told: int) -> tuple[str, ...]:
-        """Return the nodes that asked for the image after the first ``told`` nodes."""
-        return tuple(self._nodes[told:])
+    def nodes_since(self, known_count: int) -> tuple[str, ...]:
+        """Return the nodes that asked for the image after the first ``known_count`` nodes."""
+        return tuple(self._nodes[known_count:])
 
     def join(
-        self, reader: str, node: str, place: int, places: int, wake: Callable[[], None]
+        self, reader: str, node: str, holder_index: int, holder_count: int, wake: Callable[[], None]
     ) -> bool:
         """Add a reader; return False if there are too many. Other readers learn of it either way.
 
@@ -80,41 +80,41 @@ class Shared:
         with self._lock:
             if node not in self._nodes:
                 self._nodes.append(node)
-            if len(self._wakes) >= MOST_READERS:
+            if len(self._wakeups) >= READERS_MAX:
                 return False
-            self._wakes[reader] = wake
-            if self._offers is not None:
-                self._offers.join(reader, time.monotonic(), place=place, places=places)
+            self._wakeups[reader] = wake
+            if self._super_seeder is not None:
+                self._super_seeder.join(reader, time.monotonic(), holder_index=holder_index, holder_count=holder_count)
             return True
 
     def leave(self, reader: str) -> None:
         """Remove a reader."""
         with self._lock:
-            del self._wakes[reader]
-            if self._offers is not None:
-                self._offers.leave(reader)
+            del self._wakeups[reader]
+            if self._super_seeder is not None:
+                self._super_seeder.leave(reader)
 
     @property
-    def shows_partly(self) -> bool:
+    def is_super_seeded(self) -> bool:
         """Whether the image is super-seeded, so that readers see only the offered pieces."""
-        return self._offers is not None
+        return self._super_seeder is not None
 
-    def heard(self, reader: str, got: int) -> None:
+    def record_received(self, reader: str, received: int) -> None:
         """Record the set of pieces that a reader reports having received."""
-        if self._offers is None:
+        if self._super_seeder is None:
             return
         with self._lock:
-            self._offers.got(reader, got, time.monotonic())
+            self._super_seeder.record_received(reader, received, time.monotonic())
 
-    def news(self, reader: str, told: int) -> tuple[int, ...]:
+    def pieces_to_announce(self, reader: str, known_count: int) -> tuple[int, ...]:
         """Return the pieces to announce to a reader now.
 
-        :param told: the number of pieces already announced to this reader.
+        :param known_count: the number of pieces already announced to this reader.
         """
-        if self._offers is None:
-            return self.arrived_since(told)
+        if self._super_seeder is None:
+            return self.arrived_since(known_count)
         with self._lock:
-            return tuple(self._offers.show(reader, time.monotonic()))
+            return tuple(self._super_seeder.next_offers(reader, time.monotonic()))
 
     def read(self, piece: int, chunks: int, buffer: memoryview) -> int:
         """Read chunks of a piece consecutively into `buffer`; return the number of bytes.
@@ -138,7 +138,7 @@ class Shared:
         """Return the first chunk index and the byte length of each run of selected chunks."""
         whole = self.pieces.chunks_of(piece)
         if whole and chunks == (1 << len(whole)) - 1:  # the common case: the entire piece
-            return [(whole.start, self.manifest.length_of(whole.start, whole.stop))]
+            return [(whole.start, self.manifest.range_length(whole.start, whole.stop))]
         runs: list[tuple[int, int]] = []
         previous = -2
         for at, chunk in enumerate(whole):
@@ -155,18 +155,18 @@ class Shared:
     @property
     def is_open(self) -> bool:
         """Whether any reference is still held."""
-        return self._holds > 0
+        return self._references > 0
 
-    def hold(self) -> bool:
+    def acquire(self) -> bool:
         """Take a reference until `release`; return False if the file is already closed."""
         with self._lock:
-            if self._holds:
-                self._holds += 1
-            return self._holds > 0
+            if self._references:
+                self._references += 1
+            return self._references > 0
 
     def release(self) -> None:
         """Drop a reference; the last release closes the file. The creator holds one reference."""
         with self._lock:
-            self._holds -= 1
-            if not self._holds:
+            self._references -= 1
+            if not self._references:
                 os.close(self._fd)

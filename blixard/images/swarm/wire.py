@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from math import inf
 
-from blixard.dataplane.channel.ports import Taken
+from blixard.dataplane.channel.ports import SendStats
 
-JUDGED_BYTES = 400_000
+SAMPLE_BYTES_MIN = 400_000
 """The bytes to send before the first estimate. Some slow links absorb a larger initial burst, but
 few absorb twice as much without stalling."""
 
-TRIPS_TO_SPEED = 6
+SLOW_START_ROUND_TRIPS = 6
 """The round trips that TCP slow start (RFC 5681) needs to grow from 14 kB to a piece. That time
 depends on latency and not on bandwidth, so the estimate excludes it."""
 
 
-class Wire:
+class BandwidthEstimator:
     """The lowest bandwidth measured on a link, in bytes per second; `inf` before any measurement.
 
     The estimate never rises, because a slow link is sent patches, which are too small to measure.
@@ -23,12 +23,12 @@ class Wire:
 
     def __init__(self) -> None:
         self.bytes_per_second = inf
-        self._before: Taken | None = None
+        self._baseline: SendStats | None = None
 
-    def judge(self, taken: Taken) -> None:
+    def update(self, stats: SendStats) -> None:
         """Update the estimate from the traffic since the first call."""
-        before = self._before = self._before or taken
-        taken_bytes = taken.bytes - before.bytes
-        seconds = taken.seconds - before.seconds - TRIPS_TO_SPEED * taken.trip_seconds
-        if taken_bytes >= JUDGED_BYTES and seconds > 0:
+        before = self._baseline = self._baseline or stats
+        taken_bytes = stats.bytes - before.bytes
+        seconds = stats.seconds - before.seconds - SLOW_START_ROUND_TRIPS * stats.round_trip_seconds
+        if taken_bytes >= SAMPLE_BYTES_MIN and seconds > 0:
             self.bytes_per_second = min(self.bytes_per_second, taken_bytes / seconds)

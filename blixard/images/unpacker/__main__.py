@@ -14,10 +14,10 @@ import os
 import sys
 
 from blixard.dataplane.sidecar.confinement import confine, die_with_parent
-from blixard.images.formats.containers import Form
+from blixard.images.formats.containers import SourceFormat
 from blixard.images.unpacker import xz
 from blixard.images.unpacker.repacking import write_tar
-from blixard.images.unpacker.searching import Search
+from blixard.images.unpacker.searching import DiskSearch
 from blixard.model.errors import BlixardError
 
 
@@ -25,19 +25,19 @@ def main() -> None:
     """Drop privileges, run the job, and write the result to standard output."""
     job = json.loads(sys.argv[1])
     if job["identity"] is not None:
-        _become(*job["identity"])
+        _switch_user(*job["identity"])
     confine(program=xz.PROGRAM)
-    search = Search(job["target"], limit=job["limit"], declared_raw=job["declared_raw"])
+    search = DiskSearch(job["target"], limit=job["limit"], declared_raw=job["declared_raw"])
     answer: dict[str, object]
     try:
         with os.fdopen(job["source"], "rb") as source:
             source.seek(0)
             if job.get("as_tar"):
-                write_tar(source, Form(job["form"]), job["target"], job["limit"])
+                write_tar(source, SourceFormat(job["form"]), job["target"], job["limit"])
                 answer = {"layers": [job["form"]]}
             else:
-                found = search.through(source, Form(job["form"]))
-                answer = {"layers": found.layers, "place": found.place}
+                found = search.extract(source, SourceFormat(job["form"]))
+                answer = {"layers": found.layers, "place": found.extent}
     except BlixardError as error:
         answer = {"refusal": error.message}
     except OSError as error:
@@ -46,7 +46,7 @@ def main() -> None:
     os._exit(0)
 
 
-def _become(uid: int, gid: int) -> None:
+def _switch_user(uid: int, gid: int) -> None:
     parent = os.getppid()
     os.setgroups([])
     os.setresgid(gid, gid, gid)

@@ -17,7 +17,7 @@ from typing import IO
 
 import zstandard
 
-from blixard.images.formats.containers import Form
+from blixard.images.formats.containers import SourceFormat
 from blixard.images.unpacker import xz
 from blixard.model.errors import BlixardError, invalid
 
@@ -32,59 +32,59 @@ _Stream = Generator[bytes, None, bytes]
 """Yields one stream's content, and returns the input that was read beyond the stream's end."""
 
 
-def decompress_file(form: Form, file: IO[bytes]) -> Iterator[bytes]:
-    """Yield the content of a file on disk, like `decompressed`, but on several cores for xz."""
-    if form is Form.XZ and xz.is_available():
+def decompress_file(form: SourceFormat, file: IO[bytes]) -> Iterator[bytes]:
+    """Yield the content of a file on disk, like `decompress_streams`, but on several cores for xz."""
+    if form is SourceFormat.XZ and xz.is_available():
         try:
             yield from xz.decompress(file.fileno(), PIECE_BYTES)
         except lzma.LZMAError as error:
-            raise damaged(form) from error
+            raise damaged_error(form) from error
     else:
-        yield from decompressed(form, iter(partial(file.read, PIECE_BYTES), b""))
+        yield from decompress_streams(form, iter(partial(file.read, PIECE_BYTES), b""))
 
 
-def decompressed(form: Form, pieces: Iterator[bytes]) -> Iterator[bytes]:
+def decompress_streams(form: SourceFormat, pieces: Iterator[bytes]) -> Iterator[bytes]:
     """Yield the content of all streams in a file. :raises BlixardError: if the file is damaged."""
     data = next(pieces)
     try:
         while data:
-            data = yield from _stream(form, data, pieces)
+            data = yield from _decode_stream(form, data, pieces)
             # Zeros may pad a stream. gzip also ignores other trailing data, such as a signature.
             data = data.lstrip(b"\0")
             while len(data) < 2 and (more := next(pieces, b"")):
                 data = (data + more).lstrip(b"\0")
-            if form is Form.GZIP and not data.startswith(b"\x1f\x8b"):
+            if form is SourceFormat.GZIP and not data.startswith(b"\x1f\x8b"):
                 return
     except (lzma.LZMAError, zlib.error, zstandard.ZstdError) as error:
-        raise damaged(form) from error
+        raise damaged_error(form) from error
 
 
-def damaged(form: Form) -> BlixardError:
+def damaged_error(form: SourceFormat) -> BlixardError:
     """Return the error for a damaged or truncated file."""
     return invalid(
         "source", f"the {form.value} file is damaged or truncated: download or copy it again"
     )
 
 
-def told_size(form: Form, read: Callable[[int, int], bytes], size: int) -> int:
+def declared_size(form: SourceFormat, read: Callable[[int, int], bytes], size: int) -> int:
     """Return a lower bound for the content size from the file's metadata, or 0 if unknown.
 
     :param read: reads bytes of the file, given an offset and a count.
     """
     with suppress(zstandard.ZstdError, struct.error):
-        if form is Form.ZSTD:
+        if form is SourceFormat.ZSTD:
             return max(0, zstandard.frame_content_size(read(0, 18)))
-        if form is Form.XZ and size > _XZ_FOOTER.size:
+        if form is SourceFormat.XZ and size > _XZ_FOOTER.size:
             words, magic = _XZ_FOOTER.unpack(read(size - _XZ_FOOTER.size, _XZ_FOOTER.size))
             length = 4 * (words + 1)
             if magic == b"YZ" and length <= min(size - _XZ_FOOTER.size, _XZ_INDEX_BYTES_MAX):
                 # The index of the last stream: a count, then both lengths of each block.
-                numbers = _numbers(read(size - _XZ_FOOTER.size - length + 1, length - 5))
+                numbers = _decode_varints(read(size - _XZ_FOOTER.size - length + 1, length - 5))
                 return sum(list(numbers)[2::2])
     return 0
 
 
-def _numbers(data: bytes) -> Iterator[int]:
+def _decode_varints(data: bytes) -> Iterator[int]:
     """Decode xz variable-length integers: seven bits per byte, least significant first."""
     number = shift = 0
     for byte in data:
@@ -94,32 +94,32 @@ def _numbers(data: bytes) -> Iterator[int]:
             number = shift = 0
 
 
-def _stream(form: Form, data: bytes, pieces: Iterator[bytes]) -> _Stream:
-    if form is Form.GZIP:
+def _decode_stream(form: SourceFormat, data: bytes, pieces: Iterator[bytes]) -> _Stream:
+    if form is SourceFormat.GZIP:
         return _gzip(data, pieces)
-    if form is Form.ZSTD:
+    if form is SourceFormat.ZSTD:
         return _zstd(data, pieces)
     return _xz_or_bzip2(form, data, pieces)
 
 
-def _more(form: Form, pieces: Iterator[bytes]) -> bytes:
+def _next_input(form: SourceFormat, pieces: Iterator[bytes]) -> bytes:
     if data := next(pieces, b""):
         return data
-    raise damaged(form)
+    raise damaged_error(form)
 
 
-def _xz_or_bzip2(form: Form, data: bytes, pieces: Iterator[bytes]) -> _Stream:
-    decoder = lzma.LZMADecompressor(lzma.FORMAT_XZ) if form is Form.XZ else bz2.BZ2Decompressor()
+def _xz_or_bzip2(form: SourceFormat, data: bytes, pieces: Iterator[bytes]) -> _Stream:
+    decoder = lzma.LZMADecompressor(lzma.FORMAT_XZ) if form is SourceFormat.XZ else bz2.BZ2Decompressor()
     while True:
         try:
             content = decoder.decompress(data, PIECE_BYTES)
         except OSError as error:  # bz2 reports invalid data as OSError
-            raise damaged(form) from error
+            raise damaged_error(form) from error
         if content:
             yield content
         if decoder.eof:
             return decoder.unused_data
-        data = _more(form, pieces) if decoder.needs_input else b""
+        data = _next_input(form, pieces) if decoder.needs_input else b""
 
 
 def _gzip(data: bytes, pieces: Iterator[bytes]) -> _Stream:
@@ -131,7 +131,7 @@ def _gzip(data: bytes, pieces: Iterator[bytes]) -> _Stream:
             return decoder.unused_data
         data = decoder.unconsumed_tail
         if not data and len(content) < PIECE_BYTES:
-            data = _more(Form.GZIP, pieces)
+            data = _next_input(SourceFormat.GZIP, pieces)
 
 
 def _zstd(data: bytes, pieces: Iterator[bytes]) -> _Stream:
@@ -143,4 +143,4 @@ def _zstd(data: bytes, pieces: Iterator[bytes]) -> _Stream:
                 yield content
             if decoder.eof:
                 return decoder.unused_data + data[stop:]
-        data = _more(Form.ZSTD, pieces)
+        data = _next_input(SourceFormat.ZSTD, pieces)

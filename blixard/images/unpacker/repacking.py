@@ -12,16 +12,16 @@ from functools import partial
 from typing import IO
 
 from blixard.fileio.sparse import data_runs, write_all
-from blixard.foreign_vms.tar_headers import first_name
-from blixard.images.formats.containers import Form
-from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompress_file
+from blixard.foreign_vms.tar_headers import first_member_name
+from blixard.images.formats.containers import SourceFormat
+from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged_error, decompress_file
 from blixard.model import vm_archive
 from blixard.model.errors import invalid
 
-_BY_HAND = "unpack it, and import the .ova or .ovf file that it contains"
+_UNPACK_HINT = "unpack it, and import the .ova or .ovf file that it contains"
 
 
-def write_tar(source: IO[bytes], form: Form, target: int, limit: int) -> None:
+def write_tar(source: IO[bytes], form: SourceFormat, target: int, limit: int) -> None:
     """Write the archive into the empty file `target`, with holes for zeros.
 
     If the content is not a tar archive, writing stops after its first bytes. Those bytes are
@@ -30,7 +30,7 @@ def write_tar(source: IO[bytes], form: Form, target: int, limit: int) -> None:
     :raises BlixardError: INVALID_ARGUMENT if the source is damaged.
     :raises OSError: on a file error; EFBIG if the output exceeds `limit` bytes.
     """
-    pieces = _from_zip(source) if form is Form.ZIP else decompress_file(form, source)
+    pieces = _from_zip(source) if form is SourceFormat.ZIP else decompress_file(form, source)
     offset, start = 0, b""
     for piece in pieces:
         if offset + len(piece) > limit:
@@ -41,7 +41,7 @@ def write_tar(source: IO[bytes], form: Form, target: int, limit: int) -> None:
         offset += len(piece)
         if len(start) < vm_archive.BLOCK_BYTES:
             start += piece[: vm_archive.BLOCK_BYTES]
-            if len(start) >= vm_archive.BLOCK_BYTES and first_name(start) is None:
+            if len(start) >= vm_archive.BLOCK_BYTES and first_member_name(start) is None:
                 break
     os.ftruncate(target, offset)
 
@@ -55,28 +55,28 @@ def _from_zip(source: IO[bytes]) -> Iterator[bytes]:
                 if not member.is_dir() and not member.filename.startswith("__MACOSX/")
             ]
             if any(member.flag_bits & 1 for member in files):
-                raise invalid("source", f"the zip archive is encrypted: {_BY_HAND}")
+                raise invalid("source", f"the zip archive is encrypted: {_UNPACK_HINT}")
             ovas = [member for member in files if member.filename.lower().endswith(".ova")]
             if len(ovas) == 1:
                 with archive.open(ovas[0]) as ova:
-                    yield from _pieces(ova)
+                    yield from _read_pieces(ova)
                 return
             for member in files:
                 yield vm_archive.header(member.filename, member.file_size, 0)
                 written = 0
                 with archive.open(member) as file:
-                    for piece in _pieces(file):
+                    for piece in _read_pieces(file):
                         written += len(piece)
                         yield piece
                 if written != member.file_size:
-                    raise damaged(Form.ZIP)
+                    raise damaged_error(SourceFormat.ZIP)
                 yield bytes(vm_archive.padding(written))
     except NotImplementedError as error:  # Deflate64, which Windows uses for large files
-        message = f"the zip archive uses a compression method that is not supported: {_BY_HAND}"
+        message = f"the zip archive uses a compression method that is not supported: {_UNPACK_HINT}"
         raise invalid("source", message) from error
     except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, ValueError) as error:
-        raise damaged(Form.ZIP) from error
+        raise damaged_error(SourceFormat.ZIP) from error
 
 
-def _pieces(file: IO[bytes]) -> Iterator[bytes]:
+def _read_pieces(file: IO[bytes]) -> Iterator[bytes]:
     return iter(partial(file.read, PIECE_BYTES), b"")

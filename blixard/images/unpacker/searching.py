@@ -18,14 +18,14 @@ from functools import partial
 from typing import IO, NamedTuple, cast
 
 from blixard.fileio.sparse import data_runs, write_all
-from blixard.images.formats import containers as forms
-from blixard.images.formats.containers import Form
+from blixard.images.formats import containers
+from blixard.images.formats.containers import SourceFormat
 from blixard.images.unpacker.decompressing import (
     PIECE_BYTES,
-    damaged,
+    damaged_error,
     decompress_file,
-    decompressed,
-    told_size,
+    decompress_streams,
+    declared_size,
 )
 from blixard.model.errors import BlixardError, invalid
 
@@ -38,34 +38,34 @@ _NAMES_SHOWN = 5
 _DISK_NAME = re.compile(
     r"\.(raw|img|dd|bin|iso|qcow2?|qed|vmdk|vdi|vhdx?|hdd)(\.(xz|gz|zst|bz2))?$", re.IGNORECASE
 )
-_BESIDE_A_DISK = re.compile(r"\.(iso|bin)(\.\w+)?$", re.IGNORECASE)  # drivers, firmware
+_SECONDARY_FILE_NAME = re.compile(r"\.(iso|bin)(\.\w+)?$", re.IGNORECASE)  # drivers, firmware
 
 
-class Found(NamedTuple):
+class FoundDisk(NamedTuple):
     """A disk, with its name in the archive and its enclosing layers, outermost first.
 
-    `place` is the disk's offset and length if it can be read in place and so was not extracted.
+    `extent` is the disk's offset and length if it can be read in place and so was not extracted.
     """
 
     name: str
-    layers: tuple[Form, ...]
-    place: tuple[int, int] | None = None
+    layers: tuple[SourceFormat, ...]
+    extent: tuple[int, int] | None = None
 
 
-class _Content:
+class _LimitedStream:
     """A size-limited byte stream whose header can be inspected before reading."""
 
     def __init__(self, pieces: Iterator[bytes], limit: int) -> None:
         self._pieces = pieces
-        self._left = limit
+        self._remaining_bytes = limit
         self._buffer = bytearray()
-        self._fill(forms.HEADER_BYTES)
-        self.header = bytes(self._buffer[: forms.HEADER_BYTES])
+        self._fill(containers.HEADER_BYTES)
+        self.header = bytes(self._buffer[: containers.HEADER_BYTES])
 
     def read(self, count: int) -> bytes:
         """Read `count` bytes, or fewer at the end of the stream."""
         if not self._buffer:
-            piece = self._next()
+            piece = self._next_piece()
             if len(piece) == count:  # the common case, which avoids two copies
                 return piece
             self._buffer += piece
@@ -79,18 +79,18 @@ class _Content:
         return iter(partial(self.read, PIECE_BYTES), b"")
 
     def _fill(self, count: int) -> None:
-        while len(self._buffer) < count and (piece := self._next()):
+        while len(self._buffer) < count and (piece := self._next_piece()):
             self._buffer += piece
 
-    def _next(self) -> bytes:
+    def _next_piece(self) -> bytes:
         piece = next(self._pieces, b"")
-        self._left -= len(piece)
-        if self._left < 0:
-            raise _too_long()
+        self._remaining_bytes -= len(piece)
+        if self._remaining_bytes < 0:
+            raise _too_large_error()
         return piece
 
 
-class Search:
+class DiskSearch:
     """The search for the disk in one source file.
 
     :param target: an empty file, open for writing.
@@ -101,11 +101,11 @@ class Search:
         self._target = target
         self._limit = limit
         self._declared_raw = declared_raw
-        self._found: Found | None = None
+        self._found: FoundDisk | None = None
         self._names: list[str] = []
-        self._refusal: BlixardError | None = None
+        self._rejection: BlixardError | None = None
 
-    def through(self, source: io.BufferedReader, form: Form) -> Found:
+    def extract(self, source: io.BufferedReader, form: SourceFormat) -> FoundDisk:
         """Find and extract the disk in a file of the given format.
 
         :raises BlixardError: INVALID_ARGUMENT if the file is damaged or does not contain exactly
@@ -113,86 +113,86 @@ class Search:
         :raises OSError: on a file error; EFBIG if the size limit is exceeded.
         """
         fd = source.fileno()
-        if form is Form.ZIP:
-            self._zip(source)
-        elif form is Form.TAR:
-            self._tar(source, (form,))
-        elif form in forms.COMPRESSED:
+        if form is SourceFormat.ZIP:
+            self._search_zip(source)
+        elif form is SourceFormat.TAR:
+            self._search_tar(source, (form,))
+        elif form in containers.COMPRESSED:
             size = os.fstat(fd).st_size
-            self._check(told_size(form, lambda offset, count: os.pread(fd, count, offset), size))
-            self._look(_Content(decompress_file(form, source), self._limit), None, (form,))
+            self._check_size(declared_size(form, lambda offset, count: os.pread(fd, count, offset), size))
+            self._search(_LimitedStream(decompress_file(form, source), self._limit), None, (form,))
         else:
-            self._look(self._content(source), None, ())
+            self._search(self._open_stream(source), None, ())
         if self._found is not None:
             return self._found
-        raise self._refusal or invalid(
+        raise self._rejection or invalid(
             "source",
             "the archive contains no disk image; it contains "
-            f"{_listed(self._names) or 'nothing'}; a raw disk is recognised by its boot sector, "
+            f"{_format_names(self._names) or 'nothing'}; a raw disk is recognised by its boot sector, "
             "or by a name that ends in .raw or .img",
         )
 
-    def _look(
+    def _search(
         self,
-        content: _Content,
+        content: _LimitedStream,
         name: str | None,
-        layers: tuple[Form, ...],
-        place: tuple[int, int] | None = None,
+        layers: tuple[SourceFormat, ...],
+        extent: tuple[int, int] | None = None,
     ) -> None:
         """Search a file recursively. `name` is None outside archives, where a disk is required."""
         try:
-            form = forms.recognise(content.header)
+            form = containers.recognise(content.header)
         except BlixardError as error:
             if self._declared_raw and (name is None or _DISK_NAME.search(name)):
-                form = Form.RAW
+                form = SourceFormat.RAW
             elif name is None:
                 raise
-            elif _DISK_NAME.search(name) and not content.header.startswith(forms.DESCRIPTOR):
+            elif _DISK_NAME.search(name) and not content.header.startswith(containers.VMDK_DESCRIPTOR):
                 raise invalid(
-                    "source", f"{_listed([name])} in the archive: {error.message}"
+                    "source", f"{_format_names([name])} in the archive: {error.message}"
                 ) from None
             else:  # a text file, or a VMDK descriptor whose only extent may be in the archive too
                 return
-        if form in forms.COMPRESSED or form is Form.TAR:
+        if form in containers.COMPRESSED or form is SourceFormat.TAR:
             if len(layers) == LAYERS_MAX:
                 raise invalid(
                     "source",
                     f"the file has more than {LAYERS_MAX} nested compression or archive layers",
                 )
-            if form is Form.TAR:
-                self._tar(content, (*layers, form))
+            if form is SourceFormat.TAR:
+                self._search_tar(content, (*layers, form))
                 for _ in content.pieces():  # read to the end to verify the outer layers' checksums
                     pass
             else:
-                inner = _Content(decompressed(form, content.pieces()), self._limit)
-                self._look(inner, name, (*layers, form))
-        elif form is Form.ZIP:
+                inner = _LimitedStream(decompress_streams(form, content.pieces()), self._limit)
+                self._search(inner, name, (*layers, form))
+        elif form is SourceFormat.ZIP:
             if name is None:
                 raise invalid(
                     "source",
                     f"the file is a zip archive inside {layers[-1]}: extract the zip archive and "
                     "import it directly",
                 )
-        elif name is None or form is not Form.RAW or _is_raw_disk(name, content.header):
-            in_place = place if form in forms.CONVERTED else None
-            self._take(content, Found(name or "", layers, in_place))
+        elif name is None or form is not SourceFormat.RAW or _is_raw_disk(name, content.header):
+            in_place = extent if form in containers.CONVERTED else None
+            self._extract_disk(content, FoundDisk(name or "", layers, in_place))
 
-    def _take(self, content: _Content, disk: Found) -> None:
+    def _extract_disk(self, content: _LimitedStream, disk: FoundDisk) -> None:
         if (other := self._found) is not None:
-            lesser, other_lesser = (bool(_BESIDE_A_DISK.search(d.name)) for d in (disk, other))
+            lesser, other_lesser = (bool(_SECONDARY_FILE_NAME.search(d.name)) for d in (disk, other))
             if lesser and not other_lesser:
                 return
             if lesser == other_lesser and not lesser:
-                raise _several(other, disk)
+                raise _multiple_disks_error(other, disk)
             if lesser:
-                self._refusal = _several(other, disk)  # applies unless a real disk follows
+                self._rejection = _multiple_disks_error(other, disk)  # applies unless a real disk follows
                 self._found = None
                 return
-        elif self._refusal is not None and _BESIDE_A_DISK.search(disk.name):
+        elif self._rejection is not None and _SECONDARY_FILE_NAME.search(disk.name):
             return
         self._found = disk
         os.ftruncate(self._target, 0)
-        if disk.place is not None:
+        if disk.extent is not None:
             return
         offset = 0
         for piece in content.pieces():
@@ -202,8 +202,8 @@ class Search:
             offset += len(piece)
         os.ftruncate(self._target, offset)
 
-    def _tar(self, source: io.BufferedReader | _Content, layers: tuple[Form, ...]) -> None:
-        file, is_file = cast(IO[bytes], source), not isinstance(source, _Content)
+    def _search_tar(self, source: io.BufferedReader | _LimitedStream, layers: tuple[SourceFormat, ...]) -> None:
+        file, is_file = cast(IO[bytes], source), not isinstance(source, _LimitedStream)
         try:
             with (
                 tarfile.open(fileobj=file, mode="r:")
@@ -211,72 +211,72 @@ class Search:
                 else tarfile.open(fileobj=file, mode="r|", bufsize=PIECE_BYTES)
             ) as archive:
                 for member in archive:
-                    if member.isreg() and self._counts(member.name, member.size):
+                    if member.isreg() and self._record_member(member.name, member.size):
                         opened = archive.extractfile(member)
                         assert opened is not None
                         lies = is_file and not member.issparse()
                         place = (member.offset_data, member.size) if lies else None
-                        self._look(self._content(opened), member.name, layers, place)
+                        self._search(self._open_stream(opened), member.name, layers, place)
         except tarfile.TarError as error:
-            raise damaged(Form.TAR) from error
+            raise damaged_error(SourceFormat.TAR) from error
 
-    def _zip(self, source: io.BufferedReader) -> None:
+    def _search_zip(self, source: io.BufferedReader) -> None:
         try:
             with zipfile.ZipFile(source) as archive:
                 for member in archive.infolist():
-                    if member.is_dir() or not self._counts(member.filename, member.file_size):
+                    if member.is_dir() or not self._record_member(member.filename, member.file_size):
                         continue
                     if member.flag_bits & 1:
-                        raise invalid("source", f"the zip archive is encrypted: {forms.UNPACK}")
+                        raise invalid("source", f"the zip archive is encrypted: {containers.UNPACK_HINT}")
                     with archive.open(member) as opened:
-                        self._look(self._content(opened), member.filename, (Form.ZIP,))
+                        self._search(self._open_stream(opened), member.filename, (SourceFormat.ZIP,))
         except NotImplementedError as error:  # Deflate64, which Windows uses for large files
             message = (
-                f"the zip archive uses a compression method that is not supported: {forms.UNPACK}"
+                f"the zip archive uses a compression method that is not supported: {containers.UNPACK_HINT}"
             )
             raise invalid("source", message) from error
         except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, ValueError) as error:
-            raise damaged(Form.ZIP) from error
+            raise damaged_error(SourceFormat.ZIP) from error
 
-    def _counts(self, name: str, size: int) -> bool:
+    def _record_member(self, name: str, size: int) -> bool:
         """Record an archive member; return False for empty files and macOS metadata files."""
         if name.rpartition("/")[2].startswith("._"):
             return False
-        self._check(size)
+        self._check_size(size)
         self._names.append(name)
         if len(self._names) > FILES_MAX:
             raise invalid(
                 "source",
-                f"the archive contains more than {FILES_MAX} files ({_listed(self._names)}): a "
+                f"the archive contains more than {FILES_MAX} files ({_format_names(self._names)}): a "
                 "file tree, such as a container's root file system, is not a disk image",
             )
         return size > 0
 
-    def _content(self, file: IO[bytes]) -> _Content:
-        return _Content(iter(partial(file.read, PIECE_BYTES), b""), self._limit)
+    def _open_stream(self, file: IO[bytes]) -> _LimitedStream:
+        return _LimitedStream(iter(partial(file.read, PIECE_BYTES), b""), self._limit)
 
-    def _check(self, size: int) -> None:
+    def _check_size(self, size: int) -> None:
         if size > self._limit:
-            raise _too_long()
+            raise _too_large_error()
 
 
 def _is_raw_disk(name: str, header: bytes) -> bool:
     return header[510:512] == b"\x55\xaa" or _DISK_NAME.search(name) is not None
 
 
-def _several(first: Found, other: Found) -> BlixardError:
+def _multiple_disks_error(first: FoundDisk, other: FoundDisk) -> BlixardError:
     return invalid(
         "source",
-        f"the archive contains several disks ({_listed([first.name, other.name])}), but an image "
+        f"the archive contains several disks ({_format_names([first.name, other.name])}), but an image "
         "is a single disk: unpack the archive and import each disk, or import an OVA as a VM "
         "with `blixard vm import`",
     )
 
 
-def _listed(names: list[str]) -> str:
+def _format_names(names: list[str]) -> str:
     shown = ", ".join(repr(name[-60:]) for name in names[:_NAMES_SHOWN])
     return shown + (", ..." if len(names) > _NAMES_SHOWN else "")
 
 
-def _too_long() -> OSError:
+def _too_large_error() -> OSError:
     return OSError(errno.EFBIG, os.strerror(errno.EFBIG))

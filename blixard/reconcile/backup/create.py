@@ -20,15 +20,15 @@ from blixard.backups import contents, manifest, marks
 from blixard.backups.catalog import damage_warning
 from blixard.backups.disk_copy import DiskCopy
 from blixard.backups.health import read_health
-from blixard.backups.lease import Purpose
-from blixard.backups.manifest import Body, Content, Manifest
-from blixard.backups.packs import Damaged
-from blixard.backups.together import each
-from blixard.backups.verifying import Assessor
-from blixard.backups.visit import Store, Visit
-from blixard.hypervisor.contract.checkpoints import DiskReader, Reading
+from blixard.backups.lease import LeasePurpose
+from blixard.backups.manifest import ManifestBody, StoredContent, Manifest
+from blixard.backups.packs import CorruptDataError
+from blixard.backups.together import run_concurrently
+from blixard.backups.verifying import DamageAssessor
+from blixard.backups.visit import OpenStore, StoreHandle
+from blixard.hypervisor.contract.checkpoints import DiskReader, CheckpointExport
 from blixard.images.blobs.errors import storage_errors
-from blixard.images.blobs.verify import Progress
+from blixard.images.blobs.verify import ProgressListener
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
@@ -40,25 +40,25 @@ from blixard.reconcile.backup.ports import BackupPorts
 
 _log = structlog.get_logger(__name__)
 
-SETBACKS_MAX = 30
+INTERRUPTIONS_MAX = 30
 """Maximum number of interrupted passes that do not reduce the amount of dirty data."""
-AGAIN_SECONDS = 0.5
-GIVE_WAY_SECONDS = 0.5
+RETRY_SECONDS = 0.5
+PREEMPT_GRACE_SECONDS = 0.5
 """How long reads in progress may continue once another operation needs the disks."""
-_ROOT = ""
+_ROOT_DISK = ""
 
-_taking: WeakValueDictionary[tuple[int, str, str], asyncio.Lock] = WeakValueDictionary()
+_backup_locks: WeakValueDictionary[tuple[int, str, str], asyncio.Lock] = WeakValueDictionary()
 """One lock per VM and store, because concurrent backups would drop each other's checkpoints."""
 
 
-class Taken(NamedTuple):
+class BackupResult(NamedTuple):
     """A completed backup and its warnings."""
 
     backup: VmBackup
     warnings: tuple[str, ...] = ()
 
 
-class Moved(BlixardError):
+class VmMigratedError(BlixardError):
     """The VM has moved to `node`, where the backup must be taken."""
 
     def __init__(self, vm: VmRecord) -> None:
@@ -75,26 +75,26 @@ async def take_backup(
     backup_id: str,
     full: bool = False,
     schedule: str = "",
-    progress: Progress | None = None,
-) -> Taken:
+    progress: ProgressListener | None = None,
+) -> BackupResult:
     """Back up a VM, unless the store already has that backup. Safe to cancel at any point.
 
     :param full: read all of the disks, and verify each chunk that is reused from the store.
-    :raises BlixardError: `Moved`, among others.
+    :raises BlixardError: `VmMigratedError`, among others.
     """
     stores = ports.stores
-    store = stores.named(store)
-    lock = _taking.setdefault((id(stores), store, uuid), asyncio.Lock())
+    store = stores.resolve_name(store)
+    lock = _backup_locks.setdefault((id(stores), store, uuid), asyncio.Lock())
 
-    async def attempt(*, full: bool) -> Taken:
-        async with stores.visit(store) as visit:
-            taking = _Taking(ports, uuid, visit, progress or (lambda done, total: None))
+    async def attempt(*, full: bool) -> BackupResult:
+        async with stores.open_store(store) as visit:
+            taking = _BackupJob(ports, uuid, visit, progress or (lambda done, total: None))
             return await taking.run(backup_id, schedule, full=full)
 
-    async with lock, stores.places[store]:
+    async with lock, stores.backup_slots[store]:
         try:
             taken = await attempt(full=full)
-        except Damaged as found:
+        except CorruptDataError as found:
             _log.warning(
                 "backup found damaged data, restarting as a full backup",
                 store=store,
@@ -102,21 +102,21 @@ async def take_backup(
             )
             try:
                 taken = await attempt(full=True)
-            except Damaged as error:
+            except CorruptDataError as error:
                 message = f"backup store {store} {error}: check the store's disks, and try again"
                 raise BlixardError(Code.FAILED_PRECONDITION, message, field="store") from error
     warnings = await _after_backup(ports, store, taken.backup)
-    return Taken(replace(taken.backup, store=store), (*taken.warnings, *warnings))
+    return BackupResult(replace(taken.backup, store=store), (*taken.warnings, *warnings))
 
 
 async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tuple[str, ...]:
     """Update the damage marks, and free space. The backup is complete, whatever fails here."""
     stores, damaged = ports.stores, 0
     try:
-        async with stores.visit(store) as visit:
-            damaged = await visit.run(partial(_assess, uuid=backup.uuid))
+        async with stores.open_store(store) as visit:
+            damaged = await visit.run(partial(_count_damaged, uuid=backup.uuid))
             stores.health[store] = await visit.run(lambda at: read_health(at.directory))
-            waiting = await visit.run(lambda at: marks.retired(at.directory))
+            waiting = await visit.run(lambda at: marks.retired_packs(at.directory))
         if waiting:  # the retired data may have been waiting for this backup to finish
             await stores.prune(store, tries=1)
     except BlixardError as error:
@@ -126,7 +126,7 @@ async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tup
     return (damage_warning(backup.name, damaged),) if damaged else ()
 
 
-class _Moment(NamedTuple):
+class _CheckpointState(NamedTuple):
     """A VM's state at a checkpoint. `volumes` maps the UUIDs of the volumes read to their names."""
 
     vm: VmRecord
@@ -137,37 +137,37 @@ class _Moment(NamedTuple):
     volumes: dict[str, str]
 
 
-class _Taking:
-    def __init__(self, ports: BackupPorts, uuid: str, visit: Visit, progress: Progress) -> None:
-        self._ports, self._uuid, self._visit, self._progress = ports, uuid, visit, progress
+class _BackupJob:
+    def __init__(self, ports: BackupPorts, uuid: str, handle: StoreHandle, progress: ProgressListener) -> None:
+        self._ports, self._uuid, self._handle, self._progress = ports, uuid, handle, progress
         self._disks: dict[str, DiskCopy] = {}
-        self._since = self._freeze_problem = ""
+        self._base_checkpoint = self._freeze_problem = ""
         self._read_bytes = self._total_bytes = 0
 
-    async def run(self, backup_id: str, schedule: str, *, full: bool) -> Taken:
-        visit = self._visit
-        existing, last = await visit.run(partial(_earlier, uuid=self._uuid, backup_id=backup_id))
+    async def run(self, backup_id: str, schedule: str, *, full: bool) -> BackupResult:
+        visit = self._handle
+        existing, last = await visit.run(partial(_find_previous, uuid=self._uuid, backup_id=backup_id))
         if existing is not None:
-            return Taken(existing)
-        vm = await self._at_rest()
-        await visit.run(lambda store: store.take_lease(Purpose.WRITE))
+            return BackupResult(existing)
+        vm = await self._wait_until_settled()
+        await visit.run(lambda store: store.take_lease(LeasePurpose.WRITE))
         if full:
-            await visit.run(_verify_reused)
+            await visit.run(_enable_reuse_verification)
         if last is not None and last.image.sha256 != vm.image_sha256:
             last = None
-        image = await self._image(vm, None if last is None else last.image)
+        image = await self._image_entry(vm, None if last is None else last.image)
         if last is not None and not full and await visit.run(partial(_has_disks, body=last)):
-            had = {_ROOT: last.root} | {volume.uuid: volume.content for volume in last.volumes}
+            had = {_ROOT_DISK: last.root} | {volume.uuid: volume.content for volume in last.volumes}
             self._disks = {key: DiskCopy(content) for key, content in had.items()}
-            self._since = last.checkpoint
+            self._base_checkpoint = last.checkpoint
         moment = await self._read_disks(await visit.run(lambda store: store.directory.id))
         if moment.vm.image_sha256 != image.sha256:
             message = f"VM {vm.name} was restored during the backup: try again"
             raise BlixardError(Code.CONFLICT, message)
         backup = self._summary(moment, backup_id, schedule)
-        backup = await visit.run(partial(self._publish, backup=backup, moment=moment, image=image))
+        backup = await visit.run(partial(self._publish, backup=backup, captured=moment, image=image))
         left_out = {disk.volume for disk in moment.vm.spec.disks} - set(backup.volumes)
-        return Taken(
+        return BackupResult(
             backup,
             tuple(
                 f"volume {name} is not in the backup: the volume is not attached to the guest yet"
@@ -176,26 +176,26 @@ class _Taking:
             + ((self._freeze_problem,) if self._freeze_problem else ()),
         )
 
-    async def _at_rest(self) -> VmRecord:
+    async def _wait_until_settled(self) -> VmRecord:
         """Wait until the VM is created and not migrating. :raises BlixardError: if it is gone."""
         async for _ in self._ports.watch():
-            vm = self._record()
+            vm = self._current_vm()
             if vm.moving is UNSET and vm.report.state is not VmState.CREATING:
                 return vm
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
 
-    def _record(self) -> VmRecord:
+    def _current_vm(self) -> VmRecord:
         vm = self._ports.state().vms.get(self._uuid)
         if vm is None or vm.deleting:
             raise BlixardError(Code.NOT_FOUND, "the VM was deleted before its backup completed")
         if vm.node != self._ports.node:
-            raise Moved(vm)
+            raise VmMigratedError(vm)
         return vm
 
-    async def _image(self, vm: VmRecord, last: manifest.Image | None) -> manifest.Image:
+    async def _image_entry(self, vm: VmRecord, previous: manifest.Image | None) -> manifest.Image:
         known = self._ports.stores.images
-        content = known.get(vm.image_sha256) if last is None else last.content
-        if content is None or not await self._visit.run(partial(_has, contents_=[content])):
+        content = known.get(vm.image_sha256) if previous is None else previous.content
+        if content is None or not await self._handle.run(partial(_has_contents, contents_=[content])):
             content = await self._read_image(vm)
         known[vm.image_sha256] = content
         state = self._ports.state()
@@ -212,12 +212,12 @@ class _Taking:
             content=content,
         )
 
-    async def _read_image(self, vm: VmRecord) -> Content:
+    async def _read_image(self, vm: VmRecord) -> StoredContent:
         async with self._ports.images.hold(vm.image_sha256) as path:
             with storage_errors(path.parent, f"read image {vm.image}"):
-                copy = await in_thread(partial(contents.FileCopy, path))
+                copy = await in_thread(partial(contents.FileBackup, path))
             while copy.done_bytes < copy.size_bytes:
-                await self._visit.run(lambda store: copy.step(store.pieces))
+                await self._handle.run(lambda store: copy.step(store.chunks))
                 self._progress(copy.done_bytes, copy.size_bytes)
         if copy.sha256.hexdigest() != vm.image_sha256:
             raise BlixardError(
@@ -225,81 +225,81 @@ class _Taking:
                 f"image {vm.image} is damaged on {vm.node}, so a backup that includes it could "
                 f"not be restored: run 'blixard image verify {vm.image}'",
             )
-        return Content(copy.size_bytes, copy.lists)
+        return StoredContent(copy.size_bytes, copy.lists)
 
-    async def _read_disks(self, store_id: str) -> _Moment:
+    async def _read_disks(self, store_id: str) -> _CheckpointState:
         """Read from successive checkpoints until a pass ends with no dirty blocks left."""
         setbacks, previous_left, why = 0, None, ""
-        while setbacks < SETBACKS_MAX:
-            before = await self._at_rest()
+        while setbacks < INTERRUPTIONS_MAX:
+            before = await self._wait_until_settled()
             try:
                 async with self._ports.hypervisor().checkpoint(
                     self._uuid,
                     chain=f"backup-{store_id}",
-                    since=self._since,
+                    since=self._base_checkpoint,
                     quiesce=before.spec.quiesce_backups is Quiesce.AUTO,
                 ) as reading:
                     self._freeze_problem = reading.freeze_problem
-                    moment = await self._read(reading)
+                    moment = await self._read_checkpoint(reading)
                 if moment is not None:
                     return moment
                 why = "the guest writes faster than the backup store can accept the data"
             except BlixardError as error:
-                now = self._record()
+                now = self._current_vm()
                 changed = now.moving is not UNSET or now.restoring is not UNSET
                 if error.code is not Code.CONFLICT and not changed and now.epoch == before.epoch:
                     raise
                 why = error.message
-                await asyncio.sleep(AGAIN_SECONDS)
-            left = self._owed_bytes()
+                await asyncio.sleep(RETRY_SECONDS)
+            left = self._dirty_bytes()
             setbacks += previous_left is not None and left >= previous_left
             previous_left = left
         message = (
-            f"the backup of VM {self._record().name} was interrupted too often to complete: {why}"
+            f"the backup of VM {self._current_vm().name} was interrupted too often to complete: {why}"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, message)
 
-    async def _read(self, reading: Reading) -> _Moment | None:
+    async def _read_checkpoint(self, export: CheckpointExport) -> _CheckpointState | None:
         """Copy the dirty blocks at a checkpoint. Return None if another operation interrupts."""
-        vm, at_ms, state = self._record(), self._ports.now_ms(), self._ports.state()
-        read = {Path(path).stem: reader for path, reader in reading.volumes.items()}
+        vm, at_ms, state = self._current_vm(), self._ports.now_ms(), self._ports.state()
+        read = {Path(path).stem: reader for path, reader in export.volumes.items()}
         attached = (state.volumes[disk.volume] for disk in vm.spec.disks)
         volumes = {volume.uuid: volume.name for volume in attached if volume.uuid in read}
-        readers = {_ROOT: reading.root} | {uuid: read[uuid] for uuid in volumes}
+        readers = {_ROOT_DISK: export.root} | {uuid: read[uuid] for uuid in volumes}
         self._disks = {key: self._disks.get(key) or DiskCopy(None) for key in readers}
         for key, reader in readers.items():
-            self._disks[key].begin(reader)
+            self._disks[key].add_changes(reader)
             await asyncio.sleep(0)
-        self._since = reading.checkpoint
-        self._total_bytes = self._read_bytes + self._owed_bytes()
-        self._count(0)
-        await self._pay(readers, reading)
-        if any(disk.places for disk in self._disks.values()):
+        self._base_checkpoint = export.checkpoint
+        self._total_bytes = self._read_bytes + self._dirty_bytes()
+        self._add_progress(0)
+        await self._copy_dirty(readers, export)
+        if any(disk.dirty_lists for disk in self._disks.values()):
             return None
-        return _Moment(vm, at_ms, reading.checkpoint, reading.quiesced, reading.boot_state, volumes)
+        return _CheckpointState(vm, at_ms, export.checkpoint, export.quiesced, export.boot_state, volumes)
 
-    async def _pay(self, readers: dict[str, DiskReader], reading: Reading) -> None:
-        async def pay(job: tuple[str, int]) -> None:
-            if not reading.wanted.is_set():
+    async def _copy_dirty(self, readers: dict[str, DiskReader], export: CheckpointExport) -> None:
+        async def copy_span(job: tuple[str, int]) -> None:
+            if not export.stop_requested.is_set():
                 key, place = job
-                await self._disks[key].pay(place, readers[key], self._visit, self._count)
+                await self._disks[key].copy_dirty(place, readers[key], self._handle, self._add_progress)
 
-        async def wanted() -> None:
-            await reading.wanted.wait()
-            await asyncio.sleep(GIVE_WAY_SECONDS)
+        async def wait_for_preemption() -> None:
+            await export.stop_requested.wait()
+            await asyncio.sleep(PREEMPT_GRACE_SECONDS)
 
-        jobs = [(key, place) for key, disk in self._disks.items() for place in disk.places]
-        await each(jobs, pay, until=wanted)
+        jobs = [(key, place) for key, disk in self._disks.items() for place in disk.dirty_lists]
+        await run_concurrently(jobs, copy_span, until=wait_for_preemption)
 
-    def _owed_bytes(self) -> int:
-        return sum(disk.owed_bytes for disk in self._disks.values())
+    def _dirty_bytes(self) -> int:
+        return sum(disk.dirty_bytes for disk in self._disks.values())
 
-    def _count(self, read_bytes: int) -> None:
+    def _add_progress(self, read_bytes: int) -> None:
         self._read_bytes += read_bytes
         self._progress(self._read_bytes, self._total_bytes)
 
-    def _summary(self, moment: _Moment, backup_id: str, schedule: str) -> VmBackup:
-        vm = moment.vm
+    def _summary(self, captured: _CheckpointState, backup_id: str, schedule: str) -> VmBackup:
+        vm = captured.vm
         return VmBackup(
             id=backup_id,
             name=vm.name,
@@ -307,87 +307,87 @@ class _Taking:
             tenant=vm.owner,
             node=vm.node,
             labels=vm.spec.labels,
-            created_at_ms=moment.at_ms,
+            created_at_ms=captured.at_ms,
             image=vm.image,
-            volumes=tuple(moment.volumes.values()),
+            volumes=tuple(captured.volumes.values()),
             size_bytes=sum(disk.content.size_bytes for disk in self._disks.values()),
             read_bytes=self._read_bytes,
-            incremental=self._disks[_ROOT].incremental,
-            quiesced=moment.quiesced,
+            incremental=self._disks[_ROOT_DISK].incremental,
+            quiesced=captured.quiesced,
             schedule=schedule,
             cluster_id=self._ports.state().cluster_id,
         )
 
     def _publish(
-        self, store: Store, backup: VmBackup, moment: _Moment, image: manifest.Image
+        self, store: OpenStore, backup: VmBackup, captured: _CheckpointState, image: manifest.Image
     ) -> VmBackup:
         """Write the last pack and then the manifest. Blocking."""
-        vm, pieces = moment.vm, store.pieces
+        vm, pieces = captured.vm, store.chunks
         disks = tuple(disk for disk in vm.spec.disks if disk.volume in backup.volumes)
         spec = replace(vm.spec, user_data="", disks=disks)
         discs = {"cdrom": vm.cdrom_sha256, "drivers": vm.drivers_sha256}
-        body = Body(
+        body = ManifestBody(
             spec=msgspec.json.decode(msgspec.json.encode(stored_spec(spec))),
             user_data=vm.sealed_user_data or None,
             discs={drive: sha256 for drive, sha256 in discs.items() if sha256 is not UNSET},
-            checkpoint=moment.checkpoint,
+            checkpoint=captured.checkpoint,
             image=image,
-            root=self._disks[_ROOT].content,
+            root=self._disks[_ROOT_DISK].content,
             volumes=tuple(
                 manifest.Volume(name, uuid, self._disks[uuid].content)
-                for uuid, name in moment.volumes.items()
+                for uuid, name in captured.volumes.items()
             ),
-            variables=contents.of_bytes(pieces, moment.boot_state.variables),
-            tpm=contents.of_bytes(pieces, moment.boot_state.tpm),
+            variables=contents.store_bytes(pieces, captured.boot_state.variables),
+            tpm=contents.store_bytes(pieces, captured.boot_state.tpm),
         )
         while pieces.drop_damaged():
             for _, content in body.contents():
-                contents.rewrite_lacking(pieces, content)
+                contents.rewrite_from_damaged_packs(pieces, content)
         pieces.flush()
-        pieces.check_there()
-        own_bytes = len(manifest.written(Manifest(backup, body)))
+        pieces.check_reused_packs_exist()
+        own_bytes = len(manifest.encode_manifest(Manifest(backup, body)))
         backup = replace(backup, written_bytes=pieces.written_bytes + own_bytes)
         path = store.directory.manifest_path(manifest.label_of(backup))
         assert store.lease is not None
-        store.tick()
-        store.lease.publish(path, [manifest.written(Manifest(backup, body))])
+        store.report_progress()
+        store.lease.publish(path, [manifest.encode_manifest(Manifest(backup, body))])
         return backup
 
 
-def _earlier(store: Store, uuid: str, backup_id: str) -> tuple[VmBackup | None, Body | None]:
+def _find_previous(store: OpenStore, uuid: str, backup_id: str) -> tuple[VmBackup | None, ManifestBody | None]:
     """Return the backup with that ID if it exists, else the newest readable body. Blocking."""
     directory = store.directory
     heads: list[VmBackup] = []
     for label in reversed([label for label in directory.labels() if label.uuid == uuid]):
         # IDs hold the request time to the second, so the newest backup is among the last few.
         if len(heads) < 8 or label.id == backup_id:
-            with suppress(Damaged, FileNotFoundError):
-                heads.append(directory.head(label).backup)
+            with suppress(CorruptDataError, FileNotFoundError):
+                heads.append(directory.read_head(label).backup)
     if existing := [head for head in heads if head.id == backup_id]:
         return existing[0], None
     for backup in sorted(heads, key=lambda head: -head.created_at_ms):
-        with suppress(Damaged, FileNotFoundError):
-            return None, directory.manifest(manifest.label_of(backup)).body
+        with suppress(CorruptDataError, FileNotFoundError):
+            return None, directory.read_manifest(manifest.label_of(backup)).body
     return None, None
 
 
-def _verify_reused(store: Store) -> None:
-    store.pieces.verify_reused = True
+def _enable_reuse_verification(store: OpenStore) -> None:
+    store.chunks.verify_reused = True
 
 
-def _assess(store: Store, uuid: str) -> int:
+def _count_damaged(store: OpenStore, uuid: str) -> int:
     """Count a VM's damaged backups. A new backup may have found or repaired damage."""
     health = read_health(store.directory)
     if not health.damaged_packs and all(label.uuid != uuid for label in health.damaged_backups):
         return 0
     labels = [label for label in store.directory.labels() if label.uuid == uuid]
-    assessor = Assessor(store.pieces)
+    assessor = DamageAssessor(store.chunks)
     return sum(bool(assessor.check(label)) for label in labels)
 
 
-def _has(store: Store, contents_: Iterable[Content]) -> bool:
-    return all(contents.is_whole(store.pieces, content) for content in contents_)
+def _has_contents(store: OpenStore, contents_: Iterable[StoredContent]) -> bool:
+    return all(contents.is_reusable(store.chunks, content) for content in contents_)
 
 
-def _has_disks(store: Store, body: Body) -> bool:
-    return _has(store, (body.root, *(volume.content for volume in body.volumes)))
+def _has_disks(store: OpenStore, body: ManifestBody) -> bool:
+    return _has_contents(store, (body.root, *(volume.content for volume in body.volumes)))

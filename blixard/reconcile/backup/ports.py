@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from blixard.aiokit.watermark import Watch
-from blixard.backups.stores import Stores
-from blixard.hypervisor.contract.checkpoints import Checkpoints
+from blixard.backups.stores import BackupStores
+from blixard.hypervisor.contract.checkpoints import CheckpointBackend
 from blixard.model.command import Body
 from blixard.model.errors import BlixardError
 from blixard.model.record import Outcome, VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
-from blixard.reconcile.images.replicas import ImageCopies
+from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.state.cluster import ClusterState
 
 
@@ -32,9 +32,9 @@ class BackupPorts:
     read_index: Callable[[], Awaitable[int]]
     propose: Callable[[Body], Awaitable[Outcome]]
     now_ms: Callable[[], int]
-    stores: Stores
-    images: ImageCopies
-    hypervisor: Callable[[], Checkpoints]
+    stores: BackupStores
+    images: ImageReplicas
+    hypervisor: Callable[[], CheckpointBackend]
 
 
 class ScheduleAuthorizer(Protocol):

@@ -11,8 +11,8 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Seque
 from contextlib import asynccontextmanager
 from weakref import WeakKeyDictionary
 
-from blixard.backups.catalog import backups_of
-from blixard.backups.stores import Stores
+from blixard.backups.catalog import list_backups
+from blixard.backups.stores import BackupStores
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import BackupAmounts
 from blixard.model.record import VmRecord
@@ -21,13 +21,13 @@ from blixard.model.volume import MIB
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.state.access import quotas
 
-USAGE_SECONDS = 5.0
+USAGE_TIMEOUT_SECONDS = 5.0
 """How long a quota query waits for the stores before it reports the usage as unknown."""
 
-Expiring = Callable[[Sequence[VmBackup]], Collection[str]]
+ExpiryPredictor = Callable[[Sequence[VmBackup]], Collection[str]]
 """Given a store's backups, returns the IDs that retention removes after the new backup."""
 
-_running: WeakKeyDictionary[Stores, list[VmBackup]] = WeakKeyDictionary()
+_backups_in_progress: WeakKeyDictionary[BackupStores, list[VmBackup]] = WeakKeyDictionary()
 """The admitted backups that each node is still taking. The store does not list them yet."""
 
 
@@ -37,7 +37,7 @@ class QuotaExceededError(BlixardError):
 
 @asynccontextmanager
 async def within_quota(
-    ports: BackupPorts, vm: VmRecord, store: str, backup_id: str, expiring: Expiring | None = None
+    ports: BackupPorts, vm: VmRecord, store: str, backup_id: str, expiring: ExpiryPredictor | None = None
 ) -> AsyncIterator[None]:
     """Admit a backup of a VM, and count it while the block takes it.
 
@@ -51,28 +51,28 @@ async def within_quota(
     volumes = filter(None, (state.volumes.get(disk.volume) for disk in vm.spec.disks))
     new = VmBackup(
         id=backup_id,
-        store=ports.stores.named(store),
+        store=ports.stores.resolve_name(store),
         uuid=vm.uuid,
         tenant=vm.owner,
         size_bytes=vm.disk_bytes + sum(volume.size_mib for volume in volumes) * MIB,
         cluster_id=state.cluster_id,
     )
-    running = _running.setdefault(ports.stores, [])
+    running = _backups_in_progress.setdefault(ports.stores, [])
     earlier = [backup for backup in running if backup.store == new.store]
     running.append(new)
     try:
-        stored = await backups_of(ports.stores, store=new.store)
+        stored = await list_backups(ports.stores, store=new.store)
         if all(backup.id != backup_id for backup in stored):  # else this is a retry
             gone = () if expiring is None else expiring(stored)
             counted = {backup.id: backup for backup in (*earlier, *stored) if backup.id not in gone}
             counted.pop(backup_id, None)
-            _check(limits, _amounts(counted.values(), new.tenant, new.cluster_id), new)
+            _check_limits(limits, _tenant_usage(counted.values(), new.tenant, new.cluster_id), new)
         yield
     finally:
         running.remove(new)
 
 
-async def usage(ports: BackupPorts, tenants: Iterable[str]) -> dict[str, BackupAmounts]:
+async def backup_usage(ports: BackupPorts, tenants: Iterable[str]) -> dict[str, BackupAmounts]:
     """Return each limited tenant's usage: the maximum over this node's stores.
 
     The result is empty if a store does not answer in time.
@@ -82,13 +82,13 @@ async def usage(ports: BackupPorts, tenants: Iterable[str]) -> dict[str, BackupA
     if not limited:
         return {}
     try:
-        async with asyncio.timeout(USAGE_SECONDS):
-            stores = [await backups_of(ports.stores, store=name) for name in ports.stores.paths]
+        async with asyncio.timeout(USAGE_TIMEOUT_SECONDS):
+            stores = [await list_backups(ports.stores, store=name) for name in ports.stores.paths]
     except (BlixardError, TimeoutError):
         return {}
     found = {}
     for tenant in limited:
-        used = [_amounts(backups, tenant, state.cluster_id) for backups in stores]
+        used = [_tenant_usage(backups, tenant, state.cluster_id) for backups in stores]
         found[tenant] = BackupAmounts(
             backups=max((amounts.backups for amounts in used), default=0),
             backup_mib=max((amounts.backup_mib for amounts in used), default=0),
@@ -96,7 +96,7 @@ async def usage(ports: BackupPorts, tenants: Iterable[str]) -> dict[str, BackupA
     return found
 
 
-def _amounts(backups: Iterable[VmBackup], tenant: str, cluster_id: str) -> BackupAmounts:
+def _tenant_usage(backups: Iterable[VmBackup], tenant: str, cluster_id: str) -> BackupAmounts:
     """Return a tenant's backup count and size.
 
     A backup counts with the size of its disks. The space it adds to the store would depend on which
@@ -110,14 +110,14 @@ def _amounts(backups: Iterable[VmBackup], tenant: str, cluster_id: str) -> Backu
     return BackupAmounts(backups=len(sizes), backup_mib=sum(sizes))
 
 
-def _check(limits: BackupAmounts, used: BackupAmounts, new: VmBackup) -> None:
-    asked = _amounts([new], new.tenant, new.cluster_id)
+def _check_limits(limits: BackupAmounts, used: BackupAmounts, backup: VmBackup) -> None:
+    asked = _tenant_usage([backup], backup.tenant, backup.cluster_id)
     for name in BackupAmounts.__struct_fields__:
         limit, have, more = (getattr(amounts, name) for amounts in (limits, used, asked))
         if limit and have + more > limit:
             raise QuotaExceededError(
                 Code.RESOURCE_EXHAUSTED,
-                f"quota {name} of tenant {new.tenant} is {limit}: {have} used in store "
-                f"{new.store}, {more} more requested. Delete backups, or ask for a higher quota",
+                f"quota {name} of tenant {backup.tenant} is {limit}: {have} used in store "
+                f"{backup.store}, {more} more requested. Delete backups, or ask for a higher quota",
                 field="name",
             )

@@ -19,24 +19,24 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.schedule import MESSAGE_MAX, BeginRun, EndRun, RunRecord, ScheduleRecord
 from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
 from blixard.reconcile.backup.scheduled_runs import ScheduledBackups
-from blixard.scheduler.backup.due import Turn, turns_on
+from blixard.scheduler.backup.due import DueBackup, next_backups_on
 from blixard.scheduler.backup.ownership import scheduled_backup_id
-from blixard.state.backup.schedules import run_of
+from blixard.state.backup.schedules import last_run
 
 _log = structlog.get_logger(__name__)
 
-LOOK_SECONDS = 30.0
+MAX_INTERVAL_SECONDS = 30.0
 """The maximum interval between passes. No event announces that a clock was set."""
-LEAST_SECONDS = 0.2
+MIN_INTERVAL_SECONDS = 0.2
 """The minimum interval between passes. The state may change a thousand times a second."""
-REST = 20
+PAUSE_FACTOR = 20
 """The loop also pauses for this multiple of a pass's duration, which grows with the node's VMs."""
-AGAIN_SECONDS = 2.0
+RETRY_SECONDS = 2.0
 """The delay after a proposal that failed."""
 
 
 @contextmanager
-def _defects_told() -> Iterator[None]:
+def _internal_errors_translated() -> Iterator[None]:
     """Turn an unexpected exception into INTERNAL, as an API call does.
 
     Bad data in a backup store must not crash the daemon on every attempt.
@@ -71,121 +71,121 @@ class ScheduleLoop:
         self._backups = ScheduledBackups(ports, authorizer)
         self._at_once = at_once
         self._on_failure = on_failure
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
-        self._busy: dict[str, asyncio.Task[None]] = {}
+        self._running: dict[str, asyncio.Task[None]] = {}
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started and the backend must be open."""
-        for work in (self._watch(), self._run()):
+        for work in (self._watch_state(), self._run()):
             self._tasks.append(spawn(work, name="schedules", on_failure=self._on_failure))
 
     async def close(self) -> None:
         """Cancel the running backups. The daemon's next start retries them."""
-        tasks = {*self._tasks, *self._busy.values()}
+        tasks = {*self._tasks, *self._running.values()}
         for task in tasks:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
 
-    async def _watch(self) -> None:
+    async def _watch_state(self) -> None:
         state = self._ports.state
         async for _ in self._ports.watch(lambda: (state(),) if state().schedules else ()):
             if state().schedules:
-                self._news.set()
+                self._wakeup.set()
 
     async def _run(self) -> None:
         steady = asyncio.get_running_loop().time
         while True:
-            self._news.clear()
+            self._wakeup.clear()
             began = steady()
-            until = began + self._look() if self._ports.state().schedules else None
-            await asyncio.sleep(LEAST_SECONDS + min(LOOK_SECONDS, (steady() - began) * REST))
+            until = began + self._start_due_backups() if self._ports.state().schedules else None
+            await asyncio.sleep(MIN_INTERVAL_SECONDS + min(MAX_INTERVAL_SECONDS, (steady() - began) * PAUSE_FACTOR))
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(until):
-                    await self._news.wait()
+                    await self._wakeup.wait()
 
-    def _look(self) -> float:
+    def _start_due_backups(self) -> float:
         """Start the backups that are due, and return the seconds until the next pass."""
         ports, state, now_ms = self._ports, self._ports.state(), self._ports.now_ms()
         for vm in state.vms_on(ports.node):
             for run in state.runs.get(vm.uuid, ()):
-                if not run.ended_ms and self._has_place(vm.uuid):
-                    self._begin(vm.uuid, self._conclude(run))
-        seconds = LOOK_SECONDS
-        for turn in turns_on(state, ports.node, now_ms, zone_or_utc):
-            if turn.from_ms > now_ms:
-                seconds = min(seconds, (turn.from_ms - now_ms) / 1000)
-            elif self._has_place(turn.vm.uuid):
-                self._begin(turn.vm.uuid, self._attempt(turn))
+                if not run.ended_ms and self._has_free_slot(vm.uuid):
+                    self._start_task(vm.uuid, self._resolve_interrupted_run(run))
+        seconds = MAX_INTERVAL_SECONDS
+        for turn in next_backups_on(state, ports.node, now_ms, zone_or_utc):
+            if turn.earliest_start_ms > now_ms:
+                seconds = min(seconds, (turn.earliest_start_ms - now_ms) / 1000)
+            elif self._has_free_slot(turn.vm.uuid):
+                self._start_task(turn.vm.uuid, self._attempt_backup(turn))
         return seconds
 
-    def _has_place(self, uuid: str) -> bool:
-        return uuid not in self._busy and len(self._busy) < self._at_once
+    def _has_free_slot(self, uuid: str) -> bool:
+        return uuid not in self._running and len(self._running) < self._at_once
 
-    def _begin(self, uuid: str, work: Coroutine[Any, Any, None]) -> None:
-        def done(_: object) -> None:
-            del self._busy[uuid]
-            self._news.set()
+    def _start_task(self, uuid: str, work: Coroutine[Any, Any, None]) -> None:
+        def on_done(_: object) -> None:
+            del self._running[uuid]
+            self._wakeup.set()
 
-        self._busy[uuid] = spawn(work, name="scheduled backup", on_failure=self._on_failure)
-        self._busy[uuid].add_done_callback(done)
+        self._running[uuid] = spawn(work, name="scheduled backup", on_failure=self._on_failure)
+        self._running[uuid].add_done_callback(on_done)
 
-    async def _attempt(self, turn: Turn) -> None:
-        schedule, uuid = turn.schedule, turn.vm.uuid
+    async def _attempt_backup(self, due_backup: DueBackup) -> None:
+        schedule, uuid = due_backup.schedule, due_backup.vm.uuid
         begin = BeginRun(
-            schedule=schedule.name, uuid=uuid, number=turn.number, expect_revision=schedule.revision
+            schedule=schedule.name, uuid=uuid, number=due_backup.number, expect_revision=schedule.revision
         )
-        if not await self._told(begin):
+        if not await self._try_propose(begin):
             return
         state = self._ports.state()
-        if (run := run_of(state, schedule.name, uuid)) is None:
+        if (run := last_run(state, schedule.name, uuid)) is None:
             return
         # The schedule may have been deleted and created again since the turn was computed.
         schedule = state.schedules[run.schedule]
         backup = scheduled_backup_id(state.cluster_id, schedule, run)
         try:
-            with _defects_told():
+            with _internal_errors_translated():
                 warnings = await self._backups.take(schedule, uuid, backup)
         except BlixardError as error:
-            await self._end(run, "", error.message)
+            await self._end_run(run, "", error.message)
         else:
-            await self._end(run, backup, *warnings, await self._pruned(schedule, uuid))
+            await self._end_run(run, backup, *warnings, await self._prune(schedule, uuid))
 
-    async def _conclude(self, run: RunRecord) -> None:
+    async def _resolve_interrupted_run(self, run: RunRecord) -> None:
         """Record the result of an open attempt that no task is running any more."""
         state = self._ports.state()
         if (schedule := state.schedules.get(run.schedule)) is None:
             return
         backup, exists = scheduled_backup_id(state.cluster_id, schedule, run), False
-        with suppress(BlixardError), _defects_told():  # The next attempt reports the error.
-            exists = await self._backups.has(schedule, run.uuid, backup)
+        with suppress(BlixardError), _internal_errors_translated():  # The next attempt reports the error.
+            exists = await self._backups.exists(schedule, run.uuid, backup)
         if exists:
-            await self._end(run, backup, await self._pruned(schedule, run.uuid))
+            await self._end_run(run, backup, await self._prune(schedule, run.uuid))
         elif run.node == self._ports.node:
-            await self._end(
+            await self._end_run(
                 run, "", f"blixardd on {run.node} was stopped or disconnected during the backup"
             )
         else:
-            await self._end(run, "", f"the VM left {run.node} during the backup")
+            await self._end_run(run, "", f"the VM left {run.node} during the backup")
 
-    async def _pruned(self, schedule: ScheduleRecord, uuid: str) -> str:
+    async def _prune(self, schedule: ScheduleRecord, uuid: str) -> str:
         """Remove expired backups. Return an error message, or '' on success."""
         try:
-            with _defects_told():
+            with _internal_errors_translated():
                 await self._backups.prune(schedule.name, uuid)
         except BlixardError as error:
             return f"failed to prune older backups: {error.message}"
         return ""
 
-    async def _end(self, run: RunRecord, backup: str, *messages: str) -> None:
+    async def _end_run(self, run: RunRecord, backup: str, *messages: str) -> None:
         message = "; ".join(filter(None, messages))[:MESSAGE_MAX]
         about = {"schedule": run.schedule, "vm": run.uuid, "message": message}
         if backup:
             _log.info("scheduled backup completed", backup=backup, **about)
         else:
             _log.warning("scheduled backup failed", **about)
-        await self._told(
+        await self._try_propose(
             EndRun(
                 schedule=run.schedule,
                 uuid=run.uuid,
@@ -195,11 +195,11 @@ class ScheduleLoop:
             )
         )
 
-    async def _told(self, body: BeginRun | EndRun) -> bool:
+    async def _try_propose(self, body: BeginRun | EndRun) -> bool:
         """Propose a command and return whether it was applied. If not, a later pass recovers."""
         try:
             return (await self._ports.propose(body)).code is None
         except BlixardError as error:
             _log.info("failed to record scheduled backup in the cluster state", error=str(error))
-            await asyncio.sleep(AGAIN_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS)
             return False

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from blixard.backups.catalog import backups_of, delete_backups
+from blixard.backups.catalog import list_backups, delete_backups
 from blixard.backups.manifest import label_of
-from blixard.backups.packs import Damaged
-from blixard.backups.verifying import Assessor
-from blixard.backups.visit import Store
+from blixard.backups.packs import CorruptDataError
+from blixard.backups.verifying import DamageAssessor
+from blixard.backups.visit import OpenStore
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
@@ -20,9 +20,9 @@ from blixard.model.vm_backup_commands import NoteVmBackups
 from blixard.reconcile.backup.create import take_backup
 from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
 from blixard.reconcile.backup.quota import QuotaExceededError, within_quota
-from blixard.reconcile.outcomes import accepted
-from blixard.scheduler.backup.ownership import took
-from blixard.scheduler.backup.retention import Dated, kept
+from blixard.reconcile.outcomes import raise_if_refused
+from blixard.scheduler.backup.ownership import is_owned_by_schedule
+from blixard.scheduler.backup.retention import BackupSummary, select_retained
 
 
 class ScheduledBackups:
@@ -45,15 +45,15 @@ class ScheduledBackups:
 
     async def _take(self, schedule: ScheduleRecord, vm: VmRecord, backup: str) -> tuple[str, ...]:
         ports, store = self._ports, schedule.spec.store
-        async with within_quota(ports, vm, store, backup, partial(_expiring, ports, schedule, vm)):
+        async with within_quota(ports, vm, store, backup, partial(_expiring_backup_ids, ports, schedule, vm)):
             taken = await take_backup(
                 ports, vm.uuid, store=store, backup_id=backup, schedule=schedule.name
             )
         return taken.warnings
 
-    async def has(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
+    async def exists(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
         """Return whether the store has the backup with the given ID."""
-        stored = await backups_of(self._ports.stores, uuid, store=schedule.spec.store)
+        stored = await list_backups(self._ports.stores, uuid, store=schedule.spec.store)
         return any(existing.id == backup for existing in stored)
 
     async def prune(self, name: str, uuid: str) -> None:
@@ -64,22 +64,22 @@ class ScheduledBackups:
         if schedule is None or vm is None or schedule.spec.paused or not schedule.covers(vm):
             return
         store = schedule.spec.store
-        verdicts = await retained(
-            ports, schedule, await backups_of(ports.stores, uuid, store=store)
+        verdicts = await apply_retention(
+            ports, schedule, await list_backups(ports.stores, uuid, store=store)
         )
         going = [verdict.backup for verdict in verdicts if not verdict.kept_by]
         if not going:
             return
         going, denial = await self._authorizer.deletable(schedule, vm, going)
         if going:
-            accepted(await ports.propose(deletion(vm, store, going)))
-            if hindrance := (await delete_backups(ports.stores, going, store=store)).hindrance:
-                raise BlixardError(Code.FAILED_PRECONDITION, told(hindrance, schedule))
+            raise_if_refused(await ports.propose(deletion_audit_command(vm, store, going)))
+            if hindrance := (await delete_backups(ports.stores, going, store=store)).blocker:
+                raise BlixardError(Code.FAILED_PRECONDITION, redact_reclaim_blocker(hindrance, schedule))
         if denial is not None:
             raise denial
 
 
-async def retained(
+async def apply_retention(
     ports: BackupPorts, schedule: ScheduleRecord, backups: Sequence[VmBackup]
 ) -> list[r.RetainedBackup]:
     """Return the backups of one VM that the schedule took, each with the rules that keep it.
@@ -91,22 +91,22 @@ async def retained(
     :raises BlixardError: if the store cannot be read.
     """
     own = {
-        backup.id: backup for backup in backups if took(ports.state().cluster_id, schedule, backup)
+        backup.id: backup for backup in backups if is_owned_by_schedule(ports.state().cluster_id, schedule, backup)
     }
     zone, now_ms, intact = zone_or_utc(schedule.spec.time_zone), ports.now_ms(), dict[str, bool]()
     while True:
         dated = [
-            Dated(key, backup.created_at_ms, intact.get(key, True)) for key, backup in own.items()
+            BackupSummary(key, backup.created_at_ms, intact.get(key, True)) for key, backup in own.items()
         ]
-        rules = kept(dated, schedule.spec.keep, now_ms, zone)
+        rules = select_retained(dated, schedule.spec.keep, now_ms, zone)
         unseen = [own[key] for key in rules if key not in intact]
         if len(rules) == len(own) or not unseen:
             return [r.RetainedBackup(backup=own[key], kept_by=rules.get(key, ())) for key in own]
-        async with ports.stores.visit(schedule.spec.store) as visit:
-            intact |= await visit.run(partial(_wholeness, backups=unseen))
+        async with ports.stores.open_store(schedule.spec.store) as visit:
+            intact |= await visit.run(partial(_restorable_by_id, backups=unseen))
 
 
-def _expiring(
+def _expiring_backup_ids(
     ports: BackupPorts, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
 ) -> set[str]:
     """Return the IDs of the backups that retention keeps now but removes after one more backup.
@@ -117,36 +117,36 @@ def _expiring(
     cluster_id, now_ms = ports.state().cluster_id, ports.now_ms()
     keep, zone = schedule.spec.keep, zone_or_utc(schedule.spec.time_zone)
     dated = [
-        Dated(backup.id, backup.created_at_ms)
+        BackupSummary(backup.id, backup.created_at_ms)
         for backup in backups
-        if backup.uuid == vm.uuid and took(cluster_id, schedule, backup)
+        if backup.uuid == vm.uuid and is_owned_by_schedule(cluster_id, schedule, backup)
     ]
-    after = kept([*dated, Dated("new", now_ms)], keep, now_ms, zone)
-    return kept(dated, keep, now_ms, zone).keys() - after.keys()
+    after = select_retained([*dated, BackupSummary("new", now_ms)], keep, now_ms, zone)
+    return select_retained(dated, keep, now_ms, zone).keys() - after.keys()
 
 
-def deletion(vm: VmRecord, store: str, backups: Sequence[VmBackup]) -> NoteVmBackups:
+def deletion_audit_command(vm: VmRecord, store: str, backups: Sequence[VmBackup]) -> NoteVmBackups:
     """Return the command that records a deletion in the audit log before it happens."""
     ids = tuple(backup.id for backup in backups)
     return NoteVmBackups(action="deleted", store=store, name=vm.name, tenant=vm.owner, backups=ids)
 
 
-def told(hindrance: str, schedule: ScheduleRecord) -> str:
+def redact_reclaim_blocker(blocker: str, schedule: ScheduleRecord) -> str:
     """Return why not all space was freed. Tenants get no details, which may name other tenants."""
-    return "some space could not be freed" if schedule.tenant else hindrance
+    return "some space could not be freed" if schedule.tenant else blocker
 
 
-def _wholeness(store: Store, backups: Sequence[VmBackup]) -> dict[str, bool]:
+def _restorable_by_id(store: OpenStore, backups: Sequence[VmBackup]) -> dict[str, bool]:
     """Return, by ID, whether a backup can be restored as far as is known. Blocking.
 
     A marked pack alone does not condemn a backup: the chunks that it needs there may be intact.
     """
-    assessor = Assessor(store.pieces)
+    assessor = DamageAssessor(store.chunks)
 
-    def is_whole(backup: VmBackup) -> bool:
+    def is_restorable(backup: VmBackup) -> bool:
         try:
-            return not assessor.problem(store.directory.manifest(label_of(backup)).body)
-        except (Damaged, FileNotFoundError):
+            return not assessor.find_damage(store.directory.read_manifest(label_of(backup)).body)
+        except (CorruptDataError, FileNotFoundError):
             return False
 
-    return {backup.id: is_whole(backup) for backup in backups}
+    return {backup.id: is_restorable(backup) for backup in backups}

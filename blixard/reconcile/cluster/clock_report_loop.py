@@ -14,21 +14,21 @@ from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.command import INTEGRITY_LEVEL, Body, ReportClock
 from blixard.model.errors import BlixardError
 from blixard.model.record import Outcome
-from blixard.reconcile.cluster.clock_loop import EVERY_SECONDS
+from blixard.reconcile.cluster.clock_loop import POLL_SECONDS
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
 
 
-def due(state: ClusterState, node: str, clocks: Clocks) -> ReportClock | None:
+def pending_clock_report(state: ClusterState, node: str, clocks: Clocks) -> ReportClock | None:
     """Return the report to propose, or None if the state is up to date."""
     member = state.members.get(node)
     if state.level < INTEGRITY_LEVEL or member is None or node not in state.nodes:
         return None
-    if not clocks.certain:  # A daemon that has just started has not polled the voters yet.
+    if not clocks.is_certain:  # A daemon that has just started has not polled the voters yet.
         return None
-    wrong = clocks.wrong(member.id)
+    wrong = clocks.is_skewed(member.id)
     return None if wrong == (node in state.wrong_clocks) else ReportClock(wrong=wrong)
 
 
@@ -61,8 +61,8 @@ class ClockReportLoop:
 
     async def _run(self) -> None:
         while True:
-            await asyncio.sleep(EVERY_SECONDS)
-            if report := due(self._state(), self._node, self._clocks):
+            await asyncio.sleep(POLL_SECONDS)
+            if report := pending_clock_report(self._state(), self._node, self._clocks):
                 try:
                     await self._propose(report)
                 except BlixardError as error:

@@ -19,11 +19,11 @@ from blixard.state.cluster import ClusterState
 
 TOLERANCE_MS = CLOCKS_DIFFER_MS
 """How far two clocks may differ and both count as right."""
-KNOWN_SECONDS = 600.0
+READING_TTL_SECONDS = 600.0
 """How long the last reading of an unreachable node's clock stays valid."""
-LOOK_SECONDS = 1.0
+VIEW_TTL_SECONDS = 1.0
 """How long a computed view is cached, and so how soon a change of voters is noticed."""
-SET_MS = 500
+CLOCK_STEP_MS = 500
 """A jump of more than this against the monotonic clock means that the wall clock was set."""
 SPREAD_MAX_MS = 24 * 3600 * 1000
 """The maximum extra time for which clock skew can keep a request's result stored."""
@@ -32,23 +32,23 @@ SPREAD_MAX_MS = 24 * 3600 * 1000
 class _View(NamedTuple):
     """The cached comparison of the clocks.
 
-    The view is valid until the monotonic clock reaches `until` or this node's wall clock is set.
+    The view is valid until the monotonic clock reaches `expires_at` or this node's wall clock is set.
     `base_ms` is the wall clock minus the monotonic clock when the view was computed.
 
-    The other fields are offsets in ms ahead of this node's clock: `others` of each other node,
-    `voters` of the other voters, and `agreed` of the time that a quorum agrees on (None if none).
+    The other fields are offsets in ms ahead of this node's clock: `offsets_ms` of each other node,
+    `voters` of the other voters, and `quorum_offset_ms` of the time that a quorum agrees on (None if none).
     """
 
-    until: float
+    expires_at: float
     base_ms: float
-    others: Mapping[int, int]
+    offsets_ms: Mapping[int, int]
     voters: tuple[int, ...]
-    agreed: int | None
+    quorum_offset_ms: int | None
 
     @property
-    def right_ahead_ms(self) -> int:
+    def correction_ms(self) -> int:
         """The correction to add to this node's clock; 0 if the clock may be right."""
-        return self.agreed if self.agreed is not None and abs(self.agreed) > TOLERANCE_MS else 0
+        return self.quorum_offset_ms if self.quorum_offset_ms is not None and abs(self.quorum_offset_ms) > TOLERANCE_MS else 0
 
 
 class Clocks:
@@ -56,10 +56,10 @@ class Clocks:
 
     :param node: this node's name.
     :param own_ms: returns this node's wall clock in Unix milliseconds.
-    :param steady: returns the seconds of a monotonic clock that also runs during suspend.
+    :param monotonic: returns the seconds of a monotonic clock that also runs during suspend.
     :param voters: returns the member IDs of the current voters, whose clocks are the reference.
-    :param here: returns this node's member ID.
-    :param steps_aside: whether this node can leave writes to other nodes if its clock is wrong. If
+    :param local_id: returns this node's member ID.
+    :param steps_down_on_skew: whether this node can leave writes to other nodes if its clock is wrong. If
         it cannot, it continues with the quorum's time.
     """
 
@@ -68,27 +68,27 @@ class Clocks:
         node: str,
         own_ms: Callable[[], int],
         *,
-        steady: Callable[[], float],
+        monotonic: Callable[[], float],
         voters: Callable[[], Collection[int]] = tuple,
-        here: Callable[[], int] = lambda: 0,
-        steps_aside: bool = True,
+        local_id: Callable[[], int] = lambda: 0,
+        steps_down_on_skew: bool = True,
     ) -> None:
         self.own_ms = own_ms
-        self.steady = steady
+        self.monotonic = monotonic
         self._node = node
         self._voters = voters
-        self._here = here
-        self._steps_aside = steps_aside
+        self._local_id = local_id
+        self._steps_down_on_skew = steps_down_on_skew
         # Per member: its clock minus the monotonic clock, and the time of the reading. These
         # offsets stay valid when this node's wall clock is set.
-        self._heard: dict[int, tuple[float, float]] = {}
-        self._last = _View(0.0, 0.0, {}, (), None)
+        self._readings: dict[int, tuple[float, float]] = {}
+        self._cached_view = _View(0.0, 0.0, {}, (), None)
         self._age: tuple[float, float] | None = None
 
-    def heard(self, member: int, now_ms: int, at: float) -> None:
+    def record_reading(self, member: int, now_ms: int, at: float) -> None:
         """Record that a member's clock read `now_ms` when the monotonic clock read `at`."""
-        self._heard[member] = now_ms - at * 1000, at
-        self._last = self._last._replace(until=0.0)
+        self._readings[member] = now_ms - at * 1000, at
+        self._cached_view = self._cached_view._replace(expires_at=0.0)
 
     def ahead_ms(self, member: int) -> int | None:
         """Return how far a member's clock is ahead of the quorum's time, or None without a reading.
@@ -96,19 +96,19 @@ class Clocks:
         If no quorum agrees, the offset is relative to this node's clock.
         """
         view = self._view()
-        ahead = 0 if member == self._here() else view.others.get(member)
-        return None if ahead is None else ahead - (view.agreed or 0)
+        ahead = 0 if member == self._local_id() else view.offsets_ms.get(member)
+        return None if ahead is None else ahead - (view.quorum_offset_ms or 0)
 
-    def wrong(self, member: int) -> bool:
+    def is_skewed(self, member: int) -> bool:
         """Return whether a quorum agrees on a time that differs from this member's clock."""
         ahead = self.ahead_ms(member)
-        return self._view().agreed is not None and ahead is not None and abs(ahead) > TOLERANCE_MS
+        return self._view().quorum_offset_ms is not None and ahead is not None and abs(ahead) > TOLERANCE_MS
 
     @property
-    def trouble(self) -> str:
+    def skew_error(self) -> str:
         """Why this node should neither lead nor accept writes; '' while its clock may be right."""
-        behind = self._view().right_ahead_ms
-        if not behind or not self._steps_aside:
+        behind = self._view().correction_ms
+        if not behind or not self._steps_down_on_skew:
             return ""
         return (
             f"the clock of {self._node} is {roughly(abs(behind) / 1000)} "
@@ -119,32 +119,32 @@ class Clocks:
 
     def now_ms(self) -> int:
         """Return this node's time, corrected if a quorum agrees that its clock is wrong."""
-        return self.own_ms() + self._view().right_ahead_ms
+        return self.own_ms() + self._view().correction_ms
 
-    def times_ms(self) -> tuple[int, ...]:
+    def acceptable_times_ms(self) -> tuple[int, ...]:
         """Return the times that a caller may legitimately use.
 
         These are `now_ms` and, if no quorum agrees, the times of the other voters.
         """
         now_ms, view = self.now_ms(), self._view()
-        if view.agreed is not None:
+        if view.quorum_offset_ms is not None:
             return (now_ms,)
         return (now_ms, *(now_ms + ahead for ahead in view.voters))
 
     @property
-    def certain(self) -> bool:
+    def is_certain(self) -> bool:
         """Whether a time can be judged: a quorum agrees, or there is a reading of every voter."""
         view = self._view()
-        others = [voter for voter in self._voters() if voter != self._here()]
-        return view.agreed is not None or all(voter in view.others for voter in others)
+        others = [voter for voter in self._voters() if voter != self._local_id()]
+        return view.quorum_offset_ms is not None or all(voter in view.offsets_ms for voter in others)
 
     @property
-    def trusted(self) -> bool:
+    def is_trusted(self) -> bool:
         """Whether this node's clock may be copied into a guest: no voter is known to contradict it
         without being outvoted, and enough voters were heard to tell.
         """
         own_ms = self.own_ms()
-        return self.certain and all(abs(ms - own_ms) <= TOLERANCE_MS for ms in self.times_ms())
+        return self.is_certain and all(abs(ms - own_ms) <= TOLERANCE_MS for ms in self.acceptable_times_ms())
 
     def age_ms(self, known_ms: int) -> int:
         """Return a lower bound for the current age of the replicated state.
@@ -154,40 +154,40 @@ class Clocks:
 
         :param known_ms: the age that the state recorded at its newest command.
         """
-        now = self.steady()
+        now = self.monotonic()
         age, at = self._age or (known_ms, now)
         age = max(age + (now - at) * 1000, known_ms)
         self._age = age, now
-        times = self.times_ms()
+        times = self.acceptable_times_ms()
         return max(known_ms, int(age) - min(max(times) - min(times), SPREAD_MAX_MS))
 
-    def ages(self, state: ClusterState, level: int) -> tuple[int | UnsetType, int | UnsetType]:
+    def command_ages(self, state: ClusterState, level: int) -> tuple[int | UnsetType, int | UnsetType]:
         """Return `age_ms` and `seen_age_ms` for a command of that level, decided on `state`."""
         if level < CLOCKS_LEVEL:
             return UNSET, UNSET
         return self.age_ms(state.age_ms), state.age_ms
 
     def _view(self) -> _View:
-        now = self.steady()
-        was_set = abs(self.own_ms() - now * 1000 - self._last.base_ms) > SET_MS
-        if was_set or now >= self._last.until:
-            self._last = self._look(now)
-        return self._last
+        now = self.monotonic()
+        was_set = abs(self.own_ms() - now * 1000 - self._cached_view.base_ms) > CLOCK_STEP_MS
+        if was_set or now >= self._cached_view.expires_at:
+            self._cached_view = self._compute_view(now)
+        return self._cached_view
 
-    def _look(self, now: float) -> _View:
-        own_ms, here, voters = self.own_ms(), self._here(), self._voters()
+    def _compute_view(self, now: float) -> _View:
+        own_ms, here, voters = self.own_ms(), self._local_id(), self._voters()
         others = {
             member: round(offset + now * 1000 - own_ms)
-            for member, (offset, at) in self._heard.items()
-            if member != here and now - at <= KNOWN_SECONDS
+            for member, (offset, at) in self._readings.items()
+            if member != here and now - at <= READING_TTL_SECONDS
         }
         measure = tuple(ahead for member, ahead in others.items() if member in voters)
         own = (0,) if here in voters or not voters else ()
-        agreed = agreed_ms((*own, *measure), max(1, len(voters)))
-        return _View(now + LOOK_SECONDS, own_ms - now * 1000, others, measure, agreed)
+        agreed = quorum_time_ms((*own, *measure), max(1, len(voters)))
+        return _View(now + VIEW_TTL_SECONDS, own_ms - now * 1000, others, measure, agreed)
 
 
-def agreed_ms(clocks: Iterable[int], voters: int) -> int | None:
+def quorum_time_ms(clocks: Iterable[int], voters: int) -> int | None:
     """Return the median of the clocks that a quorum agrees on, or None if no quorum agrees.
 
     :param clocks: the known clock offsets.

@@ -19,59 +19,59 @@ from blixard.model.command import SILENCE_LEVEL, Body, NoteSilence
 from blixard.model.errors import BlixardError
 from blixard.model.record import Outcome
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import silent_since
+from blixard.state.liveness import unreachable_since
 
 _log = structlog.get_logger(__name__)
 
-LOOK_SECONDS = 5.0
+PROBE_SECONDS = 5.0
 """The probe interval."""
-SILENT_SECONDS = 20.0
+UNREACHABLE_SECONDS = 20.0
 """How long a node must be unreachable before it is marked. A daemon restart takes less time."""
-ASKED_AT_ONCE = 16
+PROBE_CONCURRENCY = 16
 
 
 @dataclass(frozen=True, kw_only=True)
-class SilencePorts:
-    """The dependencies of `SilenceLoop`. `answers` probes whether another node is reachable."""
+class LivenessPorts:
+    """The dependencies of `LivenessLoop`. `probe` probes whether another node is reachable."""
 
     node: str
     state: Callable[[], ClusterState]
     membership: Membership
-    answers: Callable[[str], Awaitable[bool]]
+    probe: Callable[[str], Awaitable[bool]]
     propose: Callable[[Body], Awaitable[Outcome]]
 
 
-def due(
-    state: ClusterState, node: str, unheard: dict[str, float], heard: Iterable[str], now: float
+def liveness_changes(
+    state: ClusterState, node: str, unreachable_nodes: dict[str, float], reachable: Iterable[str], now: float
 ) -> tuple[NoteSilence, ...]:
-    """Return the liveness changes to propose, and update `unheard` in place.
+    """Return the liveness changes to propose, and update `unreachable_nodes` in place.
 
     :param node: the leader.
-    :param unheard: since when each of the other nodes has been unreachable.
-    :param heard: the nodes that have just sent Raft traffic or answered a probe.
+    :param unreachable_nodes: since when each of the other nodes has been unreachable.
+    :param reachable: the nodes that have just sent Raft traffic or answered a probe.
     """
-    answering = {node, *heard}
-    for name in [peer for peer in unheard if peer in answering or peer not in state.nodes]:
-        del unheard[name]
+    answering = {node, *reachable}
+    for name in [peer for peer in unreachable_nodes if peer in answering or peer not in state.nodes]:
+        del unreachable_nodes[name]
     notes = []
     for name in sorted(state.nodes):
         if name not in answering:
-            silent = now - unheard.setdefault(name, now) >= SILENT_SECONDS
-            if silent and not silent_since(state, name):
+            silent = now - unreachable_nodes.setdefault(name, now) >= UNREACHABLE_SECONDS
+            if silent and not unreachable_since(state, name):
                 notes.append(NoteSilence(node=name, silent=True))
-        elif silent_since(state, name):
+        elif unreachable_since(state, name):
             notes.append(NoteSilence(node=name, silent=False))
     return tuple(notes)
 
 
-class SilenceLoop:
+class LivenessLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: SilencePorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, ports: LivenessPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
         self._on_failure = on_failure
-        self._unheard: dict[str, float] = {}
-        self._places = asyncio.Semaphore(ASKED_AT_ONCE)
+        self._unreachable_since: dict[str, float] = {}
+        self._probe_slots = asyncio.Semaphore(PROBE_CONCURRENCY)
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -83,33 +83,33 @@ class SilenceLoop:
         await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
-        async for standing in self._ports.membership.standings():
-            self._unheard.clear()
-            while standing.leads and self._ports.membership.standing().leads:
+        async for standing in self._ports.membership.watch_status():
+            self._unreachable_since.clear()
+            while standing.is_leader and self._ports.membership.status().is_leader:
                 try:
-                    await self._look()
+                    await self._check_nodes()
                 except BlixardError as error:
                     _log.info("failed to record node liveness", error=str(error))
-                await asyncio.sleep(LOOK_SECONDS)
+                await asyncio.sleep(PROBE_SECONDS)
 
-    async def _look(self) -> None:
+    async def _check_nodes(self) -> None:
         ports = self._ports
         state = ports.state()
         if state.level < SILENCE_LEVEL or len(state.nodes) < 2:
             return
         numbers = {name: member.id for name, member in state.members.items()}
-        active = {number for number, seen in ports.membership.following().items() if seen.active}
+        active = {number for number, seen in ports.membership.member_progress().items() if seen.active}
         heard = {name for name in state.nodes if numbers.get(name) in active} | {ports.node}
         asked = sorted(set(state.nodes) - heard)
-        answers = await asyncio.gather(*map(self._ask, asked))
+        answers = await asyncio.gather(*map(self._probe, asked))
         heard |= {name for name, answered in zip(asked, answers, strict=True) if answered}
         now = asyncio.get_running_loop().time()
-        for note in due(ports.state(), ports.node, self._unheard, heard, now):
+        for note in liveness_changes(ports.state(), ports.node, self._unreachable_since, heard, now):
             _log.warning(
                 "node is unreachable" if note.silent else "node is reachable again", node=note.node
             )
             await ports.propose(note)
 
-    async def _ask(self, node: str) -> bool:
-        async with self._places:
-            return await self._ports.answers(node)
+    async def _probe(self, node: str) -> bool:
+        async with self._probe_slots:
+            return await self._ports.probe(node)

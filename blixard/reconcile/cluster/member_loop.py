@@ -21,12 +21,12 @@ from blixard.model.command import PLACEMENT_LEVEL, Body, ChangeMember
 from blixard.model.errors import BlixardError
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.model.record import Outcome
-from blixard.reconcile.cluster.members import HandOver, Waiting, next_command, next_step
+from blixard.reconcile.cluster.members import TransferLeadership, Wait, next_command, next_step
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
 
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 """The poll interval while a change waits. No event announces that a learner has caught up."""
 
 
@@ -34,7 +34,7 @@ LOOK_SECONDS = 0.5
 class MemberPorts:
     """The dependencies of `MemberLoop`. `address` is where other nodes reach this node.
 
-    `strays` returns, by member ID, the addresses of members that this node has seen at a different
+    `changed_addresses` returns, by member ID, the addresses of members that this node has seen at a different
     address than the table has.
     """
 
@@ -45,7 +45,7 @@ class MemberPorts:
     read_index: Callable[[], Awaitable[int]]
     propose: Callable[[Body], Awaitable[Outcome]]
     membership: Membership
-    strays: Callable[[], Mapping[int, str]] = dict
+    changed_addresses: Callable[[], Mapping[int, str]] = dict
 
 
 class MemberLoop:
@@ -55,23 +55,23 @@ class MemberLoop:
         self._ports = ports
         self._on_failure = on_failure
         self._address = ports.address
-        self._bell = asyncio.Event()
-        self._said = ""
+        self._wakeup = asyncio.Event()
+        self._logged_reason = ""
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started."""
-        for work in (self._follow_state(), self._follow_leader(), self._run()):
+        for work in (self._watch_state(), self._watch_leader(), self._run()):
             self._tasks.append(spawn(work, name="members", on_failure=self._on_failure))
 
-    def moved(self, address: str) -> None:
+    def set_address(self, address: str) -> None:
         """Record this node's new address in the members table."""
         self._address = address
-        self.look()
+        self.wake()
 
-    def look(self) -> None:
+    def wake(self) -> None:
         """Wake the loop, because the members table is out of date."""
-        self._bell.set()
+        self._wakeup.set()
 
     async def close(self) -> None:
         """Stop between steps. The next leader continues."""
@@ -79,99 +79,99 @@ class MemberLoop:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    async def _follow_state(self) -> None:
-        async for _ in self._ports.watch(self._minded):
-            self._bell.set()
+    async def _watch_state(self) -> None:
+        async for _ in self._ports.watch(self._watched):
+            self._wakeup.set()
 
-    def _minded(self) -> tuple[object, ...]:
+    def _watched(self) -> tuple[object, ...]:
         state = self._ports.state()
         return state.members, state.nodes, state.cluster_id
 
-    async def _follow_leader(self) -> None:
-        async for _ in self._ports.membership.standings():
-            self._bell.set()
+    async def _watch_leader(self) -> None:
+        async for _ in self._ports.membership.watch_status():
+            self._wakeup.set()
 
     async def _run(self) -> None:
         unfinished = False
         while True:
             try:
-                async with asyncio.timeout(LOOK_SECONDS if unfinished else None):
-                    await self._bell.wait()
+                async with asyncio.timeout(POLL_SECONDS if unfinished else None):
+                    await self._wakeup.wait()
             except TimeoutError:
                 pass
-            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
+            self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
-                unfinished = await self._look()
+                unfinished = await self._reconcile()
             except BlixardError as error:
                 unfinished = True
-                self._say(error.message)
+                self._log_wait_reason(error.message)
 
-    async def _look(self) -> bool:
+    async def _reconcile(self) -> bool:
         """Execute all steps that are possible now. Return whether a change is still waiting."""
         ports = self._ports
         own = ports.state().members.get(ports.node)
         if own is not None and own.address != self._address:
             await ports.propose(ChangeMember(name=ports.node, address=self._address))
-        if ports.strays():
-            await self._tell_of_strays()
-        while ports.membership.standing().leads:
+        if ports.changed_addresses():
+            await self._report_changed_addresses()
+        while ports.membership.status().is_leader:
             # A new leader may not have applied all of its predecessor's entries yet.
             await ports.read_index()
-            standing, state = ports.membership.standing(), ports.state()
-            if not standing.leads or not state.cluster_id:
+            standing, state = ports.membership.status(), ports.state()
+            if not standing.is_leader or not state.cluster_id:
                 return False
-            if body := next_command(state, self._founder(standing.node)):
+            if body := next_command(state, self._bootstrap_member(standing.node)):
                 outcome = await ports.propose(body)
                 if outcome.code is not None:
-                    self._say(outcome.message)
+                    self._log_wait_reason(outcome.message)
                     return True
                 if state.level < PLACEMENT_LEVEL <= ports.state().level:
-                    _tell_of_limits(ports.state())
+                    _log_capacity_limits(ports.state())
                 continue
             roles = {member.id: member.role for member in state.members.values()}
-            step = next_step(roles, standing, ports.membership.following())
-            if step is None or isinstance(step, Waiting):
-                self._say("" if step is None else step.reason)
+            step = next_step(roles, standing, ports.membership.member_progress())
+            if step is None or isinstance(step, Wait):
+                self._log_wait_reason("" if step is None else step.reason)
                 return step is not None
-            await self._take(step)
+            await self._execute(step)
         return False
 
-    async def _tell_of_strays(self) -> None:
+    async def _report_changed_addresses(self) -> None:
         """Propose other members' new addresses, as they and the leader may not reach each other."""
         await self._ports.read_index()  # They may have updated their addresses themselves.
-        for number, address in self._ports.strays().items():
-            member = self._ports.state().member_of(number)
+        for number, address in self._ports.changed_addresses().items():
+            member = self._ports.state().member_by_id(number)
             if member is not None:
                 _log.info(
                     "reporting the new address of another node", name=member.name, address=address
                 )
                 await self._ports.propose(ChangeMember(name=member.name, address=address))
 
-    def _founder(self, number: int) -> MemberRecord:
+    def _bootstrap_member(self, member_id: int) -> MemberRecord:
         return MemberRecord(
-            name=self._ports.node, id=number, role=MemberRole.VOTER, address=self._address
+            name=self._ports.node, id=member_id, role=MemberRole.VOTER, address=self._address
         )
 
-    async def _take(self, step: ConfChange | HandOver) -> None:
-        if isinstance(step, HandOver):
+    async def _execute(self, step: ConfChange | TransferLeadership) -> None:
+        if isinstance(step, TransferLeadership):
             _log.info("transferring leadership before this node is demoted", to=step.to)
-            await self._ports.membership.transfer(step.to)
+            await self._ports.membership.transfer_leadership(step.to)
             return
-        configuration = await self._ports.membership.change(step)
+        configuration = await self._ports.membership.change_configuration(step)
         _log.info(
             "changed the Raft configuration",
             voters=configuration.voters,
             learners=configuration.learners,
         )
 
-    def _say(self, reason: str) -> None:
+    def _log_wait_reason(self, reason: str) -> None:
         """Log once why a membership change is waiting."""
-        if reason and reason != self._said:
+        if reason and reason != self._logged_reason:
             _log.info("membership change is waiting", reason=reason)
-        self._said = reason
+        self._logged_reason = reason
 
 
-def _tell_of_limits(state: ClusterState) -> None:
+def _log_capacity_limits(state: ClusterState) -> None:
     """Log the capacity limits that an upgrade has introduced."""
     rules = state.placement_rules
     _log.info(

@@ -15,14 +15,14 @@ import structlog
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.command import INTEGRITY_LEVEL, ExpireOperation
 from blixard.model.errors import BlixardError
-from blixard.reconcile.drain.loop import PlanPorts
+from blixard.reconcile.drain.loop import BatchPorts
 from blixard.reconcile.migration.deadlines import (
     Elapsed,
     Stopwatch,
     active_migrations,
-    expiry,
-    obstacle,
-    progress_in_queue,
+    expiry_command,
+    migration_obstacle,
+    queued_progress_key,
 )
 
 _log = structlog.get_logger(__name__)
@@ -34,7 +34,7 @@ CHECK_SECONDS = 1.0
 class DeadlineLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: PlanPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, ports: BatchPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
         self._on_failure = on_failure
         self._task: asyncio.Task[None] | None = None
@@ -52,15 +52,15 @@ class DeadlineLoop:
         async for _ in ports.watch(lambda: (ports.state().operations,)):
             term, progress, obstacles = -1, Stopwatch(), Stopwatch()
             while active_migrations(ports.state()):
-                standing = ports.membership.standing()
-                if standing.term != term or not standing.leads:
+                standing = ports.membership.status()
+                if standing.term != term or not standing.is_leader:
                     term, progress, obstacles = standing.term, Stopwatch(), Stopwatch()
-                if standing.leads and ports.state().level >= INTEGRITY_LEVEL:
-                    for command in self._due(progress, obstacles):
+                if standing.is_leader and ports.state().level >= INTEGRITY_LEVEL:
+                    for command in self._due_expiries(progress, obstacles):
                         await self._propose(command)
                 await asyncio.sleep(CHECK_SECONDS)
 
-    def _due(self, progress: Stopwatch, obstacles: Stopwatch) -> list[ExpireOperation]:
+    def _due_expiries(self, progress: Stopwatch, obstacles: Stopwatch) -> list[ExpireOperation]:
         ports, now = self._ports, asyncio.get_running_loop().time()
         state = ports.state()
         active = active_migrations(state)
@@ -68,12 +68,12 @@ class DeadlineLoop:
             stopwatch.keep_only({migration.id for migration in active})
         due = []
         for migration in active:
-            mark = progress_in_queue(migration, active, cluster_limit=bool(ports.caps.cluster))
+            mark = queued_progress_key(migration, active, cluster_limit=bool(ports.limits.cluster))
             elapsed = Elapsed(
                 progress=progress.unchanged_for(migration.id, mark, now),
-                obstacle=obstacles.unchanged_for(migration.id, obstacle(state, migration), now),
+                obstacle=obstacles.unchanged_for(migration.id, migration_obstacle(state, migration), now),
             )
-            if command := expiry(state, migration, elapsed, ports.stop_timeout_seconds):
+            if command := expiry_command(state, migration, elapsed, ports.stop_timeout_seconds):
                 due.append(command)
         return due
 

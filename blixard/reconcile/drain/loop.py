@@ -23,27 +23,27 @@ from blixard.model.command import AdvancePlan, BeginMigration, Body
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, StepState
 from blixard.model.record import Outcome
-from blixard.reconcile.drain.plan import next_turn
-from blixard.reconcile.drain.steps import ANY, Caps, Now
-from blixard.reconcile.migration.deadlines import Stopwatch, active_migrations, progress_of
+from blixard.reconcile.drain.plan import plan_next_step
+from blixard.reconcile.drain.steps import UNLIMITED, ConcurrencyLimits, LeaderInputs
+from blixard.reconcile.migration.deadlines import Stopwatch, active_migrations, progress_key
 from blixard.state.cluster import ClusterState
-from blixard.state.migration.drain import under_way
+from blixard.state.migration.drain import active_batch
 
 _log = structlog.get_logger(__name__)
 
-LOOK_SECONDS = 5.0
+POLL_SECONDS = 5.0
 """The poll interval while the state does not change, because deadlines and timeouts still
 expire.
 """
 RETRY_SECONDS = 1.0
-AGAIN_SECONDS = 10.0
+REFUSAL_BACKOFF_SECONDS = 10.0
 """How long a refused step is not retried, unless another step changes first."""
-_OPEN = {StepState.WAITING, StepState.RUNNING}
+_UNFINISHED_STATES = {StepState.WAITING, StepState.RUNNING}
 
 
 @dataclass(frozen=True, kw_only=True)
-class PlanPorts:
-    """The dependencies of `PlanLoop`.
+class BatchPorts:
+    """The dependencies of `BatchLoop`.
 
     `age_ms` returns the state's current age. `random` supplies the bytes for migration IDs.
     `stop_timeout_seconds` is how long a guest may take to shut down.
@@ -55,7 +55,7 @@ class PlanPorts:
     membership: Membership
     age_ms: Callable[[], int]
     random: Callable[[int], bytes]
-    caps: Caps = ANY
+    limits: ConcurrencyLimits = UNLIMITED
     stop_timeout_seconds: int = 120
 
 
@@ -66,14 +66,14 @@ class _Refusal(NamedTuple):
     until: float
 
 
-class PlanLoop:
+class BatchLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: PlanPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, ports: BatchPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
         self._on_failure = on_failure
-        self._refused: dict[str, _Refusal] = {}
-        self._stuck_since: float | None = None
+        self._refusals: dict[str, _Refusal] = {}
+        self._blocked_since: float | None = None
         self._progress = Stopwatch()
         self._task: asyncio.Task[None] | None = None
 
@@ -87,66 +87,66 @@ class PlanLoop:
 
     async def _run(self) -> None:
         membership = self._ports.membership
-        async for standing in membership.standings():
-            self._stuck_since, self._progress = None, Stopwatch()
-            while standing.leads and membership.standing().leads:
+        async for standing in membership.watch_status():
+            self._blocked_since, self._progress = None, Stopwatch()
+            while standing.is_leader and membership.status().is_leader:
                 try:
-                    if not await self._go_on():
+                    if not await self._step_or_wait():
                         return
                 except BlixardError as error:
                     _log.info("failed to advance batch operation", error=str(error))
                     await asyncio.sleep(RETRY_SECONDS)
 
-    async def _go_on(self) -> bool:
+    async def _step_or_wait(self) -> bool:
         """Execute the next step, or wait until one may be possible. Return False if the node
         stops.
         """
-        operation = under_way(self._ports.state())
+        operation = active_batch(self._ports.state())
         if operation is None:  # The refusals belonged to the previous operation.
-            self._refused.clear()
-            self._stuck_since = None
-        elif await self._has_stepped(operation):
+            self._refusals.clear()
+            self._blocked_since = None
+        elif await self._try_step(operation):
             return True
-        changes = self._ports.watch(lambda: _basis(self._ports.state(), operation))
+        changes = self._ports.watch(lambda: _decision_inputs(self._ports.state(), operation))
         await anext(changes, None)  # Skip the current state, which the decision above was based on.
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._next_look()):
+            async with asyncio.timeout(self._seconds_until_next_pass()):
                 return await anext(changes, None) is not None
         return True
 
-    def _next_look(self) -> float:
+    def _seconds_until_next_pass(self) -> float:
         """Return the seconds until the next pass if the state does not change."""
         time = asyncio.get_running_loop().time()
-        expiring = (max(0.0, refusal.until - time) for refusal in self._refused.values())
-        return min((LOOK_SECONDS, *expiring))
+        expiring = (max(0.0, refusal.until - time) for refusal in self._refusals.values())
+        return min((POLL_SECONDS, *expiring))
 
-    async def _has_stepped(self, operation: OperationRecord) -> bool:
+    async def _try_step(self, operation: OperationRecord) -> bool:
         """Plan and execute the next step. Return whether there was anything to do."""
         ports, time = self._ports, asyncio.get_running_loop().time()
-        self._refused = {vm: old for vm, old in self._refused.items() if time < old.until}
-        since = time if self._stuck_since is None else self._stuck_since
-        now = Now(
+        self._refusals = {vm: old for vm, old in self._refusals.items() if time < old.until}
+        since = time if self._blocked_since is None else self._blocked_since
+        now = LeaderInputs(
             age_ms=ports.age_ms(),
-            stuck_seconds=time - since,
-            caps=ports.caps,
-            refused={vm: old.reason for vm, old in self._refused.items()},
+            blocked_seconds=time - since,
+            limits=ports.limits,
+            refusals={vm: old.reason for vm, old in self._refusals.items()},
             stop_timeout_seconds=ports.stop_timeout_seconds,
             stalled_seconds=self._progress.unchanged_for(
-                "", _progress(ports.state(), operation), time
+                "", _progress_key(ports.state(), operation), time
             ),
         )
-        body, stuck, refused = next_turn(ports.state(), operation, now)
+        body, stuck, refused = plan_next_step(ports.state(), operation, now)
         if refused:
-            until = time + AGAIN_SECONDS
-            self._refused |= {vm: _Refusal(why, until) for vm, why in refused.items()}
+            until = time + REFUSAL_BACKOFF_SECONDS
+            self._refusals |= {vm: _Refusal(why, until) for vm, why in refused.items()}
             await asyncio.sleep(0)  # Let other tasks run.
             return True
-        self._stuck_since = since if stuck else None
+        self._blocked_since = since if stuck else None
         if isinstance(body, BeginMigration):
-            await self._begin(body, since)
+            await self._begin_migration(body, since)
         elif body is not None:
             if isinstance(body, AdvancePlan) and body.steps:
-                self._refused.clear()  # Capacity may have been freed.
+                self._refusals.clear()  # Capacity may have been freed.
             outcome = await ports.propose(body)
             if outcome.code is not None:
                 _log.info(
@@ -156,7 +156,7 @@ class PlanLoop:
                 await asyncio.sleep(RETRY_SECONDS)
         return body is not None
 
-    async def _begin(self, body: BeginMigration, since: float) -> None:
+    async def _begin_migration(self, body: BeginMigration, since: float) -> None:
         """Begin a VM's migration. If it is refused, the other VMs are tried first.
 
         :param since: the time from which the operation counts as stuck if refusals continue.
@@ -170,23 +170,23 @@ class PlanLoop:
                 to=migration.target,
                 reason=outcome.message,
             )
-            again = RETRY_SECONDS if outcome.code is Code.CONFLICT else AGAIN_SECONDS
+            again = RETRY_SECONDS if outcome.code is Code.CONFLICT else REFUSAL_BACKOFF_SECONDS
             until = asyncio.get_running_loop().time() + again
-            self._refused[migration.vm] = _Refusal(outcome.message, until)
-            self._stuck_since = since
+            self._refusals[migration.vm] = _Refusal(outcome.message, until)
+            self._blocked_since = since
 
 
-def _progress(state: ClusterState, operation: OperationRecord) -> tuple[object, ...]:
+def _progress_key(state: ClusterState, operation: OperationRecord) -> tuple[object, ...]:
     """Return a value that changes with each step, and each migration that a step may queue
     behind.
     """
-    return operation.id, operation.plan, *map(progress_of, active_migrations(state))
+    return operation.id, operation.plan, *map(progress_key, active_migrations(state))
 
 
-def _basis(state: ClusterState, operation: OperationRecord | None) -> tuple[object, ...]:
+def _decision_inputs(state: ClusterState, operation: OperationRecord | None) -> tuple[object, ...]:
     """Return the parts of the state that a decision depends on. Most commands change none."""
     if operation is None or operation.plan is UNSET:
         return (state.operations,)
-    vms = (state.vms.get(step.vm) for step in operation.plan.steps if step.state in _OPEN)
+    vms = (state.vms.get(step.vm) for step in operation.plan.steps if step.state in _UNFINISHED_STATES)
     nodes = state.nodes, state.cordons, state.rooms, state.loads, state.placement_rules
     return (state.operations, state.wrong_clocks, *nodes, *vms)

@@ -24,102 +24,102 @@ from blixard.model.operation import (
 )
 from blixard.model.record import VmRecord
 from blixard.reconcile.drain.steps import (
-    Blocked,
-    Now,
-    abandoned,
-    begun,
-    followed,
-    given_up,
-    stragglers,
-    traffic,
-    why_lost,
+    Blocker,
+    LeaderInputs,
+    abandon_step,
+    begin_step,
+    refresh_step,
+    give_up_step,
+    late_arrival_steps,
+    count_migrations,
+    step_stall_reason,
 )
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
-from blixard.state.migration.drain import still_there
+from blixard.state.liveness import unreachable_reason
+from blixard.state.migration.drain import remaining_vms
 
 _S = OperationState
 
-PATIENCE_SECONDS = 60.0
+BLOCKED_TIMEOUT_SECONDS = 60.0
 """How long a step waits for a possibly permanent obstacle while no other step makes progress."""
 STALLED_SECONDS = 900.0
 """How long an operation waits for anything else without progress, in addition to the time that a
 guest has to shut down. Longer than the deadlines of migrations, so that those expire first."""
-ENDING_SECONDS = 30.0
+END_TIMEOUT_SECONDS = 30.0
 """How long an ending operation waits for its migrations, which a hung hypervisor never ends."""
-TRIED_MAX = 4
+BLOCKED_TRIES_MAX = 4
 """The maximum number of blocked steps tried in one pass. Each try may evaluate every node."""
-NAMED_MAX = 5
+ITEMS_SHOWN = 5
 
 
-class Turn(NamedTuple):
+class NextStep(NamedTuple):
     """The result of one planning pass.
 
     `body` is the command to propose, or None if there is nothing to do until the state changes.
-    `stuck` means that nothing is making progress and the obstacles may be permanent. `refused` maps
+    `is_blocked` means that nothing is making progress and the obstacles may be permanent. `refusals` maps
     VM UUIDs to the reasons why the steps tried in this pass cannot begin; the next pass tries the
     other steps.
     """
 
     body: c.Body | None = None
-    stuck: bool = False
-    refused: Mapping[str, str] = {}
+    is_blocked: bool = False
+    refusals: Mapping[str, str] = {}
 
 
-def next_turn(state: ClusterState, operation: OperationRecord, now: Now) -> Turn:
+def plan_next_step(state: ClusterState, operation: OperationRecord, inputs: LeaderInputs) -> NextStep:
     """Return the next command for an unfinished operation."""
     assert operation.plan is not UNSET
     steps = operation.plan.steps
     changed = {
         place: new
         for place, step in enumerate(steps)
-        if (new := followed(state, operation, step)) is not step and new != step
+        if (new := refresh_step(state, operation, step)) is not step and new != step
     }
-    changed |= dict(enumerate(stragglers(state, operation), start=len(steps)))
+    changed |= dict(enumerate(late_arrival_steps(state, operation), start=len(steps)))
     if changed:
-        return Turn(_told(operation, operation.message, changed))
+        return NextStep(_advance_command(operation, operation.message, changed))
     steps_ended = all(step.state in {StepState.DONE, StepState.FAILED} for step in steps)
     left = (
-        still_there(state, operation)
+        remaining_vms(state, operation)
         if steps_ended and operation.kind is OperationKind.DRAIN_NODE
         else []
     )
     done = steps_ended and not left
-    if end := _why_over(operation, now, done=done):
-        return _winding_up(state, operation, end, now)
+    if end := _early_end(operation, inputs, done=done):
+        return _finish_operation(state, operation, end, inputs)
     if done:
-        return Turn(_told(operation, _result(state, operation), state=_S.COMPLETED))
+        return NextStep(_advance_command(operation, _result_summary(state, operation), state=_S.COMPLETED))
     if steps_ended:
-        return _until_empty(state, operation, left, now)
-    return _beginning(state, operation, now)
+        return _wait_until_drained(state, operation, left, inputs)
+    return _begin_next_step(state, operation, inputs)
 
 
-def _until_empty(
-    state: ClusterState, drain: OperationRecord, left: Iterable[VmRecord], now: Now
-) -> Turn:
+def _wait_until_drained(
+    state: ClusterState, drain: OperationRecord, remaining: Iterable[VmRecord], inputs: LeaderInputs
+) -> NextStep:
     """Wait for guests that are still stopping or arriving after all steps of a drain are done."""
-    which = _listed(f"{vm.name} ({vm.state})" for vm in left)
-    unreachable = why_unknown(state, drain.source)
+    which = _join_truncated(f"{vm.name} ({vm.state})" for vm in remaining)
+    unreachable = unreachable_reason(state, drain.source)
     why = (
-        unreachable if unreachable and now.stuck_seconds >= PATIENCE_SECONDS else _why_stalled(now)
+        unreachable if unreachable and inputs.blocked_seconds >= BLOCKED_TIMEOUT_SECONDS else _stall_reason(inputs)
     )
     if why:
-        end = _End(_S.FAILED, f"guests are still on {drain.source}: {which}; {why}")
-        return _winding_up(state, drain, end, now)
+        end = _EarlyEnd(_S.FAILED, f"guests are still on {drain.source}: {which}; {why}")
+        return _finish_operation(state, drain, end, inputs)
     message = f"waiting for guests to leave {drain.source}: {which}"
-    return Turn(
-        _told(drain, f"{message}; {unreachable}" if unreachable else message),
-        stuck=bool(unreachable),
+    return NextStep(
+        _advance_command(drain, f"{message}; {unreachable}" if unreachable else message),
+        is_blocked=bool(unreachable),
     )
 
 
-def _why_stalled(now: Now) -> str:
+def _stall_reason(inputs: LeaderInputs) -> str:
     """Return a message if the operation has missed its progress deadline, or else ''."""
-    limit = STALLED_SECONDS + now.stop_timeout_seconds
-    return f"no progress for {roughly(limit)}" if now.stalled_seconds >= limit else ""
+    limit = STALLED_SECONDS + inputs.stop_timeout_seconds
+    return f"no progress for {roughly(limit)}" if inputs.stalled_seconds >= limit else ""
 
 
-def _beginning(state: ClusterState, operation: OperationRecord, now: Now) -> Turn:
+def _begin_next_step(state: ClusterState, operation: OperationRecord, inputs: LeaderInputs) -> NextStep:
     """Begin the first step that can begin, if the concurrency limit allows.
 
     Shutdown steps come last. Those VMs are then off for a shorter time, and are not stopped at all
@@ -131,50 +131,50 @@ def _beginning(state: ClusterState, operation: OperationRecord, now: Now) -> Tur
     waiting = {place: step for place, step in enumerate(steps) if step.state is StepState.WAITING}
     early = {place for place, step in waiting.items() if step.way is not PlannedWay.SHUT_DOWN}
     late = set() if early or any(step.moves for step in running) else waiting.keys()
-    blocked: dict[int, Blocked] = {}
+    blocked: dict[int, Blocker] = {}
     tried: dict[str, str] = {}
-    others = traffic(state)
+    others = count_migrations(state)
     if len(running) < operation.plan.at_once:
         for place in sorted(early or late):
-            found = begun(state, operation, place, now, others)
-            if not isinstance(found, Blocked):
-                return Turn(found)
+            found = begin_step(state, operation, place, inputs, others)
+            if not isinstance(found, Blocker):
+                return NextStep(found)
             blocked[place] = found
-            if not found.passes and waiting[place].vm not in now.refused:
+            if not found.is_transient and waiting[place].vm not in inputs.refusals:
                 tried[waiting[place].vm] = found.reason
-                if len(tried) == TRIED_MAX:
+                if len(tried) == BLOCKED_TRIES_MAX:
                     break
     if tried:
-        return Turn(refused=tried)
-    if stalled := _why_stalled(now):
-        return Turn(
-            _told(operation, operation.message, _expired(state, operation, blocked, stalled))
+        return NextStep(refusals=tried)
+    if stalled := _stall_reason(inputs):
+        return NextStep(
+            _advance_command(operation, operation.message, _expired_steps(state, operation, blocked, stalled))
         )
     if running:
         lost = {
-            place: abandoned(state, operation, step, why)
+            place: abandon_step(state, operation, step, why)
             for place, step in enumerate(steps)
-            if step.state is StepState.RUNNING and (why := why_lost(state, step))
+            if step.state is StepState.RUNNING and (why := step_stall_reason(state, step))
         }
         stuck = len(lost) == len(running)
-        if stuck and now.stuck_seconds >= PATIENCE_SECONDS:
-            return Turn(_told(operation, operation.message, lost))
-        return Turn(_told(operation, _on_the_way(state, running)), stuck=stuck)
-    passing = [why.reason for why in blocked.values() if why.passes]
+        if stuck and inputs.blocked_seconds >= BLOCKED_TIMEOUT_SECONDS:
+            return NextStep(_advance_command(operation, operation.message, lost))
+        return NextStep(_advance_command(operation, _describe_running_steps(state, running)), is_blocked=stuck)
+    passing = [why.reason for why in blocked.values() if why.is_transient]
     if passing:
-        return Turn(_told(operation, f"waiting: {passing[0]}"))
-    if now.stuck_seconds < PATIENCE_SECONDS:
+        return NextStep(_advance_command(operation, f"waiting: {passing[0]}"))
+    if inputs.blocked_seconds < BLOCKED_TIMEOUT_SECONDS:
         first = next(iter(blocked.values()))
-        return Turn(_told(operation, f"waiting: {first.reason}"), stuck=True)
+        return NextStep(_advance_command(operation, f"waiting: {first.reason}"), is_blocked=True)
     left = {
-        place: given_up(state, operation, steps[place], why.reason)
+        place: give_up_step(state, operation, steps[place], why.reason)
         for place, why in blocked.items()
     }
-    return Turn(_told(operation, operation.message, left))
+    return NextStep(_advance_command(operation, operation.message, left))
 
 
-def _expired(
-    state: ClusterState, operation: OperationRecord, blocked: Mapping[int, Blocked], stalled: str
+def _expired_steps(
+    state: ClusterState, operation: OperationRecord, blocked: Mapping[int, Blocker], stall_reason: str
 ) -> dict[int, StepRecord]:
     """Return the steps that fail because the operation is stalled, by position.
 
@@ -184,45 +184,45 @@ def _expired(
     assert operation.plan is not UNSET
     steps = operation.plan.steps
     running = {
-        place: abandoned(state, operation, step, f"{stalled}: {_unfinished(step)}")
+        place: abandon_step(state, operation, step, f"{stall_reason}: {_unfinished_reason(step)}")
         for place, step in enumerate(steps)
         if step.state is StepState.RUNNING
     }
     return running or {
-        place: replace(steps[place], state=StepState.FAILED, reason=f"{stalled}: {why.reason}")
+        place: replace(steps[place], state=StepState.FAILED, reason=f"{stall_reason}: {why.reason}")
         for place, why in blocked.items()
     }
 
 
-class _End(NamedTuple):
-    """The final state and reason of an early end. `stops` cancels the running migrations too."""
+class _EarlyEnd(NamedTuple):
+    """The final state and reason of an early end. `cancels_migrations` cancels the running migrations too."""
 
     state: OperationState
     reason: str
-    stops: bool = True
+    cancels_migrations: bool = True
 
 
-def _why_over(operation: OperationRecord, now: Now, *, done: bool) -> _End | None:
+def _early_end(operation: OperationRecord, inputs: LeaderInputs, *, done: bool) -> _EarlyEnd | None:
     """Return how the operation must end early, or None if it continues.
 
     :param done: whether all of the operation's work is finished.
     """
     assert operation.plan is not UNSET
     if operation.cancel is not UNSET:
-        return _End(_S.CANCELLED, "cancelled on request")
+        return _EarlyEnd(_S.CANCELLED, "cancelled on request")
     failed = [step for step in operation.plan.steps if step.state is StepState.FAILED]
-    which = _listed(
+    which = _join_truncated(
         (f"VM {step.name} is still on the node: {step.reason}" for step in failed), "; "
     )
-    if not done and operation.plan.deadline_age_ms and now.age_ms >= operation.plan.deadline_age_ms:
+    if not done and operation.plan.deadline_age_ms and inputs.age_ms >= operation.plan.deadline_age_ms:
         late = "the operation did not finish by its deadline"
-        return _End(_S.FAILED, "; ".join(filter(None, (late, which))))
+        return _EarlyEnd(_S.FAILED, "; ".join(filter(None, (late, which))))
     if failed and operation.kind is OperationKind.DRAIN_NODE:
-        return _End(_S.FAILED, which, stops=False)
+        return _EarlyEnd(_S.FAILED, which, cancels_migrations=False)
     return None
 
 
-def _winding_up(state: ClusterState, operation: OperationRecord, end: _End, now: Now) -> Turn:
+def _finish_operation(state: ClusterState, operation: OperationRecord, end: _EarlyEnd, inputs: LeaderInputs) -> NextStep:
     """End the operation once its running migrations have finished or were cancelled.
 
     Migrations on an unresponsive node or hypervisor are not awaited. They end when it responds.
@@ -232,38 +232,38 @@ def _winding_up(state: ClusterState, operation: OperationRecord, end: _End, now:
         p: step for p, step in enumerate(operation.plan.steps) if step.state is StepState.RUNNING
     }
     moving = [step for step in running.values() if step.moves]
-    for step in moving if end.stops else ():
+    for step in moving if end.cancels_migrations else ():
         move = state.operations.get(step.operation or "")
         if move is not None and move.cancel is UNSET and move.state is not _S.COMPLETING:
-            return Turn(c.CancelOperation(id=move.id))
-    patient = not end.stops or now.stuck_seconds < ENDING_SECONDS
-    if patient and any(not why_lost(state, step) for step in moving):
-        return Turn(
-            _told(operation, f"{end.reason}; {_on_the_way(state, moving)}"), stuck=end.stops
+            return NextStep(c.CancelOperation(id=move.id))
+    patient = not end.cancels_migrations or inputs.blocked_seconds < END_TIMEOUT_SECONDS
+    if patient and any(not step_stall_reason(state, step) for step in moving):
+        return NextStep(
+            _advance_command(operation, f"{end.reason}; {_describe_running_steps(state, moving)}"), is_blocked=end.cancels_migrations
         )
     if running:
         left = {
-            place: abandoned(state, operation, step, why_lost(state, step) or _unfinished(step))
+            place: abandon_step(state, operation, step, step_stall_reason(state, step) or _unfinished_reason(step))
             for place, step in running.items()
         }
-        return Turn(_told(operation, operation.message, left))
+        return NextStep(_advance_command(operation, operation.message, left))
     reason = end.reason
     if end.state is _S.FAILED and operation.kind is OperationKind.DRAIN_NODE:
         reason += (
             f"; {operation.source} stays cordoned: run 'blixard node uncordon {operation.source}' "
             "to allow VMs on it again"
         )
-    return Turn(_told(operation, reason, state=end.state))
+    return NextStep(_advance_command(operation, reason, state=end.state))
 
 
-def _unfinished(step: StepRecord) -> str:
+def _unfinished_reason(step: StepRecord) -> str:
     """Return why a step has not finished although its VM's node is reachable."""
     if step.moves:
         return f"the migration to {step.target} (operation {step.operation}) has not finished yet"
     return "the power request has not been carried out yet"
 
 
-def _told(
+def _advance_command(
     operation: OperationRecord,
     message: str,
     changed: Mapping[int, StepRecord] | None = None,
@@ -281,17 +281,17 @@ def _told(
     )
 
 
-def _on_the_way(state: ClusterState, running: Iterable[StepRecord]) -> str:
+def _describe_running_steps(state: ClusterState, running: Iterable[StepRecord]) -> str:
     """Describe the running steps and their obstacles."""
     words = {PlannedWay.SHUT_DOWN: "shutting down {0.name}", PlannedWay.START: "starting {0.name}"}
     parts = []
     for step in running:
-        lost = f" ({why})" if (why := why_lost(state, step)) else ""
+        lost = f" ({why})" if (why := step_stall_reason(state, step)) else ""
         parts.append(words.get(step.way, "migrating {0.name} to {0.target}").format(step) + lost)
-    return _listed(parts)
+    return _join_truncated(parts)
 
 
-def _result(state: ClusterState, operation: OperationRecord) -> str:
+def _result_summary(state: ClusterState, operation: OperationRecord) -> str:
     """Return the summary of a completed operation."""
     assert operation.plan is not UNSET
     cordon = state.cordons.get(operation.source)
@@ -311,7 +311,7 @@ def _result(state: ClusterState, operation: OperationRecord) -> str:
     return "; ".join(parts)
 
 
-def _listed(words: Iterable[str], between: str = ", ") -> str:
-    every = list(words)
-    more = len(every) - NAMED_MAX
-    return between.join(every[:NAMED_MAX]) + (f"{between}and {more} more" if more > 0 else "")
+def _join_truncated(items: Iterable[str], separator: str = ", ") -> str:
+    every = list(items)
+    more = len(every) - ITEMS_SHOWN
+    return separator.join(every[:ITEMS_SHOWN]) + (f"{separator}and {more} more" if more > 0 else "")

@@ -27,19 +27,19 @@ from blixard.model.operation import (
     Unmovable,
 )
 from blixard.model.record import VmRecord
-from blixard.reconcile.migration.deadlines import active_migrations, why_waiting
-from blixard.scheduler.migration.plan import Move, plan_move
+from blixard.reconcile.migration.deadlines import active_migrations, wait_message
+from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
-from blixard.state.migration.drain import to_leave
-from blixard.state.placement.cordons import is_on, why_cordoned
-from blixard.state.vm.permits import why_busy
+from blixard.state.liveness import unreachable_reason
+from blixard.state.migration.drain import vms_needing_step
+from blixard.state.placement.cordons import is_on, cordon_message
+from blixard.state.vm.permits import busy_message
 
-ATTEMPTS = 3
+ATTEMPTS_MAX = 3
 """The number of failed migrations of a VM after which its step is given up."""
 
 
-class Caps(NamedTuple):
+class ConcurrencyLimits(NamedTuple):
     """Limits on concurrent migrations: into or out of one node, and in the cluster. 0:
     unlimited.
     """
@@ -48,66 +48,66 @@ class Caps(NamedTuple):
     cluster: int = 0
 
 
-ANY = Caps()
+UNLIMITED = ConcurrencyLimits()
 
 
 @dataclass(frozen=True, kw_only=True)
-class Now:
+class LeaderInputs:
     """The leader's inputs besides the replicated state.
 
-    `age_ms` is the state's current age. `stuck_seconds` is how long no step could begin. `refused`
+    `age_ms` is the state's current age. `blocked_seconds` is how long no step could begin. `refusals`
     maps a VM's UUID to the reason why its step was recently refused; such a step is not retried for
     a while. `stop_timeout_seconds` is how long a guest may take to shut down. `stalled_seconds` is
     how long no step has changed and no migration has made progress.
     """
 
     age_ms: int
-    stuck_seconds: float = 0.0
-    caps: Caps = ANY
-    refused: Mapping[str, str] = field(default_factory=dict)
+    blocked_seconds: float = 0.0
+    limits: ConcurrencyLimits = UNLIMITED
+    refusals: Mapping[str, str] = field(default_factory=dict)
     stop_timeout_seconds: int = 0
     stalled_seconds: float = 0.0
 
 
-class Traffic(NamedTuple):
+class MigrationCounts(NamedTuple):
     """The number of active migrations: in total, by source node and by target node."""
 
     total: int
-    leaving: Counter[str]
-    coming: Counter[str]
+    outgoing: Counter[str]
+    incoming: Counter[str]
 
 
-def traffic(state: ClusterState) -> Traffic:
+def count_migrations(state: ClusterState) -> MigrationCounts:
     """Count all active migrations in the cluster, except overdue ones, which send nothing."""
     moves = [move for move in active_migrations(state) if move.overdue is UNSET]
-    return Traffic(
+    return MigrationCounts(
         len(moves),
         Counter(migration.source for migration in moves),
         Counter(migration.target for migration in moves),
     )
 
 
-class Blocked(NamedTuple):
-    """Why a step cannot begin now. `passes` is True if the obstacle is transient."""
+class Blocker(NamedTuple):
+    """Why a step cannot begin now. `is_transient` is True if the obstacle is transient."""
 
     reason: str
-    passes: bool = False
+    is_transient: bool = False
 
 
-def followed(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
+def refresh_step(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
     """Return the step, updated from the current state of its VM and its migration."""
     vm = state.vms.get(step.vm)
     if step.state is StepState.RUNNING:
         if step.moves:
-            return _moved(state, operation, step)
-        return _ordered(state, operation, step, vm)
+            return _refresh_migration_step(state, operation, step)
+        return _refresh_power_step(state, operation, step, vm)
     if step.state is not StepState.WAITING:
         return step
     if vm is None or vm.deleting:
         return replace(step, state=StepState.DONE, reason="the VM was deleted")
     if step.way is PlannedWay.LEAVE:
         return replace(step, state=StepState.DONE)
-    if _is_there(operation, step, vm):
+    if _has_arrived(operation, step, vm):
         return replace(step, state=StepState.DONE, target=vm.node)
     if step.way is PlannedWay.START and is_on(vm):
         return replace(step, state=StepState.DONE, reason="the VM is running")
@@ -117,7 +117,7 @@ def followed(state: ClusterState, operation: OperationRecord, step: StepRecord) 
     return step
 
 
-def _is_there(operation: OperationRecord, step: StepRecord, vm: VmRecord) -> bool:
+def _has_arrived(operation: OperationRecord, step: StepRecord, vm: VmRecord) -> bool:
     """Return whether the VM has reached the step's destination: for a drain, any other node."""
     if vm.moving is not UNSET:
         return False
@@ -126,7 +126,7 @@ def _is_there(operation: OperationRecord, step: StepRecord, vm: VmRecord) -> boo
     return step.moves and vm.node == step.target
 
 
-def _moved(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
+def _refresh_migration_step(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
     """Return the updated step for a migration that is running or has ended."""
     migration = state.operations.get(step.operation or "")
     again = replace(step, state=StepState.WAITING)
@@ -142,10 +142,10 @@ def _moved(state: ClusterState, operation: OperationRecord, step: StepRecord) ->
         return again  # Cancelled by a request for the VM, which takes priority.
     attempts = (step.attempts or 0) + 1
     tried = replace(again, attempts=attempts, reason=migration.message)
-    return tried if attempts < ATTEMPTS else given_up(state, operation, tried, migration.message)
+    return tried if attempts < ATTEMPTS_MAX else give_up_step(state, operation, tried, migration.message)
 
 
-def _ordered(
+def _refresh_power_step(
     state: ClusterState, operation: OperationRecord, step: StepRecord, vm: VmRecord | None
 ) -> StepRecord:
     """Return the updated step for a VM that was told to stop or start."""
@@ -159,19 +159,19 @@ def _ordered(
     return replace(step, state=StepState.FAILED, reason=why)
 
 
-def why_lost(state: ClusterState, step: StepRecord) -> str:
+def step_stall_reason(state: ClusterState, step: StepRecord) -> str:
     """Return why a running step may never end, or ''.
 
     Either its migration waits for a node, or the VM's node is unreachable.
     """
     migration = state.operations.get(step.operation or "")
-    if migration is not None and (waiting := why_waiting(state, migration)):
+    if migration is not None and (waiting := wait_message(state, migration)):
         return waiting
     vm = state.vms.get(step.vm)
-    return "" if vm is None else why_unknown(state, vm.node)
+    return "" if vm is None else unreachable_reason(state, vm.node)
 
 
-def abandoned(
+def abandon_step(
     state: ClusterState, operation: OperationRecord, step: StepRecord, reason: str
 ) -> StepRecord:
     """End a step without waiting further. A drain step is done if its VM has left the node."""
@@ -182,13 +182,13 @@ def abandoned(
     return replace(step, state=StepState.DONE if left else StepState.FAILED, reason=reason)
 
 
-def given_up(
+def give_up_step(
     state: ClusterState, operation: OperationRecord, step: StepRecord, reason: str
 ) -> StepRecord:
     """Return the step for a VM that cannot migrate, according to the plan's `unmovable` setting."""
     assert operation.plan is not UNSET
     unmovable = operation.plan.unmovable
-    answers = not why_unknown(state, operation.source)
+    answers = not unreachable_reason(state, operation.source)
     if operation.kind is not OperationKind.DRAIN_NODE or not step.moves or not answers:
         unmovable = Unmovable.REFUSE
     if unmovable is Unmovable.REFUSE:
@@ -199,7 +199,7 @@ def given_up(
     )
 
 
-def stragglers(state: ClusterState, operation: OperationRecord) -> list[StepRecord]:
+def late_arrival_steps(state: ClusterState, operation: OperationRecord) -> list[StepRecord]:
     """Return new steps for guests that appeared on the node after its drain was planned.
 
     An older migration may have brought them, or they were started directly on the host.
@@ -212,7 +212,7 @@ def stragglers(state: ClusterState, operation: OperationRecord) -> list[StepReco
         for step in operation.plan.steps
         if step.state is not StepState.DONE or step.way is PlannedWay.LEAVE
     }
-    found = [vm for vm in to_leave(state, operation.source) if vm.uuid not in open_ones]
+    found = [vm for vm in vms_needing_step(state, operation.source) if vm.uuid not in open_ones]
     new = [StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in found]
     if not state.policies:
         return new
@@ -223,102 +223,102 @@ def stragglers(state: ClusterState, operation: OperationRecord) -> list[StepReco
     return [replace(step, state=StepState.FAILED, reason=why) for step in new]
 
 
-def begun(
+def begin_step(
     state: ClusterState,
     operation: OperationRecord,
-    place: int,
-    now: Now,
-    others: Traffic,
-) -> c.Body | Blocked:
+    index: int,
+    inputs: LeaderInputs,
+    active: MigrationCounts,
+) -> c.Body | Blocker:
     """Return the command that begins a step, or the reason why the step is blocked."""
     assert operation.plan is not UNSET
-    step = operation.plan.steps[place]
+    step = operation.plan.steps[index]
     vm = state.vms[step.vm]
-    if vm.uuid in now.refused:
-        return Blocked(now.refused[vm.uuid])
-    if reason := why_unknown(state, vm.node):  # First: on such a node no obstacle clears.
-        return Blocked(reason)
-    if reason := why_busy(state, vm):
-        return Blocked(reason, passes=True)
+    if vm.uuid in inputs.refusals:
+        return Blocker(inputs.refusals[vm.uuid])
+    if reason := unreachable_reason(state, vm.node):  # First: on such a node no obstacle clears.
+        return Blocker(reason)
+    if reason := busy_message(state, vm):
+        return Blocker(reason, is_transient=True)
     if step.moves:
-        return _move(state, operation, step, vm, now.caps, others)
-    if step.way is PlannedWay.START and (reason := why_cordoned(state, vm.node)):
-        return Blocked(reason)
+        return _begin_migration(state, operation, step, vm, inputs.limits, active)
+    if step.way is PlannedWay.START and (reason := cordon_message(state, vm.node)):
+        return Blocker(reason)
     if not vm.settled:  # A VM that is being stopped right now must not be restarted later.
-        return Blocked(f"VM {vm.name} is {vm.state}", passes=True)
+        return Blocker(f"VM {vm.name} is {vm.state}", is_transient=True)
     return c.AdvancePlan(
         id=operation.id,
         state=OperationState.TRANSFERRING,
         turn=operation.turns,
-        steps={place: replace(step, state=StepState.RUNNING)},
+        steps={index: replace(step, state=StepState.RUNNING)},
         message=operation.message,
-        stop_timeout_seconds=now.stop_timeout_seconds,
+        stop_timeout_seconds=inputs.stop_timeout_seconds,
     )
 
 
-def _move(
+def _begin_migration(
     state: ClusterState,
     operation: OperationRecord,
     step: StepRecord,
     vm: VmRecord,
-    caps: Caps,
-    others: Traffic,
-) -> c.Body | Blocked:
+    limits: ConcurrencyLimits,
+    active: MigrationCounts,
+) -> c.Body | Blocker:
     """Plan the migration to the step's target.
 
     A drain chooses another target if the planned one is no longer suitable, or if a migration to it
     has failed.
     """
-    if caps.cluster and others.total >= caps.cluster:
-        return Blocked(
-            f"{others.total} migrations are already in progress in the cluster", passes=True
+    if limits.cluster and active.total >= limits.cluster:
+        return Blocker(
+            f"{active.total} migrations are already in progress in the cluster", is_transient=True
         )
-    if caps.node and others.leaving[vm.node] >= caps.node:
-        return Blocked(
-            f"VM {vm.name} is queued behind other migrations from {vm.node}", passes=True
+    if limits.node and active.outgoing[vm.node] >= limits.node:
+        return Blocker(
+            f"VM {vm.name} is queued behind other migrations from {vm.node}", is_transient=True
         )
-    coming = others.coming.items()
-    full = frozenset(node for node, count in coming if caps.node and count >= caps.node)
+    coming = active.incoming.items()
+    full = frozenset(node for node, count in coming if limits.node and count >= limits.node)
     barred = frozenset(step.barred or ())
-    request = Move(
+    request = MigrationRequest(
         vm=vm.name,
         target=step.target,
         offline=step.way is PlannedWay.RESTART,
         force=operation.plan is not UNSET and operation.plan.force,
-        part_of=operation.id,
+        parent_operation=operation.id,
     )
     if operation.kind is not OperationKind.DRAIN_NODE:
         if step.target in full:
-            return Blocked(
-                f"VM {vm.name} is queued behind other migrations to {step.target}", passes=True
+            return Blocker(
+                f"VM {vm.name} is queued behind other migrations to {step.target}", is_transient=True
             )
-        return _planned(state, request)
-    failed = _failed_at(state, operation, vm) if step.attempts else frozenset[str]()
+        return _try_plan_migration(state, request)
+    failed = _failed_targets(state, operation, vm) if step.attempts else frozenset[str]()
     if step.target and step.target not in full | failed:
-        found = _planned(state, request)
-        if not isinstance(found, Blocked) or found.passes:
+        found = _try_plan_migration(state, request)
+        if not isinstance(found, Blocker) or found.is_transient:
             return found
     for avoided in dict.fromkeys((full | failed, full)):
-        found = _planned(state, dataclasses.replace(request, target="", barred=barred | avoided))
-        if not isinstance(found, Blocked) or found.passes or not avoided:
+        found = _try_plan_migration(state, dataclasses.replace(request, target="", excluded_nodes=barred | avoided))
+        if not isinstance(found, Blocker) or found.is_transient or not avoided:
             return found
-    found = _planned(state, dataclasses.replace(request, target="", barred=barred))
-    if isinstance(found, Blocked):
+    found = _try_plan_migration(state, dataclasses.replace(request, target="", excluded_nodes=barred))
+    if isinstance(found, Blocker):
         return found
-    return Blocked(
-        f"VM {vm.name} is queued behind other migrations to {found.operation.target}", passes=True
+    return Blocker(
+        f"VM {vm.name} is queued behind other migrations to {found.operation.target}", is_transient=True
     )
 
 
-def _planned(state: ClusterState, wish: Move) -> c.BeginMigration | Blocked:
+def _try_plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMigration | Blocker:
     """Return the command for a migration, or the reason why it is blocked."""
     try:
-        return plan_move(state, wish)
+        return plan_migration(state, request)
     except BlixardError as error:
-        return Blocked(error.message, passes=error.retry_after is not None)
+        return Blocker(error.message, is_transient=error.retry_after is not None)
 
 
-def _failed_at(state: ClusterState, operation: OperationRecord, vm: VmRecord) -> frozenset[str]:
+def _failed_targets(state: ClusterState, operation: OperationRecord, vm: VmRecord) -> frozenset[str]:
     """Return the targets to which this operation has failed to migrate the VM."""
     return frozenset(
         move.target

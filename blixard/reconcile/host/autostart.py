@@ -15,14 +15,14 @@ from blixard.model.base import Value
 from blixard.model.record import VmRecord
 from blixard.model.vm import Autostart, Power, PowerAction, VmState
 
-PATIENCE_SECONDS = 60.0
+START_TIMEOUT_SECONDS = 60.0
 """How long VMs later in the order wait for a VM that neither starts nor fails."""
 
 _ON = {VmState.RUNNING, VmState.PAUSED}
-_FOR_GUESTS_THAT_ARE_ON = {PowerAction.RESUME, PowerAction.RESET}
+_RUNNING_GUEST_ACTIONS = {PowerAction.RESUME, PowerAction.RESET}
 
 
-class Boot(Value, frozen=True):
+class BootRecord(Value, frozen=True):
     """One boot of a host, with the autostarts that remain.
 
     `due` maps the UUID of each VM that still waits to start to its power generation when the boot
@@ -34,29 +34,29 @@ class Boot(Value, frozen=True):
     due: dict[str, int] = {}
 
 
-def noted(known: Boot | None, boot_id: str, vms: Iterable[VmRecord]) -> Boot:
+def current_boot_record(stored: BootRecord | None, boot_id: str, vms: Iterable[VmRecord]) -> BootRecord:
     """Return the record of the current boot. Call this before the VMs are reconciled.
 
-    :param known: the last stored record. None after an upgrade from a version that stored none; it
+    :param stored: the last stored record. None after an upgrade from a version that stored none; it
         is then unknown whether the host has booted, and no VM is due.
     :param vms: the host's VMs, as last reported.
     """
-    if known is None:
-        return Boot(id=boot_id)
-    if known.id == boot_id:
-        return known
-    due = {vm.uuid: vm.power_generation for vm in vms if _comes_back(vm, known.due)}
-    return Boot(id=boot_id, due=due)
+    if stored is None:
+        return BootRecord(id=boot_id)
+    if stored.id == boot_id:
+        return stored
+    due = {vm.uuid: vm.power_generation for vm in vms if _should_autostart(vm, stored.due)}
+    return BootRecord(id=boot_id, due=due)
 
 
-def _comes_back(vm: VmRecord, due: Mapping[str, int]) -> bool:
+def _should_autostart(vm: VmRecord, due: Mapping[str, int]) -> bool:
     """Return whether the VM starts automatically after this boot.
 
     :param due: the VMs that were still due from the previous boot.
     """
-    if vm.deleting or vm.clone_of is not UNSET or _has_another_order(vm):
+    if vm.deleting or vm.clone_of is not UNSET or _has_conflicting_request(vm):
         return False
-    if not vm.settled and vm.power is Power.RUNNING and vm.action not in _FOR_GUESTS_THAT_ARE_ON:
+    if not vm.settled and vm.power is Power.RUNNING and vm.action not in _RUNNING_GUEST_ACTIONS:
         # Request the start again. The report that the previous start completed, before the host
         # went down, may still be about to be applied.
         return True
@@ -65,46 +65,46 @@ def _comes_back(vm: VmRecord, due: Mapping[str, int]) -> bool:
     return vm.spec.autostart is Autostart.ALWAYS
 
 
-def _has_another_order(vm: VmRecord) -> bool:
+def _has_conflicting_request(vm: VmRecord) -> bool:
     """Return whether a stop or a revert is pending, which a start would override."""
     if vm.settled:
         return False
     return vm.power is Power.STOPPED or vm.reverting_to is not None
 
 
-def still_due(boot: Boot, vms: Mapping[str, VmRecord]) -> Boot:
+def prune_finished(boot: BootRecord, vms: Mapping[str, VmRecord]) -> BootRecord:
     """Return `boot` without the VMs that were deleted or that no longer need to be started."""
-    return without(boot, {uuid for uuid in boot.due if not _waits(boot, vms.get(uuid))})
+    return without_vms(boot, {uuid for uuid in boot.due if not _is_pending(boot, vms.get(uuid))})
 
 
-def _waits(boot: Boot, vm: VmRecord | None) -> bool:
+def _is_pending(boot: BootRecord, vm: VmRecord | None) -> bool:
     if vm is None or vm.deleting:
         return False
-    return not is_ordered(boot, vm) or (vm.power is Power.RUNNING and not vm.settled)
+    return not has_new_power_request(boot, vm) or (vm.power is Power.RUNNING and not vm.settled)
 
 
-def is_ordered(boot: Boot, vm: VmRecord) -> bool:
+def has_new_power_request(boot: BootRecord, vm: VmRecord) -> bool:
     """Return whether a due VM's power generation has changed since the boot was recorded."""
     return vm.power_generation != boot.due[vm.uuid]
 
 
-def without(boot: Boot, settled: Collection[str]) -> Boot:
+def without_vms(boot: BootRecord, settled: Collection[str]) -> BootRecord:
     """Return `boot` without the given VMs."""
     if not settled:
         return boot
-    return Boot(id=boot.id, due={u: n for u, n in boot.due.items() if u not in settled})
+    return BootRecord(id=boot.id, due={u: n for u, n in boot.due.items() if u not in settled})
 
 
-class Turn(NamedTuple):
+class NextStarts(NamedTuple):
     """The VMs that may start now or, if there are none, the seconds until the next check."""
 
     vms: tuple[VmRecord, ...] = ()
     wait_seconds: float | None = None
 
 
-def next_turn(
-    boot: Boot, vms: Iterable[VmRecord], since: dict[tuple[str, bool], float], now: float
-) -> Turn:
+def plan_next_starts(
+    boot: BootRecord, vms: Iterable[VmRecord], since: dict[tuple[str, bool], float], now: float
+) -> NextStarts:
     """Return the waiting VMs with the lowest order, once earlier VMs run and their delays are over.
 
     :param vms: all VMs of the host.
@@ -112,21 +112,21 @@ def next_turn(
         in place.
     """
     here = tuple(vms)
-    waiting = [vm for vm in here if vm.uuid in boot.due and is_ordered(boot, vm)]
+    waiting = [vm for vm in here if vm.uuid in boot.due and has_new_power_request(boot, vm)]
     if not waiting:
-        return Turn()
+        return NextStarts()
     order = min(vm.spec.autostart_order for vm in waiting)
     before = (vm for vm in here if vm.uuid not in boot.due and vm.spec.autostart_order < order)
-    wait = max((_holds_up(vm, since, now) for vm in before), default=0.0)
+    wait = max((_remaining_delay(vm, since, now) for vm in before), default=0.0)
     if wait > 0:
-        return Turn(wait_seconds=wait)
-    return Turn(tuple(vm for vm in waiting if vm.spec.autostart_order == order))
+        return NextStarts(wait_seconds=wait)
+    return NextStarts(tuple(vm for vm in waiting if vm.spec.autostart_order == order))
 
 
-def _holds_up(vm: VmRecord, since: dict[tuple[str, bool], float], now: float) -> float:
+def _remaining_delay(vm: VmRecord, since: dict[tuple[str, bool], float], now: float) -> float:
     """Return for how many more seconds this VM delays the VMs after it."""
     starting = not vm.settled and vm.power is Power.RUNNING
     if not starting and vm.report.state is not VmState.RUNNING:
         return 0.0
     seen = since.setdefault((vm.uuid, not starting), now)
-    return seen + (PATIENCE_SECONDS if starting else vm.spec.autostart_delay_seconds) - now
+    return seen + (START_TIMEOUT_SECONDS if starting else vm.spec.autostart_delay_seconds) - now

@@ -28,40 +28,40 @@ from blixard.model.command import PLACEMENT_LEVEL, ChangeVm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power
-from blixard.reconcile.host.autostart import Boot, is_ordered, next_turn, noted, still_due, without
-from blixard.reconcile.ports import Ports
-from blixard.state.placement.cordons import why_cordoned
+from blixard.reconcile.host.autostart import BootRecord, has_new_power_request, plan_next_starts, current_boot_record, prune_finished, without_vms
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.placement.cordons import cordon_message
 
 _log = structlog.get_logger(__name__)
 
 RETRY_SECONDS = 1.0
 
 
-class BootLoop:
+class AutostartLoop:
     """Runs until all due VMs have been released to start, or until closed.
 
     :param boot_id: the kernel's boot ID.
-    :param note: the file that records the boot and the VMs that are due.
-    :param begin: starts the reconciliation of the node's VMs.
-    :param ring: wakes the worker of the VM with the given UUID.
+    :param record_path: the file that records the boot and the VMs that are due.
+    :param start_reconciling: starts the reconciliation of the node's VMs.
+    :param wake_vm: wakes the worker of the VM with the given UUID.
     :param on_failure: called if the loop itself crashes.
     """
 
     def __init__(
         self,
-        ports: Ports,
+        ports: ReconcilePorts,
         *,
         boot_id: str,
-        note: Path,
-        begin: Callable[[], None],
-        ring: Callable[[str], None],
+        record_path: Path,
+        start_reconciling: Callable[[], None],
+        wake_vm: Callable[[str], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
         self._boot_id = boot_id
-        self._note = note
-        self._begin = begin
-        self._ring = ring
+        self._record_path = record_path
+        self._start_reconciling = start_reconciling
+        self._wake_vm = wake_vm
         self._on_failure = on_failure
         self._since: dict[tuple[str, bool], float] = {}
         self._task: asyncio.Task[None] | None = None
@@ -75,25 +75,25 @@ class BootLoop:
         await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
-        await self._hear_a_majority()
-        known = await in_thread(self._read)
-        boot = noted(known, self._boot_id, self._vms().values())
+        await self._wait_for_quorum()
+        known = await in_thread(self._load_record)
+        boot = current_boot_record(known, self._boot_id, self._vms().values())
         if boot.due and boot != known:
-            waits = why_cordoned(self._ports.state(), self._ports.node) or "nothing"
+            waits = cordon_message(self._ports.state(), self._ports.node) or "nothing"
             _log.info("host has booted, autostarting VMs", vms=len(boot.due), waits_for=waits)
-        await self._keep(boot, known)
-        changes = await self._changes()
-        boot, wait = await self._go_on(boot)  # Before any worker reports the VMs as off.
-        self._begin()
+        await self._save_record(boot, known)
+        changes = await self._watch_changes()
+        boot, wait = await self._advance(boot)  # Before any worker reports the VMs as off.
+        self._start_reconciling()
         while boot.due:
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait):
                     if await anext(changes, None) is None:
                         return  # The node is stopping.
-            changes = await self._changes()
-            boot, wait = await self._go_on(boot)
+            changes = await self._watch_changes()
+            boot, wait = await self._advance(boot)
 
-    async def _changes(self) -> AsyncIterator[int]:
+    async def _watch_changes(self) -> AsyncIterator[int]:
         """Subscribe to future changes. Call this before reading the state, so that none is
         missed.
         """
@@ -101,7 +101,7 @@ class BootLoop:
         await anext(changes, None)  # Skip the item for the current state.
         return changes
 
-    async def _hear_a_majority(self) -> None:
+    async def _wait_for_quorum(self) -> None:
         warned = False
         while True:
             try:
@@ -126,23 +126,23 @@ class BootLoop:
         gone = {uuid: state.vms[uuid] for uuid in due if uuid in state.vms}
         return gone | {vm.uuid: vm for vm in state.vms_on(self._ports.node)}
 
-    async def _go_on(self, boot: Boot) -> tuple[Boot, float | None]:
+    async def _advance(self, boot: BootRecord) -> tuple[BootRecord, float | None]:
         """Propose the due starts and release the next VMs in the autostart order.
 
         Return the remaining work and the maximum number of seconds to wait.
         """
         try:
-            left = await self._ordered(still_due(boot, self._vms(boot.due)))
+            left = await self._propose_starts(prune_finished(boot, self._vms(boot.due)))
         except BlixardError as error:
             _log.warning("failed to autostart VMs, retrying", error=str(error))
             return boot, RETRY_SECONDS
-        turn = next_turn(left, self._vms(left.due).values(), self._since, self._now())
-        left = without(left, {vm.uuid for vm in turn.vms})
-        await self._keep(left, boot)
-        self._hold(left)
+        turn = plan_next_starts(left, self._vms(left.due).values(), self._since, self._now())
+        left = without_vms(left, {vm.uuid for vm in turn.vms})
+        await self._save_record(left, boot)
+        self._hold_back_due_vms(left)
         return left, 0.0 if turn.vms else turn.wait_seconds
 
-    async def _ordered(self, boot: Boot) -> Boot:
+    async def _propose_starts(self, boot: BootRecord) -> BootRecord:
         """Propose a start for each due VM that has had no power change and is not migrating.
 
         On a cordoned node, only VMs whose earlier start is still pending are started, because the
@@ -150,24 +150,24 @@ class BootLoop:
         """
         while True:
             vms = self._vms(boot.due).values()
-            new = [vm for vm in vms if vm.uuid in boot.due and not is_ordered(boot, vm)]
-            if not (new := [vm for vm in new if vm.moving is UNSET and not self._has_to_wait(vm)]):
+            new = [vm for vm in vms if vm.uuid in boot.due and not has_new_power_request(boot, vm)]
+            if not (new := [vm for vm in new if vm.moving is UNSET and not self._waits_for_uncordon(vm)]):
                 return boot
-            boot = without(boot, {vm.uuid for vm in new if await self._is_refused(vm)})
+            boot = without_vms(boot, {vm.uuid for vm in new if await self._propose_start_is_refused(vm)})
 
-    def _has_to_wait(self, vm: VmRecord) -> bool:
+    def _waits_for_uncordon(self, vm: VmRecord) -> bool:
         """Return whether the VM must wait until the node is uncordoned."""
         return vm.settled and self._ports.node in self._ports.state().cordons
 
-    def _hold(self, boot: Boot) -> None:
+    def _hold_back_due_vms(self, boot: BootRecord) -> None:
         """Hold back the VMs that are still due, and wake the workers of the released VMs."""
-        free = self._ports.held - boot.due.keys()
-        self._ports.held.clear()
-        self._ports.held.update(boot.due)
+        free = self._ports.held_back - boot.due.keys()
+        self._ports.held_back.clear()
+        self._ports.held_back.update(boot.due)
         for uuid in free:
-            self._ring(uuid)
+            self._wake_vm(uuid)
 
-    async def _is_refused(self, vm: VmRecord) -> bool:
+    async def _propose_start_is_refused(self, vm: VmRecord) -> bool:
         """Propose a VM's start and return whether it was refused for good. Conflicts are
         retried.
         """
@@ -180,28 +180,28 @@ class BootLoop:
         )
         outcome = await self._ports.propose(body)
         now = self._ports.state().vms.get(vm.uuid, vm)
-        if outcome.code in {None, Code.CONFLICT} or self._has_to_wait(now):
+        if outcome.code in {None, Code.CONFLICT} or self._waits_for_uncordon(now):
             return False
         _log.warning("failed to autostart VM", vm=vm.name, reason=outcome.message)
         return True
 
-    async def _keep(self, boot: Boot, known: Boot | None) -> None:
-        if boot == known:
+    async def _save_record(self, boot: BootRecord, stored: BootRecord | None) -> None:
+        if boot == stored:
             return
         try:
-            await in_thread(lambda: write_private(self._note, msgspec.json.encode(boot)))
+            await in_thread(lambda: write_private(self._record_path, msgspec.json.encode(boot)))
         except OSError as error:  # For example a full disk. The due VMs are still known in memory.
             _log.error(
-                "failed to write the autostart record", path=str(self._note), error=str(error)
+                "failed to write the autostart record", path=str(self._record_path), error=str(error)
             )
 
-    def _read(self) -> Boot | None:
+    def _load_record(self) -> BootRecord | None:
         try:
-            return msgspec.json.decode(self._note.read_bytes(), type=Boot)
+            return msgspec.json.decode(self._record_path.read_bytes(), type=BootRecord)
         except FileNotFoundError:
             return None
         except (OSError, msgspec.MsgspecError) as error:
             _log.error(
-                "failed to read the autostart record", path=str(self._note), error=str(error)
+                "failed to read the autostart record", path=str(self._record_path), error=str(error)
             )
             return None

@@ -26,71 +26,71 @@ from blixard.model.errors import BlixardError
 from blixard.model.placement import RoomRecord
 from blixard.model.record import Outcome
 from blixard.model.volume import MIB
-from blixard.reconcile.images.eviction import spare_bytes
+from blixard.reconcile.images.eviction import evictable_bytes
 from blixard.state.cluster import ClusterState
-from blixard.state.indexes.node_load import NOTHING
+from blixard.state.indexes.node_load import ZERO_LOAD
 
 _log = structlog.get_logger(__name__)
 
-LOOK_SECONDS = 60.0
+MAX_INTERVAL_SECONDS = 60.0
 """The maximum interval between measurements. Guests' writes cause no event."""
-LEAST_SECONDS = 2.0
+MIN_INTERVAL_SECONDS = 2.0
 """The minimum interval between measurements. Files often arrive for several VMs at once."""
-NOTICEABLE_PER_MILLE = 10
+REPORT_THRESHOLD_PER_MILLE = 10
 """The smallest change that is reported, in thousandths of the disk's size."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class RoomPorts:
-    """The dependencies of `RoomLoop`. `files` is the node's data directory."""
+class DiskSpacePorts:
+    """The dependencies of `DiskSpaceLoop`. `data_dir` is the node's data directory."""
 
     node: str
     state: Callable[[], ClusterState]
     watch: Watch
     propose: Callable[[Body], Awaitable[Outcome]]
     images: ImageStore
-    files: Path
+    data_dir: Path
 
 
-def due(state: ClusterState, now: RoomRecord) -> ReportRoom | None:
+def pending_space_report(state: ClusterState, current: RoomRecord) -> ReportRoom | None:
     """Return the report to propose, or None if the recorded values are close enough."""
-    recorded = state.rooms.get(now.node)
+    recorded = state.rooms.get(current.node)
     if state.level < PLACEMENT_LEVEL:
         return None
     if state.level < INTEGRITY_LEVEL:
-        now = replace(now, replica_disk=UNSET)
+        current = replace(current, replica_disk=UNSET)
     if (
         recorded is not None
-        and _is_close((recorded.disk_mib, recorded.free_mib), (now.disk_mib, now.free_mib))
-        and _is_close(recorded.replica_disk or (0, 0), now.replica_disk or (0, 0))
+        and _is_close((recorded.disk_mib, recorded.free_mib), (current.disk_mib, current.free_mib))
+        and _is_close(recorded.replica_disk or (0, 0), current.replica_disk or (0, 0))
     ):
         return None
-    return ReportRoom(room=now)
+    return ReportRoom(room=current)
 
 
-def _is_close(said: tuple[int, int], now: tuple[int, int]) -> bool:
+def _is_close(reported: tuple[int, int], current: tuple[int, int]) -> bool:
     """Return whether two (size, free space) pairs are close enough to need no report."""
-    changed = abs(said[1] - now[1])
-    return said == now or (said[0] == now[0] and changed * 1000 < now[0] * NOTICEABLE_PER_MILLE)
+    changed = abs(reported[1] - current[1])
+    return reported == current or (reported[0] == current[0] and changed * 1000 < current[0] * REPORT_THRESHOLD_PER_MILLE)
 
 
-def replica_disk(data: Path) -> tuple[int, int] | UnsetType:
+def measure_replica_disk(data_dir: Path) -> tuple[int, int] | UnsetType:
     """Return the value of `RoomRecord.replica_disk` for this data directory."""
-    directory = Layout(data).standby
-    if not directory.exists() or directory.stat().st_dev == data.stat().st_dev:
+    directory = Layout(data_dir).replicas
+    if not directory.exists() or directory.stat().st_dev == data_dir.stat().st_dev:
         return UNSET
     facts = os.statvfs(directory)
     return facts.f_blocks * facts.f_frsize // MIB, facts.f_bavail * facts.f_frsize // MIB
 
 
-def measured(node: str, files: Path, images: Path, spare: int) -> RoomRecord:
+def measure_disk_space(node: str, data_dir: Path, images_dir: Path, evictable: int) -> RoomRecord:
     """Measure the disk of the two directories. If they are on two disks, use the one with less
     free.
 
-    :param spare: the bytes of evictable images.
+    :param evictable: the bytes of evictable images.
     """
     disks: dict[int, tuple[int, int]] = {}
-    for directory, may_go in ((files, 0), (images, spare)):
+    for directory, may_go in ((data_dir, 0), (images_dir, evictable)):
         device, facts = directory.stat().st_dev, os.statvfs(directory)
         free = facts.f_bavail * facts.f_frsize + may_go
         disks[device] = max((free, facts.f_blocks * facts.f_frsize), disks.get(device, (0, 0)))
@@ -98,10 +98,10 @@ def measured(node: str, files: Path, images: Path, spare: int) -> RoomRecord:
     return RoomRecord(node=node, disk_mib=size // MIB, free_mib=min(free, size) // MIB)
 
 
-class RoomLoop:
+class DiskSpaceLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: RoomPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, ports: DiskSpacePorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
         self._on_failure = on_failure
         self._task: asyncio.Task[None] | None = None
@@ -119,48 +119,48 @@ class RoomLoop:
     async def _run(self) -> None:
         goes_on = True
         while goes_on:
-            here, level = self._here(), self._ports.state().level
+            here, level = self._local_vms(), self._ports.state().level
             try:
-                await self._look()
+                await self._measure_and_report()
             except (BlixardError, OSError) as error:
                 _log.info("failed to report free disk space", error=str(error))
-            await asyncio.sleep(LEAST_SECONDS)
+            await asyncio.sleep(MIN_INTERVAL_SECONDS)
             with suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_SECONDS - LEAST_SECONDS):
-                    goes_on = await self._change(here, level)
+                async with asyncio.timeout(MAX_INTERVAL_SECONDS - MIN_INTERVAL_SECONDS):
+                    goes_on = await self._wait_for_change(here, level)
 
-    def _here(self) -> frozenset[str]:
+    def _local_vms(self) -> frozenset[str]:
         """Return the VMs whose files are all on this node. The state accounts for incoming
         files.
         """
         state, node = self._ports.state(), self._ports.node
-        vms, load = state.residents.get(node), state.loads.get(node, NOTHING)
-        return frozenset(vms or ()) - set(load.awaited)
+        vms, load = state.vms_by_node.get(node), state.loads.get(node, ZERO_LOAD)
+        return frozenset(vms or ()) - set(load.incoming)
 
-    async def _change(self, before: frozenset[str], level: int) -> bool:
+    async def _wait_for_change(self, before: frozenset[str], level: int) -> bool:
         """Wait until VM files have arrived or left, or an upgrade has enabled the reports.
 
         Return False if the node is stopping.
         """
-        async for _ in self._ports.watch(self._minded):
-            if level < PLACEMENT_LEVEL <= self._ports.state().level or self._here() != before:
+        async for _ in self._ports.watch(self._watched):
+            if level < PLACEMENT_LEVEL <= self._ports.state().level or self._local_vms() != before:
                 return True
         return False
 
-    def _minded(self) -> tuple[object, ...]:
+    def _watched(self) -> tuple[object, ...]:
         state, node = self._ports.state(), self._ports.node
-        return state.level, state.residents.get(node), state.loads.get(node, NOTHING).awaited
+        return state.level, state.vms_by_node.get(node), state.loads.get(node, ZERO_LOAD).incoming
 
-    async def _look(self) -> None:
+    async def _measure_and_report(self) -> None:
         ports = self._ports
         stored: Mapping[str, int] = {
             image.sha256: image.allocated_bytes for image in await ports.images.list()
         }
         state = ports.state()
         # Runs in a thread, because it goes through all VMs of the node for each image.
-        spare = await asyncio.to_thread(spare_bytes, state, ports.node, stored)
-        room = await in_thread(lambda: measured(ports.node, ports.files, ports.images.root, spare))
+        spare = await asyncio.to_thread(evictable_bytes, state, ports.node, stored)
+        room = await in_thread(lambda: measure_disk_space(ports.node, ports.data_dir, ports.images.root, spare))
         with suppress(OSError):  # A failed replica disk must not block the report.
-            room = replace(room, replica_disk=await in_thread(lambda: replica_disk(ports.files)))
-        if body := due(ports.state(), room):
+            room = replace(room, replica_disk=await in_thread(lambda: measure_replica_disk(ports.data_dir)))
+        if body := pending_space_report(ports.state(), room):
             await ports.propose(body)

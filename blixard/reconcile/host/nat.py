@@ -14,7 +14,7 @@ from blixard.model.vm import NAT_NETWORK, VmState
 _ON = {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}
 
 
-class Offer(NamedTuple):
+class NatConfig(NamedTuple):
     """The names and port forwards for a node's VMs.
 
     `names` maps addresses to VM names. `closed` lists the forwards that cannot be opened, as (VM
@@ -31,14 +31,14 @@ def is_on_nat(vm: VmRecord) -> bool:
     return any(nic.network == NAT_NETWORK for nic in vm.spec.nics)
 
 
-def offer(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> Offer:
+def nat_config(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> NatConfig:
     """Return the names and forwards for a node's VMs.
 
     A port is open only while its guest is on, so that nothing accepts connections in its place.
 
     :param subnet: the node's subnet; '' if the node has not reported it yet.
     """
-    found = Offer({}, [], [])
+    found = NatConfig({}, [], [])
     for vm in vms:
         for nic in vm.spec.nics:
             address = nic.address if nic.network == NAT_NETWORK and nic.address else ""
@@ -56,7 +56,7 @@ def offer(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> Off
     return found
 
 
-def remarks(closed: Iterable[tuple[str, Forward, str]]) -> dict[str, str]:
+def closed_port_messages(closed: Iterable[tuple[str, Forward, str]]) -> dict[str, str]:
     """Return the status message about each VM's closed ports, by UUID."""
     found: dict[str, list[str]] = {}
     for uuid, forward, why in closed:

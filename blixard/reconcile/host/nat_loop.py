@@ -13,17 +13,17 @@ from contextlib import suppress
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.networks.forwarding import Forwarding, Route
+from blixard.hypervisor.networks.forwarding import PortForwarder, Route
 from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
-from blixard.reconcile.host.nat import Offer, is_on_nat, offer, remarks
-from blixard.reconcile.local_vms import Residents
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.host.nat import NatConfig, is_on_nat, nat_config, closed_port_messages
+from blixard.reconcile.local_vms import LocalVms
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.vm.addresses import subnet_of
 
 _log = structlog.get_logger(__name__)
 
-REST_SECONDS = 0.05
+DEBOUNCE_SECONDS = 0.05
 """The pause between two rounds, so that a burst of changes causes one round."""
 RETRY_SECONDS = 5.0
 """The retry interval. No event announces that a port is free or that libvirtd is back."""
@@ -32,30 +32,30 @@ RETRY_SECONDS = 5.0
 class NatLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes.
 
-    :param ring: called with the UUID of a VM whose status remark has changed.
+    :param wake_vm: called with the UUID of a VM whose status remark has changed.
     """
 
     def __init__(
         self,
-        ports: Ports,
-        forwarding: Forwarding,
+        ports: ReconcilePorts,
+        forwarding: PortForwarder,
         *,
         beyond_loopback: bool,
-        ring: Callable[[str], None],
+        wake_vm: Callable[[str], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
         self._forwarding = forwarding
         self._beyond_loopback = beyond_loopback
-        self._ring = ring
+        self._wake_vm = wake_vm
         self._on_failure = on_failure
-        self._seen: tuple[list[VmRecord], str] = ([], "")  # the node's VMs on nat, and its subnet
-        self._for_ports, self._for_names = asyncio.Event(), asyncio.Event()
+        self._inputs: tuple[list[VmRecord], str] = ([], "")  # the node's VMs on nat, and its subnet
+        self._ports_wakeup, self._names_wakeup = asyncio.Event(), asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         """Start the loop. The backend must be open."""
-        for work in (self._follow(), self._keep_ports(), self._keep_names()):
+        for work in (self._watch_state(), self._reconcile_ports(), self._reconcile_names()):
             self._tasks.append(spawn(work, name="nat", on_failure=self._on_failure))
 
     async def close(self) -> None:
@@ -67,44 +67,44 @@ class NatLoop:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._forwarding.close()
 
-    async def _follow(self) -> None:
+    async def _watch_state(self) -> None:
         """Wake both tasks when the subnet or a VM on the `nat` network changes."""
-        on_nat = Residents(self._ports.node, is_on_nat)
+        on_nat = LocalVms(self._ports.node, is_on_nat)
         async for _ in self._ports.watch():
             state = self._ports.state()
             subnet = subnet_of(state, self._ports.node)
-            if on_nat.catch_up(state) or subnet != self._seen[1]:
-                self._seen = (list(on_nat.vms.values()), subnet)
-                self._for_ports.set()
-                self._for_names.set()
-            await asyncio.sleep(REST_SECONDS)
+            if on_nat.refresh(state) or subnet != self._inputs[1]:
+                self._inputs = (list(on_nat.vms.values()), subnet)
+                self._ports_wakeup.set()
+                self._names_wakeup.set()
+            await asyncio.sleep(DEBOUNCE_SECONDS)
 
-    def _offer(self) -> Offer:
-        return offer(*self._seen, beyond_loopback=self._beyond_loopback)
+    def _desired_config(self) -> NatConfig:
+        return nat_config(*self._inputs, beyond_loopback=self._beyond_loopback)
 
-    async def _keep_ports(self) -> None:
+    async def _reconcile_ports(self) -> None:
         failed: dict[Route, str] = {}
         while True:
-            await _rung(self._for_ports, again=bool(failed))
-            wanted = self._offer()
-            failed = await self._forwarding.keep(wanted.routes)
+            await _wait_for_wakeup(self._ports_wakeup, retry=bool(failed))
+            wanted = self._desired_config()
+            failed = await self._forwarding.set_routes(wanted.routes)
             closed = [(route.uuid, route.forward, why) for route, why in failed.items()]
-            old, new = dict(self._ports.remarks), remarks(wanted.closed + closed)
-            self._ports.remarks.clear()
-            self._ports.remarks.update(new)
+            old, new = dict(self._ports.status_notes), closed_port_messages(wanted.closed + closed)
+            self._ports.status_notes.clear()
+            self._ports.status_notes.update(new)
             for uuid in {uuid for uuid, _ in old.items() ^ new.items()}:
-                self._ring(uuid)
+                self._wake_vm(uuid)
 
-    async def _keep_names(self) -> None:
+    async def _reconcile_names(self) -> None:
         """Update the names, even after a mere report: the network may have just been created.
 
         This is a separate task, so that port forwarding does not wait for a hung libvirtd.
         """
         failed = False
         while True:
-            await _rung(self._for_names, again=failed)
+            await _wait_for_wakeup(self._names_wakeup, retry=failed)
             try:
-                await self._ports.backend.name_guests(self._offer().names)
+                await self._ports.backend.set_dns_names(self._desired_config().names)
                 failed = False
             except BlixardError as error:
                 if not failed:
@@ -112,8 +112,8 @@ class NatLoop:
                 failed = True
 
 
-async def _rung(bell: asyncio.Event, *, again: bool) -> None:
+async def _wait_for_wakeup(wakeup: asyncio.Event, *, retry: bool) -> None:
     with suppress(TimeoutError):
-        async with asyncio.timeout(RETRY_SECONDS if again else None):
-            await bell.wait()
-    bell.clear()
+        async with asyncio.timeout(RETRY_SECONDS if retry else None):
+            await wakeup.wait()
+    wakeup.clear()

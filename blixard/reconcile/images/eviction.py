@@ -1,6 +1,6 @@
 """Decides which image replicas a node evicts, and which images it has space for. Pure.
 
-A needed replica is never evicted. `blixard.state.images.replicas.why_kept` checks this here, and
+A needed replica is never evicted. `blixard.state.images.replicas.drop_blocker` checks this here, and
 again when the drop is applied. Other replicas are evicted by the cluster's rules or to free space.
 """
 
@@ -11,21 +11,21 @@ from collections.abc import Iterable, Iterator, Mapping
 from blixard.model.base import Value
 from blixard.model.record import ImageRecord
 from blixard.model.transfer import Priority
-from blixard.reconcile.images.plan import DAY_MS, Want, asked_for, contents, predicted
+from blixard.reconcile.images.plan import DAY_MS, WantedImage, explicit_demand, records_by_sha256, predict_images
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import is_used_on, why_kept
-from blixard.state.images.sources import sources
+from blixard.state.images.replicas import is_used_on, drop_blocker
+from blixard.state.images.sources import source_nodes
 
-FULL_PERCENT = 95
+HIGH_WATERMARK_PERCENT = 95
 """The disk usage above which unneeded replicas are evicted."""
-CALM_PERCENT = 90
+LOW_WATERMARK_PERCENT = 90
 """Eviction stops at this usage, and prefetching fills a node only up to it.
 
-The gap to FULL_PERCENT prevents fetching images that would be evicted again.
+The gap to HIGH_WATERMARK_PERCENT prevents fetching images that would be evicted again.
 """
 
 
-class Held(Value, frozen=True):
+class StoredReplica(Value, frozen=True):
     """A replica on this node's disk: its allocated size, and when it arrived or was last
     verified.
     """
@@ -35,115 +35,115 @@ class Held(Value, frozen=True):
     since_ms: int
 
 
-class Room(Value, frozen=True):
+class DiskSpace(Value, frozen=True):
     """The total and the free space for images on this node."""
 
     total_bytes: int
     free_bytes: int
 
-    def up_to(self, percent: int) -> int:
+    def bytes_until(self, percent: int) -> int:
         """Return the bytes that fit until the usage reaches `percent`; negative above that
         usage.
         """
         return self.free_bytes - self.total_bytes * (100 - percent) // 100
 
 
-class Drop(Value, frozen=True):
+class Eviction(Value, frozen=True):
     """A replica to evict, with a human-readable `reason`."""
 
     sha256: str
     reason: str
 
 
-def fitting(wanted: Iterable[Want], room: Room) -> tuple[Want, ...]:
+def images_that_fit(wanted: Iterable[WantedImage], space: DiskSpace) -> tuple[WantedImage, ...]:
     """Return the wanted images that fit on the disk together."""
-    return tuple(want for want, lacking in _counted(wanted, room) if not lacking)
+    return tuple(want for want, lacking in _with_shortfall(wanted, space) if not lacking)
 
 
-def without_room(wanted: Iterable[Want], room: Room) -> dict[str, int]:
+def space_shortfalls(wanted: Iterable[WantedImage], space: DiskSpace) -> dict[str, int]:
     """Return the missing bytes, by SHA-256, of the wanted images that do not fit."""
-    return {want.sha256: lacking for want, lacking in _counted(wanted, room) if lacking}
+    return {want.sha256: lacking for want, lacking in _with_shortfall(wanted, space) if lacking}
 
 
-def _counted(wanted: Iterable[Want], room: Room) -> Iterator[tuple[Want, int]]:
+def _with_shortfall(wanted: Iterable[WantedImage], space: DiskSpace) -> Iterator[tuple[WantedImage, int]]:
     """Yield each image with its missing bytes. An image that fits uses up space for later
     images.
     """
     for want in wanted:
         spare = want.priority is Priority.PREFETCH
-        left = room.up_to(CALM_PERCENT) if spare else room.free_bytes
+        left = space.bytes_until(LOW_WATERMARK_PERCENT) if spare else space.free_bytes
         yield want, max(0, want.size_bytes - left)
         if want.size_bytes <= left:
-            room = Room(room.total_bytes, room.free_bytes - want.size_bytes)
+            space = DiskSpace(space.total_bytes, space.free_bytes - want.size_bytes)
 
 
-def spare_bytes(state: ClusterState, node: str, stored: Mapping[str, int]) -> int:
+def evictable_bytes(state: ClusterState, node: str, stored: Mapping[str, int]) -> int:
     """Return the total size of the replicas that could be evicted to free space.
 
     :param stored: the allocated bytes of each image on the node, by SHA-256.
     """
-    known = contents(state)
+    known = records_by_sha256(state)
     found = 0
     for sha256, size in stored.items():
-        if _may_go(state, sha256, node, sources(known.get(sha256, []))):
+        if _can_evict(state, sha256, node, source_nodes(known.get(sha256, []))):
             found += size
     return found
 
 
-def _may_go(state: ClusterState, sha256: str, node: str, holders: frozenset[str]) -> bool:
-    # A fast path for most replicas: `why_kept` goes through all VMs of the node to name one.
-    if node not in holders or is_used_on(state, node, sha256):
+def _can_evict(state: ClusterState, sha256: str, node: str, replica_nodes: frozenset[str]) -> bool:
+    # A fast path for most replicas: `drop_blocker` goes through all VMs of the node to name one.
+    if node not in replica_nodes or is_used_on(state, node, sha256):
         return False
-    return not why_kept(state, sha256, node, holders)
+    return not drop_blocker(state, sha256, node, replica_nodes)
 
 
-def drops(
-    state: ClusterState, node: str, held: Iterable[Held], room: Room, wanted: Iterable[Want] = ()
-) -> tuple[Drop, ...]:
+def plan_evictions(
+    state: ClusterState, node: str, stored_replicas: Iterable[StoredReplica], space: DiskSpace, wanted: Iterable[WantedImage] = ()
+) -> tuple[Eviction, ...]:
     """Return the replicas that the node evicts now.
 
     :param wanted: the images to fetch, most urgent first. Space is freed for the first image that
         is not a prefetch.
     """
-    replicas = {stored.sha256: stored for stored in held}
-    known = contents(state)
-    guesses = predicted(state, node)
-    going: list[Drop] = []
-    spare: list[tuple[tuple[int, int], Held]] = []
+    replicas = {stored.sha256: stored for stored in stored_replicas}
+    known = records_by_sha256(state)
+    guesses = predict_images(state, node)
+    going: list[Eviction] = []
+    spare: list[tuple[tuple[int, int], StoredReplica]] = []
     for sha256, replica in replicas.items():
         records = known.get(sha256, [])
-        if not _may_go(state, sha256, node, sources(records)):
+        if not _can_evict(state, sha256, node, source_nodes(records)):
             continue
-        asked = asked_for(records, state.nodes[node]) is not None
-        used_ms = _last_use(state, records, node, replica)
-        if not asked and sha256 not in guesses and (why := _outlived(state, records, used_ms)):
-            going.append(Drop(sha256, why))
+        asked = explicit_demand(records, state.nodes[node]) is not None
+        used_ms = _last_use_ms(state, records, node, replica)
+        if not asked and sha256 not in guesses and (why := _expiry_reason(state, records, used_ms)):
+            going.append(Eviction(sha256, why))
         else:
             spare.append(((2 if asked else int(sha256 in guesses), used_ms), replica))
     gained = sum(replicas[drop.sha256].allocated_bytes for drop in going)
-    needed = _needed(room, wanted)
+    needed = _bytes_to_free(space, wanted)
     for _, replica in sorted(spare, key=lambda entry: (entry[0], entry[1].sha256)):
         if gained >= needed:
             break
-        going.append(Drop(replica.sha256, "the image store is full"))
+        going.append(Eviction(replica.sha256, "the image store is full"))
         gained += replica.allocated_bytes
     return tuple(going)
 
 
-def _needed(room: Room, wanted: Iterable[Want]) -> int:
+def _bytes_to_free(space: DiskSpace, wanted: Iterable[WantedImage]) -> int:
     """Return the number of bytes to free, or 0 if there is enough space."""
-    crowded = -room.up_to(CALM_PERCENT) if room.up_to(FULL_PERCENT) < 0 else 0
+    crowded = -space.bytes_until(LOW_WATERMARK_PERCENT) if space.bytes_until(HIGH_WATERMARK_PERCENT) < 0 else 0
     urgent = (want.size_bytes for want in wanted if want.priority is not Priority.PREFETCH)
-    return max(0, crowded, next(urgent, 0) - room.free_bytes)
+    return max(0, crowded, next(urgent, 0) - space.free_bytes)
 
 
-def _last_use(state: ClusterState, records: list[ImageRecord], node: str, replica: Held) -> int:
+def _last_use_ms(state: ClusterState, records: list[ImageRecord], node: str, replica: StoredReplica) -> int:
     """Return the later of the image's last launch on the node and the replica's time (Unix ms)."""
     started = (state.launches.get(f"{image.name}@{node}") for image in records)
     return max(replica.since_ms, *(launch.last_ms for launch in started if launch is not None), 0)
 
 
-def _outlived(state: ClusterState, records: list[ImageRecord], used_ms: int) -> str:
+def _expiry_reason(state: ClusterState, records: list[ImageRecord], used_ms: int) -> str:
     """Return why the cluster's rules evict an unneeded replica, or '' if they do not."""
     rules = state.image_rules
     days = (state.clock_ms - used_ms) // DAY_MS
@@ -151,11 +151,11 @@ def _outlived(state: ClusterState, records: list[ImageRecord], used_ms: int) -> 
         return f"no VM was started from the image for {days} days"
     if not rules.versions:
         return ""
-    newer = min(_newer_versions(state, image) for image in records)
+    newer = min(_count_newer_versions(state, image) for image in records)
     return f"{newer} newer versions exist" if newer >= rules.versions else ""
 
 
-def _newer_versions(state: ClusterState, image: ImageRecord) -> int:
+def _count_newer_versions(state: ClusterState, image: ImageRecord) -> int:
     age = (image.created_at_ms, image.version)
     return sum(
         other.name == image.name and (other.created_at_ms, other.version) > age

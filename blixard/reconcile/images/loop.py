@@ -21,21 +21,21 @@ from blixard.model.command import PLACING_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import ImageRecord
 from blixard.model.transfer import Priority
-from blixard.reconcile.images.eviction import Drop, Held, Room, drops, fitting
-from blixard.reconcile.images.plan import Want, contents, copies_missing, wants
-from blixard.reconcile.images.replicas import CopyPorts, ImageCopies
+from blixard.reconcile.images.eviction import Eviction, StoredReplica, DiskSpace, plan_evictions, images_that_fit
+from blixard.reconcile.images.plan import WantedImage, records_by_sha256, count_missing_replicas, wanted_images
+from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.state.cluster import ClusterState
-from blixard.state.images.sources import sources
+from blixard.state.images.sources import source_nodes
 
 _log = structlog.get_logger(__name__)
 
-LOOK_SECONDS = 60.0
+RESYNC_SECONDS = 60.0
 """The maximum interval between two passes."""
 RETRY_SECONDS = (2.0, 10.0, 60.0, 300.0)
 """How long to wait before retrying an image after the first failure, the second, and so on."""
-REST_SECONDS = 0.1
+DEBOUNCE_SECONDS = 0.1
 """The pause after a change, so that a burst of changes causes one pass."""
-AT_ONCE = 2
+FETCH_CONCURRENCY = 2
 """The maximum number of concurrent fetches of images that no VM is waiting for."""
 
 
@@ -48,26 +48,26 @@ class ImageLoop:
 
     def __init__(
         self,
-        ports: CopyPorts,
-        copies: ImageCopies,
+        ports: ImageReplicaPorts,
+        replicas: ImageReplicas,
         watch: Watch,
         *,
         sweep: Callable[[], Awaitable[None]],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
-        self._copies = copies
+        self._replicas = replicas
         self._watch = watch
         self._sweep = sweep
         self._on_failure = on_failure
-        self._bell = asyncio.Event()
-        self._patience = _Patience()
+        self._wakeup = asyncio.Event()
+        self._backoff = _Backoff()
         self._fetching: dict[str, asyncio.Task[None]] = {}
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         """Start the loop. The image store must be open."""
-        for work in (self._follow_state(), self._run()):
+        for work in (self._watch_state(), self._run()):
             self._tasks.append(spawn(work, name="images", on_failure=self._on_failure))
 
     async def close(self) -> None:
@@ -77,135 +77,135 @@ class ImageLoop:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _follow_state(self) -> None:
-        async for _ in self._watch(lambda: _relevant(self._ports.state(), self._ports.node)):
-            self._bell.set()
-            await asyncio.sleep(REST_SECONDS)
+    async def _watch_state(self) -> None:
+        async for _ in self._watch(lambda: _decision_inputs(self._ports.state(), self._ports.node)):
+            self._wakeup.set()
+            await asyncio.sleep(DEBOUNCE_SECONDS)
 
     async def _run(self) -> None:
         while True:
             try:
-                async with asyncio.timeout(self._patience.seconds(LOOK_SECONDS)):
-                    await self._bell.wait()
+                async with asyncio.timeout(self._backoff.seconds_until_retry(RESYNC_SECONDS)):
+                    await self._wakeup.wait()
             except TimeoutError:
                 pass
-            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
+            self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
-                await self._look()
+                await self._reconcile()
             except BlixardError as error:
                 _log.warning("failed to reconcile image replicas", error=str(error))
 
-    async def _look(self) -> None:
+    async def _reconcile(self) -> None:
         """Record unlisted replicas, evict unneeded replicas, and fetch wanted replicas."""
         state, node = self._ports.state(), self._ports.node
         if state.level < PLACING_LEVEL:
             return
-        known = contents(state)
-        self._patience.follow(state, known)
+        known = records_by_sha256(state)
+        self._backoff.update(state, known)
         for sha256 in self._fetching.keys() - known.keys():  # Deleted during the transfer.
-            await self._ports.mover.cancel(sha256)
+            await self._ports.transfers.cancel(sha256)
         stored = await self._ports.images.list()
         if any(image.sha256 not in known for image in stored):
             await self._sweep()
         for image in stored:
             records = known.get(image.sha256, [])
             if records and node not in {holder for record in records for holder in record.holders}:
-                await self._try(image.sha256, partial(self._copies.tell, image.sha256))
-        await self._miss(state, known, {image.sha256 for image in stored})
+                await self._run_with_backoff(image.sha256, partial(self._replicas.record, image.sha256))
+        await self._report_missing(state, known, {image.sha256 for image in stored})
         missing_ms, held, room = (
-            self._patience.missing_ms(), await self._held(stored), await self._room(),
+            self._backoff.missing_ms(), await self._stored_replicas(stored), await self._disk_space(),
         )  # fmt: skip
 
-        def decide() -> tuple[tuple[Want, ...], tuple[Drop, ...]]:
-            wanted = wants(state, node, missing_ms)
-            return wanted, drops(state, node, held, room, wanted)
+        def decide() -> tuple[tuple[WantedImage, ...], tuple[Eviction, ...]]:
+            wanted = wanted_images(state, node, missing_ms)
+            return wanted, plan_evictions(state, node, held, room, wanted)
 
         # Runs in a thread, because with a thousand nodes it takes some tenths of a second.
         wanted, going = await asyncio.to_thread(decide)
         for drop in going:
-            await self._try(drop.sha256, partial(self._give_up, drop))
-        for want in fitting(wanted, await self._room()):
-            self._begin(want)
+            await self._run_with_backoff(drop.sha256, partial(self._evict, drop))
+        for want in images_that_fit(wanted, await self._disk_space()):
+            self._start_fetch(want)
 
-    async def _miss(
+    async def _report_missing(
         self, state: ClusterState, known: dict[str, list[ImageRecord]], stored: set[str]
     ) -> None:
         """Report the replicas that the state lists on this node but that are missing or invalid."""
         here = {
-            content for content, records in known.items() if self._ports.node in sources(records)
+            content for content, records in known.items() if self._ports.node in source_nodes(records)
         }
         for sha256 in sorted(here - stored):
-            await self._try(sha256, partial(self._copies.miss, sha256))
+            await self._run_with_backoff(sha256, partial(self._replicas.report_if_damaged, sha256))
 
-    async def _held(self, stored: tuple[StoredImage, ...]) -> list[Held]:
-        def look() -> list[Held]:
+    async def _stored_replicas(self, stored: tuple[StoredImage, ...]) -> list[StoredReplica]:
+        def stat_files() -> list[StoredReplica]:
             found = []
             for image in stored:
                 try:
                     since = self._ports.images.path(image.sha256).stat().st_mtime_ns
                 except FileNotFoundError:
                     continue
-                found.append(Held(image.sha256, image.allocated_bytes, since // 1_000_000))
+                found.append(StoredReplica(image.sha256, image.allocated_bytes, since // 1_000_000))
             return found
 
-        return await in_thread(look)
+        return await in_thread(stat_files)
 
-    async def _room(self) -> Room:
-        used, free = await self._ports.images.room()
-        return Room(total_bytes=used + free, free_bytes=free)
+    async def _disk_space(self) -> DiskSpace:
+        used, free = await self._ports.images.usage()
+        return DiskSpace(total_bytes=used + free, free_bytes=free)
 
-    def _begin(self, want: Want) -> None:
+    def _start_fetch(self, image: WantedImage) -> None:
         """Start fetching an image in the background, unless a limit or a backoff prevents it."""
-        busy = want.priority is not Priority.BOOT and len(self._fetching) >= AT_ONCE
-        if busy or want.sha256 in self._fetching or not self._patience.may(want.sha256):
+        busy = image.priority is not Priority.BOOT and len(self._fetching) >= FETCH_CONCURRENCY
+        if busy or image.sha256 in self._fetching or not self._backoff.can_try(image.sha256):
             return
-        _log.info("image replica is needed on this node", sha256=want.sha256, reason=want.reason)
-        work = self._try(want.sha256, partial(self._bring, want.sha256, want.priority))
-        task = spawn(work, name=f"image {want.sha256[:12]}", on_failure=self._on_failure)
-        self._fetching[want.sha256] = task
-        task.add_done_callback(lambda _: self._fetched(want.sha256))
+        _log.info("image replica is needed on this node", sha256=image.sha256, reason=image.reason)
+        work = self._run_with_backoff(image.sha256, partial(self._fetch, image.sha256, image.priority))
+        task = spawn(work, name=f"image {image.sha256[:12]}", on_failure=self._on_failure)
+        self._fetching[image.sha256] = task
+        task.add_done_callback(lambda _: self._on_fetch_done(image.sha256))
 
-    def _fetched(self, sha256: str) -> None:
+    def _on_fetch_done(self, sha256: str) -> None:
         self._fetching.pop(sha256, None)
-        self._bell.set()
+        self._wakeup.set()
 
-    async def _bring(self, sha256: str, priority: Priority) -> None:
-        await self._copies.bring(sha256, priority)
+    async def _fetch(self, sha256: str, priority: Priority) -> None:
+        await self._replicas.fetch_and_record(sha256, priority)
 
-    async def _give_up(self, drop: Drop) -> None:
-        _log.info("evicting image replica", sha256=drop.sha256, reason=drop.reason)
-        await self._copies.give_up(drop.sha256)
+    async def _evict(self, eviction: Eviction) -> None:
+        _log.info("evicting image replica", sha256=eviction.sha256, reason=eviction.reason)
+        await self._replicas.drop(eviction.sha256)
 
-    async def _try(self, sha256: str, work: Callable[[], Awaitable[None]]) -> None:
+    async def _run_with_backoff(self, sha256: str, work: Callable[[], Awaitable[None]]) -> None:
         """Run `work` for an image, unless the image is in backoff after a failure."""
-        if not self._patience.may(sha256):
+        if not self._backoff.can_try(sha256):
             return
         try:
             await work()
-            self._patience.worked(sha256)
+            self._backoff.record_success(sha256)
         except BlixardError as error:
             hopeless = sha256 in self._fetching and error.code is Code.FAILED_PRECONDITION
-            self._patience.failed(sha256, for_good=hopeless)
+            self._backoff.record_failure(sha256, permanent=hopeless)
             _log.warning("failed to update image replica", sha256=sha256, error=str(error))
 
 
-class _Patience:
+class _Backoff:
     """Per-image backoff after failures. A change of the image's records resets the backoff."""
 
     def __init__(self) -> None:
         self._failures: dict[str, int] = {}
-        self._until: dict[str, float] = {}
+        self._retry_at: dict[str, float] = {}
         self._records: dict[str, list[ImageRecord]] = {}
         self._missing_since: dict[str, float] = {}
 
-    def follow(self, state: ClusterState, known: dict[str, list[ImageRecord]]) -> None:
+    def update(self, state: ClusterState, known: dict[str, list[ImageRecord]]) -> None:
         """Update the backoffs and the under-replicated images from the current records."""
         for sha256 in [
-            content for content in self._until if known.get(content) != self._records.get(content)
+            content for content in self._retry_at if known.get(content) != self._records.get(content)
         ]:
-            self.worked(sha256)
+            self.record_success(sha256)
         self._records = known
-        missing = {content for content, records in known.items() if _lacks_copies(state, records)}
+        missing = {content for content, records in known.items() if _is_under_replicated(state, records)}
         now = time.monotonic()
         self._missing_since = {
             content: self._missing_since.get(content, now) for content in missing
@@ -218,40 +218,40 @@ class _Patience:
             content: int((now - since) * 1000) for content, since in self._missing_since.items()
         }
 
-    def may(self, sha256: str) -> bool:
+    def can_try(self, sha256: str) -> bool:
         """Return whether the image may be tried now."""
-        return time.monotonic() >= self._until.get(sha256, 0.0)
+        return time.monotonic() >= self._retry_at.get(sha256, 0.0)
 
-    def seconds(self, at_most: float) -> float:
+    def seconds_until_retry(self, at_most: float) -> float:
         """Return the seconds until the next backoff ends, capped at `at_most`."""
         now = time.monotonic()
-        return min([at_most, *(until - now for until in self._until.values() if until > now)])
+        return min([at_most, *(until - now for until in self._retry_at.values() if until > now)])
 
-    def failed(self, sha256: str, *, for_good: bool) -> None:
-        """Increase the image's backoff or, with `for_good`, wait until its records change."""
+    def record_failure(self, sha256: str, *, permanent: bool) -> None:
+        """Increase the image's backoff or, with `permanent`, wait until its records change."""
         count = self._failures.get(sha256, 0)
         self._failures[sha256] = count + 1
         seconds = RETRY_SECONDS[min(count, len(RETRY_SECONDS) - 1)]
-        self._until[sha256] = float("inf") if for_good else time.monotonic() + seconds
+        self._retry_at[sha256] = float("inf") if permanent else time.monotonic() + seconds
 
-    def worked(self, sha256: str) -> None:
+    def record_success(self, sha256: str) -> None:
         """Reset the image's backoff."""
         self._failures.pop(sha256, None)
-        self._until.pop(sha256, None)
+        self._retry_at.pop(sha256, None)
 
 
-def _lacks_copies(state: ClusterState, records: list[ImageRecord]) -> bool:
-    return bool(sources(records)) and copies_missing(state, records) > 0
+def _is_under_replicated(state: ClusterState, records: list[ImageRecord]) -> bool:
+    return bool(source_nodes(records)) and count_missing_replicas(state, records) > 0
 
 
-def _relevant(state: ClusterState, node: str) -> tuple[object, ...]:
+def _decision_inputs(state: ClusterState, node: str) -> tuple[object, ...]:
     """Return the parts of the state that image decisions depend on, except the time."""
     return (
         state.images,
         state.nodes,
         state.launches,
         state.image_rules,
-        state.residents.get(node),
-        state.holdings.get(node),
+        state.vms_by_node.get(node),
+        state.replicas_by_node.get(node),
         state.level,
     )

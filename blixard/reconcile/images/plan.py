@@ -14,19 +14,19 @@ from blixard.model.base import Value
 from blixard.model.record import LAUNCHES_FORGOTTEN_MS, ImageRecord, NodeRecord, VmRecord
 from blixard.model.transfer import Priority
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import is_used_on, selects, users_on, wanted_replicas
-from blixard.state.images.sources import sources
+from blixard.state.images.replicas import is_used_on, matching_selector, image_users_on, desired_replica_count
+from blixard.state.images.sources import source_nodes
 
 ZONE, REGION = "zone", "region"
 """The node labels that identify failure domains."""
 TAKEOVER_MS = 300_000
 """How long a replica may be missing before one more node creates it, as the first may be down."""
-STARTS_MIN = 2
+LAUNCHES_MIN = 2
 """The number of launches from which a node is predicted to need an image. One may be a test."""
 DAY_MS = 86_400_000
 
 
-class Want(Value, frozen=True):
+class WantedImage(Value, frozen=True):
     """An image that a node should fetch, with a human-readable `reason`."""
 
     sha256: str
@@ -35,7 +35,7 @@ class Want(Value, frozen=True):
     reason: str
 
 
-def contents(state: ClusterState) -> dict[str, list[ImageRecord]]:
+def records_by_sha256(state: ClusterState) -> dict[str, list[ImageRecord]]:
     """Return the image records grouped by SHA-256, sorted by name."""
     found: dict[str, list[ImageRecord]] = {}
     for key in sorted(state.images):
@@ -44,9 +44,9 @@ def contents(state: ClusterState) -> dict[str, list[ImageRecord]]:
     return found
 
 
-def wants(
+def wanted_images(
     state: ClusterState, node: str, missing_ms: Mapping[str, int] | None = None
-) -> tuple[Want, ...]:
+) -> tuple[WantedImage, ...]:
     """Return the images that a node should fetch, most urgent first.
 
     :param missing_ms: how long this node has seen each image under-replicated, by SHA-256.
@@ -54,20 +54,20 @@ def wants(
     here = state.nodes.get(node)
     if here is None or not here.shares_images:
         return ()
-    guesses, waited = predicted(state, node), missing_ms or {}
-    standbys = (state.vms[uuid] for uuid in sorted(state.holdings.get(node, ())))
+    guesses, waited = predict_images(state, node), missing_ms or {}
+    standbys = (state.vms[uuid] for uuid in sorted(state.replicas_by_node.get(node, ())))
     held = {sha256: vm for vm in standbys for _, sha256 in vm.images}
     found = []
-    for sha256, records in contents(state).items():
-        complete = sources(records)
+    for sha256, records in records_by_sha256(state).items():
+        complete = source_nodes(records)
         if node in complete or not complete:
             continue
         reason: tuple[Priority, str] | None = None
         if any(node in image.damaged_on for image in records):
             # If the node never had a replica, the VM's worker fetches the image.
             reason = Priority.REPLICA, "the local replica is damaged or missing"
-            if (user := users_on(state, node).get(sha256)) is not None:
-                vm_name = user_named(state, user)
+            if (user := image_users_on(state, node).get(sha256)) is not None:
+                vm_name = describe_vm(state, user)
                 reason = (
                     Priority.BOOT,
                     f"{vm_name} needs the image, and the local replica is damaged or missing",
@@ -75,37 +75,37 @@ def wants(
         if reason is None and sha256 in held:
             reason = (
                 Priority.REPLICA,
-                f"the replica of {user_named(state, held[sha256])} needs the image",
+                f"the replica of {describe_vm(state, held[sha256])} needs the image",
             )
-        reason = reason or asked_for(records, here)
-        reason = reason or _copy_due(state, records, here, waited.get(sha256, 0))
+        reason = reason or explicit_demand(records, here)
+        reason = reason or _replica_demand(state, records, here, waited.get(sha256, 0))
         if reason is None and sha256 in guesses:
             reason = Priority.PREFETCH, guesses[sha256]
         if reason is not None:
             size = max(image.size_bytes for image in records)
-            found.append(Want(sha256, size, *reason))
+            found.append(WantedImage(sha256, size, *reason))
     order = list(Priority)
     return tuple(sorted(found, key=lambda want: (order.index(want.priority), want.size_bytes)))
 
 
-def user_named(state: ClusterState, vm: VmRecord) -> str:
+def describe_vm(state: ClusterState, vm: VmRecord) -> str:
     """Return the VM's name for a message, or a placeholder if a scoped state hides the VM."""
     return "another tenant's VM" if state.vm(vm.name) is None else f"VM {vm.name}"
 
 
-def asked_for(records: Iterable[ImageRecord], node: NodeRecord) -> tuple[Priority, str] | None:
+def explicit_demand(records: Iterable[ImageRecord], node: NodeRecord) -> tuple[Priority, str] | None:
     """Return the priority and reason if the image is pinned or prefetched to the node, or None."""
     records = list(records)
     for image in records:
-        if by := selects(image.placed.pins, node):
-            return Priority.REPLICA, f"pinned on {_in_words(by)}"
+        if by := matching_selector(image.placed.pins, node):
+            return Priority.REPLICA, f"pinned on {_describe_selector(by)}"
     for image in records:
-        if by := selects(image.placed.prefetch, node):
-            return Priority.PREFETCH, f"prefetched to {_in_words(by)}"
+        if by := matching_selector(image.placed.prefetch, node):
+            return Priority.PREFETCH, f"prefetched to {_describe_selector(by)}"
     return None
 
 
-def predicted(state: ClusterState, node: str) -> dict[str, str]:
+def predict_images(state: ClusterState, node: str) -> dict[str, str]:
     """Return the images that a node will probably need, with the reason, by SHA-256.
 
     These are the newest versions of the images that guests were recently started from on the node.
@@ -115,81 +115,81 @@ def predicted(state: ClusterState, node: str) -> dict[str, str]:
         return found
     for launch in sorted(state.launches.values(), key=lambda record: record.key):
         ago_ms = state.clock_ms - launch.last_ms
-        if launch.node != node or launch.count < STARTS_MIN or ago_ms >= LAUNCHES_FORGOTTEN_MS:
+        if launch.node != node or launch.count < LAUNCHES_MIN or ago_ms >= LAUNCHES_FORGOTTEN_MS:
             continue
         if (image := state.newest_image(launch.image)) is not None:
             found[image.sha256] = (
                 f"predicted: {launch.count} VMs were started from {launch.image} on this node, "
-                f"most recently {_ago(ago_ms)}"
+                f"most recently {_format_days_ago(ago_ms)}"
             )
     return found
 
 
-def copies_missing(state: ClusterState, records: list[ImageRecord]) -> int:
+def count_missing_replicas(state: ClusterState, records: list[ImageRecord]) -> int:
     """Return how many replicas an image lacks. Pinned and prefetched replicas count as present."""
-    return max(0, wanted_replicas(state, records) - len(_settled(state, records)))
+    return max(0, desired_replica_count(state, records) - len(_assigned_nodes(state, records)))
 
 
-def order_of_fetching(state: ClusterState, records: list[ImageRecord], node: str) -> list[str]:
+def sources_by_distance(state: ClusterState, records: list[ImageRecord], node: str) -> list[str]:
     """Return the nodes that have the image, nearest to `node` first: same zone, then same
     region.
     """
-    return sorted(sources(records) - {node}, key=lambda peer: (_distance(state, node, peer), peer))
+    return sorted(source_nodes(records) - {node}, key=lambda peer: (_distance(state, node, peer), peer))
 
 
-def others_fetching(state: ClusterState, records: list[ImageRecord], node: str) -> list[str]:
+def other_fetching_nodes(state: ClusterState, records: list[ImageRecord], node: str) -> list[str]:
     """Return the other nodes that should be fetching the image now, nearest first."""
     sha256 = records[0].sha256
     wanting = {
         peer.name
         for peer in state.nodes.values()
-        if asked_for(records, peer) is not None or is_used_on(state, peer.name, sha256)
+        if explicit_demand(records, peer) is not None or is_used_on(state, peer.name, sha256)
     }
     wanting.update(node for image in records for node in image.damaged_on)
-    wanting.update(islice(_by_spread(state, records), copies_missing(state, records)))
-    wanting -= sources(records) | {node}
+    wanting.update(islice(_candidates_by_spread(state, records), count_missing_replicas(state, records)))
+    wanting -= source_nodes(records) | {node}
     return sorted(wanting, key=lambda peer: (_distance(state, node, peer), peer))
 
 
-def _copy_due(
-    state: ClusterState, records: list[ImageRecord], here: NodeRecord, missing_ms: int
+def _replica_demand(
+    state: ClusterState, records: list[ImageRecord], local_node: NodeRecord, missing_ms: int
 ) -> tuple[Priority, str] | None:
     """Return the priority and reason if this node should create a missing replica, or None."""
-    if not (missing := copies_missing(state, records)):
+    if not (missing := count_missing_replicas(state, records)):
         return None
     turns = missing + missing_ms // TAKEOVER_MS
-    if here.name not in islice(_by_spread(state, records), turns):
+    if local_node.name not in islice(_candidates_by_spread(state, records), turns):
         return None
-    have = len(sources(records))
-    return Priority.REPLICA, f"{have} of {wanted_replicas(state, records)} replicas exist"
+    have = len(source_nodes(records))
+    return Priority.REPLICA, f"{have} of {desired_replica_count(state, records)} replicas exist"
 
 
-def _settled(state: ClusterState, records: list[ImageRecord]) -> frozenset[str]:
+def _assigned_nodes(state: ClusterState, records: list[ImageRecord]) -> frozenset[str]:
     """Return the nodes that have the image, or will get it because of a pin or a prefetch."""
-    complete = sources(records)
+    complete = source_nodes(records)
     if not any(image.placed.pins or image.placed.prefetch for image in records):
         return complete  # The common case, which needs no check of every node.
     return complete | {
-        peer.name for peer in state.nodes.values() if asked_for(records, peer) is not None
+        peer.name for peer in state.nodes.values() if explicit_demand(records, peer) is not None
     }
 
 
-def _by_spread(state: ClusterState, records: list[ImageRecord]) -> Iterator[str]:
+def _candidates_by_spread(state: ClusterState, records: list[ImageRecord]) -> Iterator[str]:
     """Yield the nodes without a replica, in the order in which they should create one.
 
     Nodes with a damaged replica come first, because they fetch the image anyway. Then come nodes
     with the fewest replicas in their region, and then in their zone. A hash of the content and the
     node name breaks ties, so that images do not all gather on the same nodes.
     """
-    have = _settled(state, records)
-    places = [_place(state, name) for name in have]
+    have = _assigned_nodes(state, records)
+    places = [_failure_domain(state, name) for name in have]
     left = [
         peer.name for peer in state.nodes.values() if peer.shares_images and peer.name not in have
     ]
     sha256, damaged = records[0].sha256, {peer for image in records for peer in image.damaged_on}
 
     def key(name: str) -> tuple[bool, int, int, bytes]:
-        place = _place(state, name)
+        place = _failure_domain(state, name)
         tiebreak = hashlib.sha256(f"{sha256}/{name}".encode()).digest()
         in_region = sum(place[0] == other for other, _ in places)
         return name not in damaged, in_region, places.count(place), tiebreak
@@ -198,10 +198,10 @@ def _by_spread(state: ClusterState, records: list[ImageRecord]) -> Iterator[str]
         following = min(left, key=key)
         yield following
         left.remove(following)
-        places.append(_place(state, following))
+        places.append(_failure_domain(state, following))
 
 
-def _place(state: ClusterState, name: str) -> tuple[str, str]:
+def _failure_domain(state: ClusterState, name: str) -> tuple[str, str]:
     node = state.nodes.get(name)
     labels = {} if node is None else node.labels
     return labels.get(REGION, ""), labels.get(ZONE, "")
@@ -209,19 +209,19 @@ def _place(state: ClusterState, name: str) -> tuple[str, str]:
 
 def _distance(state: ClusterState, node: str, other: str) -> int:
     """Return 0 within a zone, 1 within a region, and 2 otherwise."""
-    (region, zone), (other_region, other_zone) = _place(state, node), _place(state, other)
+    (region, zone), (other_region, other_zone) = _failure_domain(state, node), _failure_domain(state, other)
     return 2 if region != other_region else int(zone != other_zone)
 
 
-def in_one_region(state: ClusterState, node: str, other: str) -> bool:
+def is_same_region(state: ClusterState, node: str, other: str) -> bool:
     """Return whether two nodes are in the same region, or both have none."""
     return _distance(state, node, other) < 2
 
 
-def _in_words(selector: str) -> str:
+def _describe_selector(selector: str) -> str:
     return "all nodes" if selector == "*" else selector
 
 
-def _ago(ms: int) -> str:
+def _format_days_ago(ms: int) -> str:
     days = ms // DAY_MS
     return "today" if not days else "yesterday" if days == 1 else f"{days} days ago"

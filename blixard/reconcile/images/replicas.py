@@ -20,59 +20,59 @@ from blixard.model.record import Outcome
 from blixard.model.transfer import Priority, Transfer
 from blixard.reconcile.images import steps as s
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import names_of
-from blixard.state.images.sources import sources
+from blixard.state.images.replicas import records_with_sha256
+from blixard.state.images.sources import source_nodes
 
 _log = structlog.get_logger(__name__)
 
-DECISION_SECONDS = 30.0
+DROP_APPROVAL_SECONDS = 30.0
 """The timeout for the cluster's approval to drop a replica, which is unusable meanwhile."""
 
-Told = Callable[[Transfer], Awaitable[None]]
+TransferCallback = Callable[[Transfer], Awaitable[None]]
 
 
-async def _unheard(_: Transfer) -> None:
+async def _ignore_progress(_: Transfer) -> None:
     """Ignore transfer progress. This is the default callback."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class CopyPorts:
-    """The dependencies of `ImageCopies`: the image store, the transfer process and the cluster.
+class ImageReplicaPorts:
+    """The dependencies of `ImageReplicas`: the image store, the transfer process and the cluster.
 
     `confirm(sha256, nodes)` returns those of the nodes that confirm a complete replica right now.
     """
 
     node: str
     images: ImageStore
-    mover: ImageMover
+    transfers: ImageMover
     state: Callable[[], ClusterState]
     propose: Callable[[Body], Awaitable[Outcome]]
     confirm: Callable[[str, tuple[str, ...]], Awaitable[tuple[str, ...]]]
 
 
-class ImageCopies:
+class ImageReplicas:
     """The only way to fetch a replica from other nodes, or to remove one that still has a name."""
 
-    def __init__(self, ports: CopyPorts) -> None:
+    def __init__(self, ports: ImageReplicaPorts) -> None:
         self._ports = ports
 
     @asynccontextmanager
-    async def keep(self, sha256: str) -> AsyncIterator[None]:
+    async def hold_imported(self, sha256: str) -> AsyncIterator[None]:
         """Keep a newly imported image in the store until the cluster has recorded it.
 
         :raises BlixardError: as `hold`.
         """
         async with AsyncExitStack() as stack:
-            await self._run(s.keep(self._ports.node, sha256), stack, _unheard)
+            await self._run_steps(s.hold_replica(self._ports.node, sha256), stack, _ignore_progress)
             yield
 
     @asynccontextmanager
     async def hold(
-        self, sha256: str, *, priority: Priority = Priority.BOOT, told: Told = _unheard
+        self, sha256: str, *, priority: Priority = Priority.BOOT, on_progress: TransferCallback = _ignore_progress
     ) -> AsyncIterator[Path]:
         """Keep an image in the store, fetching it first if necessary, and yield its path.
 
-        :param told: called with the progress of the transfer, if there is one.
+        :param on_progress: called with the progress of the transfer, if there is one.
         :raises BlixardError: if the image is unavailable, including the errors of
             `ImageMover.fetch`.
         """
@@ -81,10 +81,10 @@ class ImageCopies:
             if self._ports.state().level < PLACING_LEVEL:
                 yield await stack.enter_async_context(self._ports.images.hold(sha256))
                 return
-            await self._run(s.take_in(self._ports.node, sha256, priority), stack, told)
+            await self._run_steps(s.add_replica(self._ports.node, sha256, priority), stack, on_progress)
             yield self._ports.images.path(sha256)
 
-    async def bring(self, sha256: str, priority: Priority) -> None:
+    async def fetch_and_record(self, sha256: str, priority: Priority) -> None:
         """Fetch a replica if necessary, and record it in the cluster.
 
         :raises BlixardError: as `hold`.
@@ -92,28 +92,28 @@ class ImageCopies:
         async with self.hold(sha256, priority=priority):
             pass
 
-    async def tell(self, sha256: str) -> None:
+    async def record(self, sha256: str) -> None:
         """Record this node's replica in the cluster, if the replica exists.
 
         :raises BlixardError: if the replica cannot be recorded.
         """
         async with AsyncExitStack() as stack:
-            await self._run(s.tell(self._ports.node, sha256), stack, _unheard)
+            await self._run_steps(s.record_replica(self._ports.node, sha256), stack, _ignore_progress)
 
-    async def miss(self, sha256: str) -> None:
+    async def report_if_damaged(self, sha256: str) -> None:
         """Report this node's replica as damaged, if it is damaged or missing.
 
         :raises BlixardError: if the report cannot be made.
         """
         node, images = self._ports.node, self._ports.images
-        if await images.is_sound(sha256) and not await images.verify(sha256):
+        if await images.is_intact(sha256) and not await images.verify(sha256):
             return
         # Unless it was dropped meanwhile.
-        if node in sources(names_of(self._ports.state(), sha256)):
+        if node in source_nodes(records_with_sha256(self._ports.state(), sha256)):
             _log.error("image replica is damaged or missing", sha256=sha256)
             await self._ports.propose(ReportImage(sha256=sha256, node=node, damaged=True))
 
-    async def restore(self, sha256: str, told: Told) -> None:
+    async def fetch_if_missing(self, sha256: str, on_progress: TransferCallback) -> None:
         """Fetch an image if its file is missing. A damaged file is left unchanged.
 
         Use this for a disk that is already based on the image.
@@ -121,20 +121,20 @@ class ImageCopies:
         :raises BlixardError: as `hold`.
         """
         if not await in_thread(self._ports.images.path(sha256).exists):
-            async with self.hold(sha256, told=told):
+            async with self.hold(sha256, on_progress=on_progress):
                 pass
 
-    async def give_up(self, sha256: str) -> None:
+    async def drop(self, sha256: str) -> None:
         """Remove this node's replica.
 
         :raises BlixardError: FAILED_PRECONDITION with the reason why the replica must stay.
         """
         async with AsyncExitStack() as stack:
-            await self._run(s.give_up(self._ports.node, sha256), stack, _unheard)
+            await self._run_steps(s.drop_replica(self._ports.node, sha256), stack, _ignore_progress)
         _log.info("removed image replica", sha256=sha256)
 
-    async def _run(
-        self, steps: Generator[s.Step, Any, object], stack: AsyncExitStack, told: Told
+    async def _run_steps(
+        self, steps: Generator[s.Step, Any, object], stack: AsyncExitStack, on_progress: TransferCallback
     ) -> None:
         """Execute the steps. Their holds and claims last until `stack` is closed."""
         removing: list[Callable[[], Awaitable[bool]]] = []
@@ -145,22 +145,22 @@ class ImageCopies:
             except StopIteration:
                 return
             match step:
-                case s.Look():
+                case s.ReadState():
                     answer = self._ports.state()
                 case s.Hold():
-                    answer = await self._held(step.sha256, stack)
+                    answer = await self._try_hold(step.sha256, stack)
                 case s.Claim():
-                    answer = await self._claimed(step.sha256, stack, removing)
+                    answer = await self._try_claim(step.sha256, stack, removing)
                 case s.Fetch():
-                    await self._fetch(step.order, told)
-                case s.Ask():
+                    await self._fetch(step.order, on_progress)
+                case s.ConfirmReplicas():
                     answer = await self._ports.confirm(step.sha256, step.nodes)
                 case s.Propose():
-                    answer = await self._decided(step.body, DECISION_SECONDS if removing else None)
+                    answer = await self._propose(step.body, DROP_APPROVAL_SECONDS if removing else None)
                 case s.Remove():
                     answer = await removing[0]()
 
-    async def _held(self, sha256: str, stack: AsyncExitStack) -> str | None:
+    async def _try_hold(self, sha256: str, stack: AsyncExitStack) -> str | None:
         """Hold an image and return its manifest's digest, or None if no usable replica is here."""
         try:
             image = await self._ports.images.get(sha256)
@@ -178,20 +178,20 @@ class ImageCopies:
             raise
         return image.manifest_digest
 
-    async def _claimed(
-        self, sha256: str, stack: AsyncExitStack, removing: list[Callable[[], Awaitable[bool]]]
+    async def _try_claim(
+        self, sha256: str, stack: AsyncExitStack, removers: list[Callable[[], Awaitable[bool]]]
     ) -> bool:
         try:
-            removing.append(await stack.enter_async_context(self._ports.images.claim(sha256)))
+            removers.append(await stack.enter_async_context(self._ports.images.claim(sha256)))
         except BlixardError as error:
             if error.code is not Code.FAILED_PRECONDITION:
                 raise
             return False
         return True
 
-    async def _decided(self, body: Body, seconds: float | None) -> Outcome:
+    async def _propose(self, body: Body, timeout_seconds: float | None) -> Outcome:
         try:
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout(timeout_seconds):
                 return await self._ports.propose(body)
         except TimeoutError as error:
             # If the drop is committed anyway, the next scan of the store records the replica again.
@@ -199,7 +199,7 @@ class ImageCopies:
                 Code.UNAVAILABLE, "timed out waiting for the cluster to commit the change"
             ) from error
 
-    async def _fetch(self, order: FetchOrder, told: Told) -> None:
+    async def _fetch(self, order: FetchOrder, on_progress: TransferCallback) -> None:
         _log.info(
             "fetching image",
             sha256=order.sha256,
@@ -207,14 +207,14 @@ class ImageCopies:
             confirmed=order.is_confirmed,
         )
         try:
-            async with aclosing(self._ports.mover.fetch(order)) as items:
+            async with aclosing(self._ports.transfers.fetch(order)) as items:
                 async for transfer in items:
-                    await told(transfer)
+                    await on_progress(transfer)
         except BlixardError as error:
             if error.code is Code.CONFLICT:  # An operator cancelled the transfer: do not retry.
                 raise BlixardError(Code.FAILED_PRECONDITION, error.message) from error
             raise
-        if not await self._ports.images.is_sound(order.sha256):
+        if not await self._ports.images.is_intact(order.sha256):
             raise BlixardError(
                 Code.UNAVAILABLE,
                 f"image {order.sha256} was removed while it was being fetched: try again",

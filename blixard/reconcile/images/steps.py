@@ -13,24 +13,24 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any, TypeAlias
 
-from blixard.images.formats.manifest import Kind, digest_at_level
+from blixard.images.formats.manifest import HashKind, digest_at_level
 from blixard.images.ports import FetchOrder
 from blixard.model import command as c
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.plan import (
-    in_one_region,
-    order_of_fetching,
-    others_fetching,
+    is_same_region,
+    sources_by_distance,
+    other_fetching_nodes,
 )
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import names_of, why_kept
-from blixard.state.images.sources import sources
+from blixard.state.images.replicas import records_with_sha256, drop_blocker
+from blixard.state.images.sources import source_nodes
 from blixard.state.images.witnesses import is_confirmed
 
 
-class Look(Value, frozen=True):
+class ReadState(Value, frozen=True):
     """Read the state. The result is this node's current state."""
 
 
@@ -56,7 +56,7 @@ class Fetch(Value, frozen=True):
     order: FetchOrder
 
 
-class Ask(Value, frozen=True):
+class ConfirmReplicas(Value, frozen=True):
     """Ask nodes whether their replica is complete. The result is the names of those that
     confirm.
     """
@@ -77,11 +77,11 @@ class Remove(Value, frozen=True):
     sha256: str
 
 
-Step: TypeAlias = Look | Hold | Claim | Fetch | Ask | Propose | Remove
+Step: TypeAlias = ReadState | Hold | Claim | Fetch | ConfirmReplicas | Propose | Remove
 Steps: TypeAlias = Generator[Step, Any, None]
 
 
-def keep(node: str, sha256: str, priority: Priority = Priority.BOOT) -> Generator[Step, Any, str]:
+def hold_replica(node: str, sha256: str, priority: Priority = Priority.BOOT) -> Generator[Step, Any, str]:
     """Hold a replica on this node, fetching it if necessary, and return its manifest's digest.
 
     A newly imported image needs this too: it may have been evicted concurrently, because other
@@ -90,32 +90,32 @@ def keep(node: str, sha256: str, priority: Priority = Priority.BOOT) -> Generato
     :raises BlixardError: if the image cannot be fetched.
     """
     while (manifest := (yield Hold(sha256))) is None:
-        state: ClusterState = yield Look()
-        yield Fetch(fetch_order(state, node, sha256, priority))
+        state: ClusterState = yield ReadState()
+        yield Fetch(build_fetch_request(state, node, sha256, priority))
     return str(manifest)
 
 
-def take_in(node: str, sha256: str, priority: Priority) -> Steps:
-    """Like `keep`, and also record the replica in the cluster."""
-    manifest = yield from keep(node, sha256, priority)
-    yield from _tell(node, sha256, manifest)
+def add_replica(node: str, sha256: str, priority: Priority) -> Steps:
+    """Like `hold_replica`, and also record the replica in the cluster."""
+    manifest = yield from hold_replica(node, sha256, priority)
+    yield from _record_held_replica(node, sha256, manifest)
 
 
-def tell(node: str, sha256: str) -> Steps:
+def record_replica(node: str, sha256: str) -> Steps:
     """Record a replica in the cluster, unless it has been removed since it was seen."""
     if (manifest := (yield Hold(sha256))) is not None:
-        yield from _tell(node, sha256, str(manifest))
+        yield from _record_held_replica(node, sha256, str(manifest))
 
 
-def _tell(node: str, sha256: str, manifest: str) -> Steps:
+def _record_held_replica(node: str, sha256: str, manifest: str) -> Steps:
     """Record a held replica in the cluster."""
-    state: ClusterState = yield Look()
-    if node not in sources(names_of(state, sha256)):
+    state: ClusterState = yield ReadState()
+    if node not in source_nodes(records_with_sha256(state, sha256)):
         manifest = digest_at_level(manifest, state.level)
-        _accepted((yield Propose(c.HoldImage(sha256=sha256, node=node, manifest=manifest))))
+        _raise_if_refused((yield Propose(c.HoldImage(sha256=sha256, node=node, manifest=manifest))))
 
 
-def give_up(node: str, sha256: str) -> Steps:
+def drop_replica(node: str, sha256: str) -> Steps:
     """Remove this node's replica, if the cluster does not need it.
 
     :raises BlixardError: FAILED_PRECONDITION with the reason why the replica must stay.
@@ -126,26 +126,26 @@ def give_up(node: str, sha256: str) -> Steps:
             f"image {sha256} is in use on {node}: a disk is being created from the image, or the "
             "image is being imported, fetched or exported",
         )
-    state: ClusterState = yield Look()
-    others = sources(names_of(state, sha256)) - {node}
-    if reason := why_kept(state, sha256, node, others):  # Checked first, to avoid needless calls.
+    state: ClusterState = yield ReadState()
+    others = source_nodes(records_with_sha256(state, sha256)) - {node}
+    if reason := drop_blocker(state, sha256, node, others):  # Checked first, to avoid needless calls.
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="node")
-    confirmed = yield Ask(sha256, tuple(sorted(others)))
+    confirmed = yield ConfirmReplicas(sha256, tuple(sorted(others)))
     body = c.DropReplica(sha256=sha256, node=node, confirmed=tuple(sorted(confirmed)))
-    _accepted((yield Propose(body)))
+    _raise_if_refused((yield Propose(body)))
     yield Remove(sha256)
 
 
-def fetch_order(state: ClusterState, node: str, sha256: str, priority: Priority) -> FetchOrder:
+def build_fetch_request(state: ClusterState, node: str, sha256: str, priority: Priority) -> FetchOrder:
     """Return the request that makes the transfer process fetch an image to this node.
 
     :raises BlixardError: NOT_FOUND for an unknown image, and FAILED_PRECONDITION if no other node
         has a complete replica.
     """
-    records = names_of(state, sha256)
+    records = records_with_sha256(state, sha256)
     if not records:
         raise BlixardError(Code.NOT_FOUND, f"there is no image with sha256 {sha256}")
-    holders = order_of_fetching(state, records, node)
+    holders = sources_by_distance(state, records, node)
     image = min(records, key=lambda record: record.key)
     if not holders:
         raise BlixardError(
@@ -153,14 +153,14 @@ def fetch_order(state: ClusterState, node: str, sha256: str, priority: Priority)
             f"no other node has a complete replica of image {image.key}: import the same file "
             f"again as {image.key} (sha256 {sha256})",
         )
-    others = others_fetching(state, records, node)
+    others = other_fetching_nodes(state, records, node)
     # Different names of one content may have manifests of different kinds. Nodes that got their
     # replica earlier have the older kind.
     manifest = min(
         (str(record.manifest) for record in records if record.manifest),
         key=lambda digest: (
             not is_confirmed(records, digest),
-            Kind.of(digest) is not Kind.SHA256,
+            HashKind.from_digest(digest) is not HashKind.SHA256,
             digest,
         ),
         default="",
@@ -172,11 +172,11 @@ def fetch_order(state: ClusterState, node: str, sha256: str, priority: Priority)
         manifest_digest=manifest,
         is_confirmed=is_confirmed(records, manifest),
         others=tuple(others),
-        near=tuple(peer for peer in (*holders, *others) if in_one_region(state, node, peer)),
+        near=tuple(peer for peer in (*holders, *others) if is_same_region(state, node, peer)),
         priority=priority,
     )
 
 
-def _accepted(outcome: Any) -> None:
+def _raise_if_refused(outcome: Any) -> None:
     if outcome.code is not None:
         raise BlixardError(outcome.code, outcome.message, field=outcome.field)

@@ -15,9 +15,9 @@ from msgspec import UNSET
 from blixard.model.command import ExpireOperation
 from blixard.model.durations import roughly
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState
-from blixard.reconcile.migration.plan import why_cancelled
+from blixard.reconcile.migration.plan import cancel_reason
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 
 _S = OperationState
 
@@ -33,7 +33,7 @@ SCANNED_MIB_PER_SECOND = 8192
 in proportion to the virtual size, so a live transfer gets a second more for this much of it."""
 OFFLINE_SECONDS = 600.0
 """The progress deadline for an offline transfer, which ends with a sync of complete disks."""
-SILENT_SECONDS = 10.0
+UNREACHABLE_SECONDS = 10.0
 """How long a migration waits for a node that is marked unreachable. A new leader needs a few
 seconds to record that it can reach the node.
 """
@@ -72,7 +72,7 @@ def active_migrations(state: ClusterState) -> list[OperationRecord]:
     return sorted(found, key=lambda op: (op.created_at_ms, op.id))
 
 
-def progress_of(migration: OperationRecord) -> tuple[object, ...]:
+def progress_key(migration: OperationRecord) -> tuple[object, ...]:
     """Return a value that changes when a migration makes progress.
 
     While preparing, the target reports image downloads in the message. Later messages only explain
@@ -83,27 +83,27 @@ def progress_of(migration: OperationRecord) -> tuple[object, ...]:
     return migration.id, migration.turns, migration.state, done, message
 
 
-def progress_in_queue(
+def queued_progress_key(
     migration: OperationRecord, active: Collection[OperationRecord], *, cluster_limit: bool
 ) -> tuple[object, ...]:
-    """As `progress_of`, but a queued migration also progresses with the migrations ahead of it.
+    """As `progress_key`, but a queued migration also progresses with the migrations ahead of it.
 
     :param cluster_limit: whether migrations to other targets can be ahead of it too.
     """
     if migration.state is not _S.PREPARING:
-        return progress_of(migration)
+        return progress_key(migration)
     # Slots are not granted in order of age, so a younger migration can be ahead as well.
     ahead = (other for other in active if cluster_limit or other.target == migration.target)
-    return tuple(map(progress_of, ahead))
+    return tuple(map(progress_key, ahead))
 
 
-def obstacle(state: ClusterState, migration: OperationRecord) -> tuple[str, str]:
+def migration_obstacle(state: ClusterState, migration: OperationRecord) -> tuple[str, str]:
     """Return why a required node is unreachable, and why the migration is cancelled; '' if not."""
     vm = state.vms.get(migration.vm)
-    return _why_silent(state, migration), "" if vm is None else why_cancelled(migration, vm)
+    return _unreachable_reason(state, migration), "" if vm is None else cancel_reason(migration, vm)
 
 
-def expiry(
+def expiry_command(
     state: ClusterState, migration: OperationRecord, elapsed: Elapsed, stop_timeout_seconds: int
 ) -> ExpireOperation | None:
     """Return the command that expires a migration, or None if it has missed no deadline.
@@ -112,15 +112,15 @@ def expiry(
     """
     if migration.overdue is not UNSET and migration.may_have_left:
         return None  # the leader has done all that is safe
-    unreachable, cancelled = obstacle(state, migration)
+    unreachable, cancelled = migration_obstacle(state, migration)
     if migration.may_have_left:
         cancelled = ""
     if cancelled and elapsed.obstacle >= CANCEL_SECONDS:
         reason = cancelled
-    elif unreachable and elapsed.obstacle >= SILENT_SECONDS:
+    elif unreachable and elapsed.obstacle >= UNREACHABLE_SECONDS:
         reason = unreachable
-    elif elapsed.progress >= (limit := _limit(state, migration, stop_timeout_seconds)):
-        reason = _why_stalled(migration, limit)
+    elif elapsed.progress >= (limit := _deadline_seconds(state, migration, stop_timeout_seconds)):
+        reason = _stall_reason(migration, limit)
     else:
         return None
     return ExpireOperation(
@@ -137,26 +137,26 @@ def awaited_node(state: ClusterState, migration: OperationRecord) -> str:
     if migration.ended or not migration.may_have_left:
         return ""
     node = migration.target if migration.state is _S.COMPLETING else migration.source
-    return node if migration.overdue or why_unknown(state, node) else ""
+    return node if migration.overdue or unreachable_reason(state, node) else ""
 
 
-def why_waiting(state: ClusterState, migration: OperationRecord) -> str:
+def wait_message(state: ClusterState, migration: OperationRecord) -> str:
     """Return which node blocks a migration and what an operator can do, or '' if none does."""
     if migration.ended:
         return ""
     if not (node := awaited_node(state, migration)):
-        return _why_silent(state, migration)
+        return _unreachable_reason(state, migration)
     completing = migration.state is _S.COMPLETING
     vm = state.vms.get(migration.vm)
     name = migration.name if vm is None else vm.name
-    if unanswered := why_unknown(state, node):
+    if unanswered := unreachable_reason(state, node):
         if completing:
             waits = f"waiting for {node} to resume the VM"
         elif migration.arrived is True:
             waits = f"transfer to {migration.target} is complete, waiting for {node}"
         else:
             waits = f"waiting for {node}, the only node that knows where the guest is"
-        remedy = _if_host_is_lost(state, migration, node, name)
+        remedy = _lost_host_remedy(state, migration, node, name)
         return (
             f"{waits}: {unanswered}. Bring {node} back online. Only if its host is off and will "
             f"not return, run: {remedy}"
@@ -169,9 +169,9 @@ def why_waiting(state: ClusterState, migration: OperationRecord) -> str:
     )
 
 
-def _if_host_is_lost(state: ClusterState, migration: OperationRecord, node: str, name: str) -> str:
+def _lost_host_remedy(state: ClusterState, migration: OperationRecord, node: str, name: str) -> str:
     """Return the CLI command that ends a migration without `node` and loses the least data."""
-    target_has_it = migration.arrived is True and not why_unknown(state, migration.target)
+    target_has_it = migration.arrived is True and not unreachable_reason(state, migration.target)
     if target_has_it and node == migration.source:
         return f"blixard operation resolve {migration.id} --host-is-off"
     vm = state.vms.get(migration.vm)
@@ -180,13 +180,13 @@ def _if_host_is_lost(state: ClusterState, migration: OperationRecord, node: str,
     return f"blixard cluster remove {node} --data-lost (abandons the VMs of {node})"
 
 
-def _why_silent(state: ClusterState, migration: OperationRecord) -> str:
+def _unreachable_reason(state: ClusterState, migration: OperationRecord) -> str:
     """Return why a required node is unreachable. The source is required until the permit moves."""
-    source = "" if migration.state is _S.COMPLETING else why_unknown(state, migration.source)
-    return why_unknown(state, migration.target) or source
+    source = "" if migration.state is _S.COMPLETING else unreachable_reason(state, migration.source)
+    return unreachable_reason(state, migration.target) or source
 
 
-def _limit(state: ClusterState, migration: OperationRecord, stop_timeout_seconds: int) -> float:
+def _deadline_seconds(state: ClusterState, migration: OperationRecord, stop_timeout_seconds: int) -> float:
     seconds = PROGRESS_SECONDS[migration.state]
     if not (migration.state is _S.TRANSFERRING and migration.may_have_left):
         return seconds
@@ -203,7 +203,7 @@ def _disks_mib(state: ClusterState, migration: OperationRecord) -> int:
     return vm.disk_bytes // 2**20 + sum(volume.size_mib for volume in volumes)
 
 
-def _why_stalled(migration: OperationRecord, limit: float) -> str:
+def _stall_reason(migration: OperationRecord, limit: float) -> str:
     source, target, time = migration.source, migration.target, roughly(limit)
     if migration.state is _S.COMPLETING:
         return f"node {target} has not resumed the VM within {time}"

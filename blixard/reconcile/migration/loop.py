@@ -20,22 +20,22 @@ from blixard.model.command import TidyOperation
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.record import VmRecord
-from blixard.reconcile.migration.plan import Step, end_state, next_step, why_stay
+from blixard.reconcile.migration.plan import Step, aborted_state, next_step, abort_reason
 from blixard.reconcile.migration.ports import MigrationPorts
-from blixard.reconcile.migration.source import Departure
-from blixard.reconcile.migration.target import Arrival, advance, clear_way
+from blixard.reconcile.migration.source import MigrationSource
+from blixard.reconcile.migration.target import MigrationTarget, advance_migration, remove_stale_sockets
 
 _log = structlog.get_logger(__name__)
 
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """How long to wait after the first failure, the second, and so on."""
-TOLD_FAILURES = 3
+REPORT_AFTER_FAILURES = 3
 """After this many consecutive failures, the error is shown in the operation's message."""
-PREPARE_FAILURES = 8
+PREPARE_FAILURES_MAX = 8
 """After this many consecutive failures to prepare, the target fails the migration."""
-PLACE_SECONDS = 1.0
+SLOT_WAIT_SECONDS = 1.0
 """How long a migration waits for a concurrency slot before its record is checked again."""
-_PASSING = {Code.UNAVAILABLE, Code.CONFLICT, Code.DEADLINE_EXCEEDED}
+_TRANSIENT_CODES = {Code.UNAVAILABLE, Code.CONFLICT, Code.DEADLINE_EXCEEDED}
 
 
 class MigrationLoop:
@@ -46,239 +46,239 @@ class MigrationLoop:
     ) -> None:
         self._ports = ports
         self._on_failure = on_failure
-        self._places = asyncio.Semaphore(ports.at_once)
-        self._taking_part: dict[str, _Participant] = {}
+        self._slots = asyncio.Semaphore(ports.concurrency)
+        self._participants: dict[str, _Participant] = {}
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
         """Start the loop. The backend must be open."""
-        self._task = spawn(self._follow(), name="migrations", on_failure=self._on_failure)
+        self._task = spawn(self._watch_state(), name="migrations", on_failure=self._on_failure)
 
     async def close(self) -> None:
         """Stop between steps. The daemon's next start continues."""
         await cancel_and_wait(self._task)
-        await asyncio.gather(*(participant.close() for participant in self._taking_part.values()))
+        await asyncio.gather(*(participant.close() for participant in self._participants.values()))
 
-    def changed(self, uuid: str) -> None:
+    def on_domain_event(self, uuid: str) -> None:
         """Handle a hypervisor event for a guest, which may have arrived."""
-        for participant in self._taking_part.values():
-            participant.changed(uuid)
+        for participant in self._participants.values():
+            participant.on_domain_event(uuid)
 
     async def admit(self, operation: OperationRecord) -> bytes:
         """Admit the source of a migration, and return the encoded offer.
 
         :raises BlixardError: if this node is not ready for the guest.
         """
-        found = self._taking_part.get(operation.id)
+        found = self._participants.get(operation.id)
         if found is None:
             why = f"node {operation.target} has not applied operation {operation.id} yet"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=0.5)
-        return await found.arrival.admit(operation)
+        return await found.target.admit(operation)
 
-    async def _follow(self) -> None:
+    async def _watch_state(self) -> None:
         table: HashTrieMap[str, OperationRecord] | None = None
-        async for _ in self._ports.vms.watch(self._minded):
+        async for _ in self._ports.vms.watch(self._watched):
             state = self._ports.vms.state()
             if table is not state.operations:
                 table = state.operations
                 new = [
                     operation
                     for operation in table.values()
-                    if self._takes_part(operation, state.vms.get(operation.vm))
+                    if self._needs_participant(operation, state.vms.get(operation.vm))
                 ]
                 for operation in sorted(new, key=lambda operation: operation.id):
-                    self._taking_part[operation.id] = _Participant(
-                        operation.id, self._ports, self._places, on_failure=self._on_failure
+                    self._participants[operation.id] = _Participant(
+                        operation.id, self._ports, self._slots, on_failure=self._on_failure
                     )
-            for participant in tuple(self._taking_part.values()):
-                participant.look()  # A change to a VM can cancel its migration.
-            for key in [key for key, candidate in self._taking_part.items() if candidate.done]:
-                await self._taking_part.pop(key).close()
+            for participant in tuple(self._participants.values()):
+                participant.wake_if_changed()  # A change to a VM can cancel its migration.
+            for key in [key for key, candidate in self._participants.items() if candidate.is_done]:
+                await self._participants.pop(key).close()
 
-    def _minded(self) -> tuple[object, ...]:
+    def _watched(self) -> tuple[object, ...]:
         state = self._ports.vms.state()
-        return (state,) if self._taking_part else (state.operations,)
+        return (state,) if self._participants else (state.operations,)
 
-    def _takes_part(self, operation: OperationRecord, vm: VmRecord | None) -> bool:
+    def _needs_participant(self, operation: OperationRecord, vm: VmRecord | None) -> bool:
         """Return whether this node has work for an operation that has no participant yet."""
         node = self._ports.vms.node
         if operation.plan is not UNSET:  # A batch operation, which the leader drives.
             return False
-        if operation.id in self._taking_part or node not in {operation.source, operation.target}:
+        if operation.id in self._participants or node not in {operation.source, operation.target}:
             return False
         return not operation.ended or next_step(operation, vm, node) is not Step.NOTHING
 
 
 class _Participant:
-    """Performs this node's part in one migration, until `done`."""
+    """Performs this node's part in one migration, until `is_done`."""
 
     def __init__(
         self,
-        name: str,
+        operation_id: str,
         ports: MigrationPorts,
-        places: asyncio.Semaphore,
+        slots: asyncio.Semaphore,
         *,
         on_failure: Callable[[BaseException], None],
     ) -> None:
-        self._name = name
+        self._operation_id = operation_id
         self._ports = ports
-        self._places = places
+        self._slots = slots
         self._on_failure = on_failure
-        self._bell = asyncio.Event()
-        self._seen: tuple[object, object] = (None, None)
-        self._has_place = False
+        self._wakeup = asyncio.Event()
+        self._last_records: tuple[object, object] = (None, None)
+        self._has_slot = False
         self._failures = 0
-        self.arrival = Arrival(ports)
-        self._task = spawn(self._run(), name=f"operation {name}", on_failure=on_failure)
-        self._warming = spawn(self._warm_up(), name=f"operation {name}", on_failure=on_failure)
+        self.target = MigrationTarget(ports)
+        self._task = spawn(self._run(), name=f"operation {operation_id}", on_failure=on_failure)
+        self._warm_up_task = spawn(self._warm_up(), name=f"operation {operation_id}", on_failure=on_failure)
 
     @property
-    def done(self) -> bool:
+    def is_done(self) -> bool:
         """Whether this node has nothing left to do for the migration."""
         return self._task.done()
 
-    def look(self) -> None:
+    def wake_if_changed(self) -> None:
         """Wake the participant if the operation or its VM has changed."""
-        now = self._now()
-        if any(a is not b for a, b in zip(now, self._seen, strict=True)):
-            self._seen = now
-            self._bell.set()
+        now = self._current_records()
+        if any(a is not b for a, b in zip(now, self._last_records, strict=True)):
+            self._last_records = now
+            self._wakeup.set()
 
-    def changed(self, uuid: str) -> None:
+    def on_domain_event(self, uuid: str) -> None:
         """Wake the participant if the event is for its guest."""
-        operation, _ = self._now()
+        operation, _ = self._current_records()
         if operation is not None and operation.vm == uuid:
-            self._bell.set()
+            self._wakeup.set()
 
     async def close(self) -> None:
         """Stop between steps."""
-        tasks = {self._task, self._warming}
+        tasks = {self._task, self._warm_up_task}
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
-        await self.arrival.close()
-        self._leave_place()
+        await self.target.close()
+        self._release_slot()
 
     async def _warm_up(self) -> None:
         """Start the tunnel process while the target is still preparing."""
-        operation, _ = self._now()
+        operation, _ = self._current_records()
         if operation is not None and operation.state is OperationState.PREPARING:
             with suppress(BlixardError):  # Opening the tunnel reports the error later.
-                await self._ports.tunnels.make_ready()
+                await self._ports.tunnels.prestart()
 
     async def _run(self) -> None:
         wait: float | None = 0.0
         while True:
             try:
                 async with asyncio.timeout(wait):
-                    await self._bell.wait()
+                    await self._wakeup.wait()
             except TimeoutError:
                 pass
-            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
+            self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
-                if await self._look():
-                    self._leave_place()
+                if await self._reconcile():
+                    self._release_slot()
                     return
                 wait, self._failures = None, 0
             except BlixardError as error:
                 wait = RETRY_SECONDS[min(self._failures, len(RETRY_SECONDS) - 1)]
                 self._failures += 1
-                _log.warning("migration step failed", operation=self._name, error=str(error))
-                await self._say(error)
+                _log.warning("migration step failed", operation=self._operation_id, error=str(error))
+                await self._report_error(error)
 
-    async def _say(self, error: BlixardError) -> None:
+    async def _report_error(self, error: BlixardError) -> None:
         """Show a repeated error in the operation's message, if this node is the one that must act.
 
         If both nodes reported their errors, each report would wake the other node.
         """
-        operation, _ = self._now()
-        if operation is None or operation.ended or self._failures < TOLD_FAILURES:
+        operation, _ = self._current_records()
+        if operation is None or operation.ended or self._failures < REPORT_AFTER_FAILURES:
             return
         at_target = operation.state in {OperationState.PREPARING, OperationState.COMPLETING}
         node = operation.target if at_target else operation.source
         why = f"{node} is retrying: {error.message}"
         if node == self._ports.vms.node and operation.message != why:
             with suppress(BlixardError):
-                await advance(self._ports, operation, operation.state, why)
+                await advance_migration(self._ports, operation, operation.state, why)
 
-    async def _look(self) -> bool:
+    async def _reconcile(self) -> bool:
         """Execute all steps that are possible now. Return whether this node's part is finished."""
         while True:
-            operation, vm = self._now()
+            operation, vm = self._current_records()
             if operation is None:
                 return True
             if operation.overdue is not UNSET:
-                self._leave_place()  # The wait may be long, and must not block other migrations.
+                self._release_slot()  # The wait may be long, and must not block other migrations.
             if next_step(operation, vm, self._ports.vms.node) is Step.NOTHING:
                 return operation.ended
             # The VM's worker, or another of its operations, may still be executing an older step.
-            async with self._ports.vms.hands.on(operation.vm):
+            async with self._ports.vms.vm_locks.lock(operation.vm):
                 if await self._step() is Step.WATCH:
                     return False
 
     async def _step(self) -> Step:
         """Plan a step on the newest state, and take it."""
         await self._ports.vms.read_index()
-        operation, vm = self._now()
+        operation, vm = self._current_records()
         if operation is None:
             return Step.NOTHING
         step = next_step(operation, vm, self._ports.vms.node)
-        if step is Step.RECEIVE and self.arrival.withdraw():
+        if step is Step.RECEIVE and self.target.withdraw():
             return Step.NOTHING  # The guest may have arrived since the state was read.
         if step is not Step.NOTHING:
             log = _log.debug if step is Step.WATCH else _log.info
             log("operation step", operation=operation.id, vm=operation.name, step=step.value)
-            await self._take(step, operation, vm)
+            await self._execute(step, operation, vm)
         return step
 
-    async def _take(self, step: Step, operation: OperationRecord, vm: VmRecord | None) -> None:
-        if step is Step.TIDY:
-            await self._tidy(operation, vm)
+    async def _execute(self, step: Step, operation: OperationRecord, vm: VmRecord | None) -> None:
+        if step is Step.CLEAN_UP:
+            await self._clean_up(operation, vm)
             return
         if vm is None:
             raise BlixardError(Code.INTERNAL, f"operation {operation.id} has no VM")
         if step is Step.RECEIVE:
             await self._receive(operation, vm)
         elif step is Step.WATCH:
-            await self.arrival.watch(operation)
-        elif step is Step.GO_ON:
-            await self.arrival.go_on(operation, vm)
+            await self.target.report_arrival(operation)
+        elif step is Step.RESUME:
+            await self.target.resume(operation, vm)
         elif step is Step.GIVE_UP:
-            await advance(self._ports, operation, end_state(operation, vm), why_stay(operation, vm))
+            await advance_migration(self._ports, operation, aborted_state(operation, vm), abort_reason(operation, vm))
         elif step is Step.SEND:
-            await Departure(
-                self._ports, operation, vm, changed=self._bell, on_failure=self._on_failure
+            await MigrationSource(
+                self._ports, operation, vm, wakeup=self._wakeup, on_failure=self._on_failure
             ).run()
 
     async def _receive(self, operation: OperationRecord, vm: VmRecord) -> None:
-        if not self._has_place:
+        if not self._has_slot:
             waits = f"queued behind other migrations to {operation.target}"
-            if self._places.locked() and operation.message != waits:
-                await advance(self._ports, operation, operation.state, waits)
+            if self._slots.locked() and operation.message != waits:
+                await advance_migration(self._ports, operation, operation.state, waits)
             with suppress(TimeoutError):  # Bounded, because the migration may be cancelled.
-                async with asyncio.timeout(PLACE_SECONDS):
-                    await self._places.acquire()
-                    self._has_place = True
+                async with asyncio.timeout(SLOT_WAIT_SECONDS):
+                    await self._slots.acquire()
+                    self._has_slot = True
             return  # The state may have changed meanwhile.
-        if self._is_crowded(operation):
+        if self._is_over_cluster_limit(operation):
             waits = (
-                f"waiting: {self._ports.cluster_at_once} migrations are already in progress in "
+                f"waiting: {self._ports.cluster_concurrency} migrations are already in progress in "
                 "the cluster"
             )
             if operation.message != waits:
-                await advance(self._ports, operation, operation.state, waits)
-            await self._until_less_crowded(operation)
+                await advance_migration(self._ports, operation, operation.state, waits)
+            await self._wait_for_cluster_slot(operation)
             return
         try:
-            await self.arrival.receive(operation, vm)
+            await self.target.prepare(operation, vm)
         except BlixardError as error:
-            if error.code in _PASSING and self._failures + 1 < PREPARE_FAILURES:
+            if error.code in _TRANSIENT_CODES and self._failures + 1 < PREPARE_FAILURES_MAX:
                 raise
-            await advance(self._ports, operation, OperationState.FAILED, error.message)
+            await advance_migration(self._ports, operation, OperationState.FAILED, error.message)
 
-    def _is_crowded(self, operation: OperationRecord) -> bool:
+    def _is_over_cluster_limit(self, operation: OperationRecord) -> bool:
         """Return whether the cluster-wide limit makes the migration wait. The oldest go first."""
-        most = self._ports.cluster_at_once
+        most = self._ports.cluster_concurrency
         known = self._ports.vms.state().operations_sorted()
         under_way = [
             other
@@ -287,38 +287,38 @@ class _Participant:
         ]
         return bool(most) and operation.id in {queued.id for queued in under_way[most:]}
 
-    async def _until_less_crowded(self, operation: OperationRecord) -> None:
+    async def _wait_for_cluster_slot(self, operation: OperationRecord) -> None:
         with suppress(TimeoutError):  # Bounded, because the migration may be cancelled.
-            async with asyncio.timeout(PLACE_SECONDS):
+            async with asyncio.timeout(SLOT_WAIT_SECONDS):
                 async for _ in self._ports.vms.watch():
-                    if not self._is_crowded(operation):
+                    if not self._is_over_cluster_limit(operation):
                         return
 
-    async def _tidy(self, operation: OperationRecord, vm: VmRecord | None) -> None:
+    async def _clean_up(self, operation: OperationRecord, vm: VmRecord | None) -> None:
         """Remove the local files of a VM that belongs to another node or is failing over to this
         one.
         """
         vms, permits = self._ports.vms, self._ports.permits
-        permits.dismiss(operation.vm, operation.id)
-        await self.arrival.close()
-        clear_way(operation)
+        permits.remove_migration_ticket(operation.vm, operation.id)
+        await self.target.close()
+        remove_stale_sockets(operation)
         failing_over = vm is not None and vm.node == vms.node and vm.recovering
         if vm is None or vm.node != vms.node or failing_over:
-            permits.withdraw(operation.vm)
+            permits.revoke(operation.vm)
             await vms.backend.undefine(operation.vm, str(vms.files(operation.vm).directory))
             known = {volume.uuid: volume.node for volume in vms.state().volumes.values()}
             for uuid in operation.volumes if isinstance(operation.volumes, tuple) else ():
                 if known.get(uuid) != vms.node or failing_over:
                     await vms.volumes.discard(uuid)
         await vms.propose(TidyOperation(id=operation.id, node=vms.node))
-        self._leave_place()
+        self._release_slot()
 
-    def _leave_place(self) -> None:
-        if self._has_place:
-            self._has_place = False
-            self._places.release()
+    def _release_slot(self) -> None:
+        if self._has_slot:
+            self._has_slot = False
+            self._slots.release()
 
-    def _now(self) -> tuple[OperationRecord | None, VmRecord | None]:
+    def _current_records(self) -> tuple[OperationRecord | None, VmRecord | None]:
         state = self._ports.vms.state()
-        operation = state.operations.get(self._name)
+        operation = state.operations.get(self._operation_id)
         return operation, None if operation is None else state.vms.get(operation.vm)

@@ -25,37 +25,37 @@ class Step(StrEnum):
     WATCH = "watch"  # The target checks whether the guest has fully arrived.
     SEND = "send"  # The source sends the VM, or determines the result of an earlier attempt.
     GIVE_UP = "give_up"  # The source ends a migration whose transfer has not begun.
-    GO_ON = "go_on"  # The target resumes the guest.
-    TIDY = "tidy"  # The node removes its leftover files.
+    RESUME = "go_on"  # The target resumes the guest.
+    CLEAN_UP = "tidy"  # The node removes its leftover files.
 
 
 def next_step(operation: OperationRecord, vm: VmRecord | None, node: str) -> Step:
     """Return the node's next step. `vm` is the migrating VM, or None if it no longer exists."""
     if operation.ended:
-        return Step.TIDY if node in operation.leftovers else Step.NOTHING
+        return Step.CLEAN_UP if node in operation.leftovers else Step.NOTHING
     if node == operation.target:
-        return _arriving(operation)
+        return _next_target_step(operation)
     if node != operation.source or operation.state is _S.COMPLETING:
         return Step.NOTHING
     if operation.state is _S.PREPARING:
-        return Step.GIVE_UP if vm is not None and why_stay(operation, vm) else Step.NOTHING
+        return Step.GIVE_UP if vm is not None and abort_reason(operation, vm) else Step.NOTHING
     return Step.SEND
 
 
-def _arriving(operation: OperationRecord) -> Step:
+def _next_target_step(operation: OperationRecord) -> Step:
     if operation.state is _S.PREPARING:
         return Step.NOTHING if operation.cancel is True or operation.overdue else Step.RECEIVE
-    return Step.GO_ON if operation.state is _S.COMPLETING else Step.WATCH
+    return Step.RESUME if operation.state is _S.COMPLETING else Step.WATCH
 
 
-def why_stay(operation: OperationRecord, vm: VmRecord) -> str:
+def abort_reason(operation: OperationRecord, vm: VmRecord) -> str:
     """Return why the migration must be aborted, or '' if it should continue."""
-    return why_cancelled(operation, vm) or operation.overdue or ""
+    return cancel_reason(operation, vm) or operation.overdue or ""
 
 
-def end_state(migration: OperationRecord, vm: VmRecord) -> OperationState:
+def aborted_state(migration: OperationRecord, vm: VmRecord) -> OperationState:
     """Return the final state of an aborted migration. A missed deadline is a failure."""
-    failed = migration.overdue is not UNSET and not why_cancelled(migration, vm)
+    failed = migration.overdue is not UNSET and not cancel_reason(migration, vm)
     return _S.FAILED if failed else _S.CANCELLED
 
 
@@ -64,7 +64,7 @@ def is_forced_off(vm: VmRecord) -> bool:
     return vm.stop_force and (vm.deleting or (vm.power is Power.STOPPED and not vm.settled))
 
 
-def why_cancelled(operation: OperationRecord, vm: VmRecord) -> str:
+def cancel_reason(operation: OperationRecord, vm: VmRecord) -> str:
     """Return which user request cancels the migration, or '' if none does."""
     if operation.cancel is not UNSET:
         return "cancelled on request"
@@ -76,7 +76,7 @@ def why_cancelled(operation: OperationRecord, vm: VmRecord) -> str:
     return ""
 
 
-def runs_there(operation: OperationRecord, vm: VmRecord) -> bool:
+def should_run_on_target(operation: OperationRecord, vm: VmRecord) -> bool:
     """Return whether the target starts or resumes the guest. Its worker handles later requests."""
     if vm.deleting or is_forced_off(vm) or operation.way is MigrationWay.OFFLINE:
         return False

@@ -7,27 +7,27 @@ from typing import Protocol
 
 import msgspec
 
-from blixard.hypervisor.contract.migration import Berth, Migrating, Sockets
+from blixard.hypervisor.contract.migration import TargetLayout, MigrationBackend, MigrationSockets
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.tunnel import TunnelOffer
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 
 
 class Permits(Protocol):
     """The files that tell the host's hypervisor which VMs it may run.
 
-    A run permit (`grant`) is for a VM of this node. A ticket (`admit`) is for an incoming VM.
+    A run permit (`grant`) is for a VM of this node. A ticket (`add_migration_ticket`) is for an incoming VM.
     """
 
     def grant(self, uuid: str, epoch: int) -> None: ...
-    def withdraw(self, uuid: str) -> None: ...
-    def admit(self, uuid: str, operation: str) -> None: ...
-    def dismiss(self, uuid: str, operation: str) -> None: ...
+    def revoke(self, uuid: str) -> None: ...
+    def add_migration_ticket(self, uuid: str, operation: str) -> None: ...
+    def remove_migration_ticket(self, uuid: str, operation: str) -> None: ...
 
 
-class Ask(Protocol):
+class PeerCaller(Protocol):
     """Sends a request to another node, authenticated as this node, and returns the reply."""
 
     async def __call__(self, node: str, request: Value) -> Value: ...
@@ -38,41 +38,41 @@ class MigrationPorts:
     """The dependencies of the migration loop.
 
     `vms` holds the VM loop's dependencies, and `guests` is the hypervisor's migration interface.
-    `at_once` limits concurrent incoming migrations. `cluster_at_once` makes an incoming migration
+    `concurrency` limits concurrent incoming migrations. `cluster_concurrency` makes an incoming migration
     wait while that many older ones are active in the cluster. `mib_per_second` limits the
     bandwidth. For these two, 0 means unlimited. `stop_timeout_seconds` is how long a guest may take
     to shut down for a migration with restart.
     """
 
-    vms: Ports
-    guests: Migrating
-    ask: Ask
+    vms: ReconcilePorts
+    guests: MigrationBackend
+    call_peer: PeerCaller
     tunnels: Tunnels
     permits: Permits
-    at_once: int = 2
-    cluster_at_once: int = 0
+    concurrency: int = 2
+    cluster_concurrency: int = 0
     stop_timeout_seconds: int = 60
     mib_per_second: int = 0
 
 
-class Offer(msgspec.Struct, frozen=True, kw_only=True):
+class TargetOffer(msgspec.Struct, frozen=True, kw_only=True):
     """The target's reply to the source: the paths and networks on the target, and the tunnel."""
 
-    berth: Berth
-    sockets: Sockets
+    berth: TargetLayout
+    sockets: MigrationSockets
     tunnel: TunnelOffer
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(Offer)
+_decoder = msgspec.msgpack.Decoder(TargetOffer)
 
 
-def encode(offer: Offer) -> bytes:
+def encode_offer(offer: TargetOffer) -> bytes:
     """Encode an offer as msgpack."""
     return _encoder.encode(offer)
 
 
-def decode(data: bytes) -> Offer:
+def decode_offer(data: bytes) -> TargetOffer:
     """Decode an offer.
 
     :raises BlixardError: UNAVAILABLE if the data is malformed.

@@ -15,31 +15,31 @@ async def shut_down(
     backend: Backend,
     uuid: str,
     *,
-    patience: float,
-    wanted: Callable[[], bool],
-    forced: Callable[[], bool],
-    changed: asyncio.Event,
+    timeout_seconds: float,
+    is_wanted: Callable[[], bool],
+    is_forced: Callable[[], bool],
+    wakeup: asyncio.Event,
 ) -> bool:
     """Press the power button until the guest is off. Return False if it does not shut down.
 
     A button press cannot be undone. Even if the guest should stay on after all, this function waits
     for the shutdown, so that the caller can start the guest again.
 
-    :param patience: the maximum number of seconds to wait.
-    :param wanted: returns whether the guest should still be shut down.
-    :param forced: returns whether a forced stop is pending, which must not wait for the guest.
-    :param changed: set when the hypervisor reports an event for the guest.
+    :param timeout_seconds: the maximum number of seconds to wait.
+    :param is_wanted: returns whether the guest should still be shut down.
+    :param is_forced: returns whether a forced stop is pending, which must not wait for the guest.
+    :param wakeup: set when the hypervisor reports an event for the guest.
     """
     now, pressed = time.monotonic, float("-inf")
-    until = now() + patience
+    until = now() + timeout_seconds
     while (seen := await backend.observe(uuid)) is not None and not is_off(seen):
-        if now() >= until or forced():
+        if now() >= until or is_forced():
             return False
-        if wanted() and now() - pressed >= ACPI_REPEAT_SECONDS:
+        if is_wanted() and now() - pressed >= ACPI_REPEAT_SECONDS:
             await backend.shutdown(uuid)
             pressed = now()
-        changed.clear()
+        wakeup.clear()
         with suppress(TimeoutError):
             async with asyncio.timeout(min(ACPI_REPEAT_SECONDS, max(until - now(), 0))):
-                await changed.wait()
+                await wakeup.wait()
     return True

@@ -16,29 +16,29 @@ from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.contract.migration import Pace, Sent, Stage
+from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.hypervisor.contract.tunnels import Tunnel
-from blixard.hypervisor.host.keyed_queue import uninterrupted
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power
-from blixard.reconcile.migration.plan import end_state, is_forced_off, why_stay
-from blixard.reconcile.migration.ports import MigrationPorts, Offer, decode
+from blixard.reconcile.migration.plan import aborted_state, is_forced_off, abort_reason
+from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode_offer
 from blixard.reconcile.migration.shutdown import shut_down
-from blixard.reconcile.migration.source_lost import ended_after_sending
-from blixard.reconcile.migration.target import advance, clear_way
+from blixard.reconcile.migration.source_lost import has_ended_after_transfer
+from blixard.reconcile.migration.target import advance_migration, remove_stale_sockets
 from blixard.reconcile.vm.disk_checks import check_before_start
 from blixard.scheduler.placement.replica_warnings import has_replica_on
 
 _log = structlog.get_logger(__name__)
 
-ATTEMPTS = 3
+ATTEMPTS_MAX = 3
 """The maximum number of attempts for a migration that fails with transient errors."""
-TOLD_SECONDS = 1.0
+REPORT_SECONDS = 1.0
 """How often the migration's progress is reported."""
-LEADER_SECONDS = 1.0
+LEADER_CHECK_SECONDS = 1.0
 """The timeout for confirming that the cluster has a leader.
 
 The guest is paused for switchover only while there is a leader, because the run permit has to be
@@ -52,21 +52,21 @@ even in the first pass.
 """
 ABORT_SECONDS = 5.0
 """How long the hypervisor has for each stage of an abort before the next, harder one."""
-ABORT_AGAIN_SECONDS = 0.2
+ABORT_RETRY_SECONDS = 0.2
 STALLED_SECONDS = 15.0
 """After this long without data sent, the operation's message says so."""
-_DOING = {
-    Stage.STARTING: "starting QEMU on the target",
-    Stage.DISKS: "copying disks",
-    Stage.MEMORY: "copying memory",
-    Stage.SWITCHING: "",
+_STAGE_MESSAGES = {
+    MigrationStage.STARTING: "starting QEMU on the target",
+    MigrationStage.DISKS: "copying disks",
+    MigrationStage.MEMORY: "copying memory",
+    MigrationStage.SWITCHING: "",
 }
 
 
-class Departure:
+class MigrationSource:
     """One attempt to send a VM to the target.
 
-    :param changed: set when the hypervisor reports an event for the guest.
+    :param wakeup: set when the hypervisor reports an event for the guest.
     :param on_failure: called if a background task crashes.
     """
 
@@ -76,71 +76,71 @@ class Departure:
         operation: OperationRecord,
         vm: VmRecord,
         *,
-        changed: asyncio.Event,
+        wakeup: asyncio.Event,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
-        self._one = operation
+        self._operation = operation
         self._vm = vm
-        self._changed = changed
+        self._wakeup = wakeup
         self._on_failure = on_failure
-        self._sent = Sent(stage=Stage.STARTING)
-        self._still_since = 0.0
+        self._last_progress = MigrationProgress(stage=MigrationStage.STARTING)
+        self._paused_since = 0.0
         self._rate = 0  # The last measured rate, used to estimate other migrations.
 
     async def run(self) -> None:
         """Send the VM, or determine the result of an earlier attempt, and advance the migration."""
-        vm, operation = self._vm, self._one
-        clear_way(operation)
-        if not await self._is_here():
+        vm, operation = self._vm, self._operation
+        remove_stale_sockets(operation)
+        if not await self._has_domain():
             if operation.sending is True:
-                await self._gone()
+                await self._release_permit()
             else:
                 why = (
                     f"the domain of VM {vm.name} on {operation.source} was removed outside Blixard"
                 )
-                await advance(self._ports, operation, OperationState.FAILED, why)
+                await advance_migration(self._ports, operation, OperationState.FAILED, why)
             return
-        if await ended_after_sending(self._ports.vms, operation, vm):
+        if await has_ended_after_transfer(self._ports.vms, operation, vm):
             _log.warning(
                 "guest ended on the source after its transfer to the target completed",
                 vm=vm.name,
                 node=operation.target,
             )
-            await self._gone()
+            await self._release_permit()
             return
-        if why_stay(operation, vm):
+        if abort_reason(operation, vm):
             if operation.way is MigrationWay.RESTART and operation.sending is True:
-                await self._is_shut_down()  # An earlier attempt may have pressed the power button.
-            await self._aborted()
+                await self._try_shut_down()  # An earlier attempt may have pressed the power button.
+            await self._handle_abort()
             return
         # Record that sending begins. This makes delayed commands stale: a request that the target
         # prepare again would destroy the guest from here on.
-        if not await advance(self._ports, operation, operation.state, sends=True):
+        if not await advance_migration(self._ports, operation, operation.state, sending=True):
             return
-        self._one = replace(operation, turn=operation.turns + 1, sending=True)
+        self._operation = replace(operation, turn=operation.turns + 1, sending=True)
         try:
             # The migration drops a replica on the target, which may be the last good copy.
             if operation.way is MigrationWay.OFFLINE and has_replica_on(vm, operation.target):
                 await check_before_start(self._ports.vms, vm)
             if operation.way is MigrationWay.RESTART:
                 await self._shut_down()
-                if self._why_stay():
-                    await self._aborted()
+                if self._abort_reason():
+                    await self._handle_abort()
                     return
-            sent = await self._send(await self._offer())
+            sent = await self._send(await self._request_offer())
         except BlixardError as error:
-            if not await self._is_here():
-                await self._gone()
+            if not await self._has_domain():
+                await self._release_permit()
                 return
-            await self._failed(error)
+            await self._handle_failure(error)
             return
-        if not sent and not await self._is_here():
-            await self._gone()
+        if not sent and not await self._has_domain():
+            await self._release_permit()
         elif not sent:
-            await self._aborted()
+            await self._handle_abort()
 
-    async def _is_here(self) -> bool:
+    async def _has_domain(self) -> bool:
         """Return whether the hypervisor still has the guest. No tunnel may be open.
 
         The hypervisor cannot tell while QEMU hangs at the switchover. A forced stop kills that
@@ -148,27 +148,27 @@ class Departure:
         """
         uuid = self._vm.uuid
         try:
-            return await self._ports.guests.recall(uuid)
+            return await self._ports.guests.reclaim_guest(uuid)
         except BlixardError:
-            if not is_forced_off(self._newest_vm()):
+            if not is_forced_off(self._latest_vm()):
                 raise
         await self._ports.vms.backend.destroy(uuid)
-        return await self._ports.guests.recall(uuid)
+        return await self._ports.guests.reclaim_guest(uuid)
 
-    async def _offer(self) -> Offer:
-        request = r.AdmitMigrationRequest(id=self._one.id)
-        reply = await self._ports.ask(self._one.target, request)
+    async def _request_offer(self) -> TargetOffer:
+        request = r.AdmitMigrationRequest(id=self._operation.id)
+        reply = await self._ports.call_peer(self._operation.target, request)
         assert isinstance(reply, r.AdmitMigrationReply)
-        return decode(reply.offer)
+        return decode_offer(reply.offer)
 
     async def _shut_down(self) -> None:
         """Shut the guest down for a migration with restart.
 
         :raises BlixardError: FAILED_PRECONDITION if the guest does not shut down in time.
         """
-        await advance(self._ports, self._one, self._one.state, "shutting down the guest")
-        self._one = self._newest()
-        if not await self._is_shut_down() and not self._why_stay():
+        await advance_migration(self._ports, self._operation, self._operation.state, "shutting down the guest")
+        self._operation = self._latest_operation()
+        if not await self._try_shut_down() and not self._abort_reason():
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"the guest of VM {self._vm.name} did not shut down within "
@@ -176,30 +176,30 @@ class Departure:
                 "then migrate it",
             )
 
-    async def _is_shut_down(self) -> bool:
+    async def _try_shut_down(self) -> bool:
         return await shut_down(
             self._ports.vms.backend,
             self._vm.uuid,
-            patience=self._ports.stop_timeout_seconds,
-            wanted=lambda: not self._why_stay(),
-            forced=lambda: is_forced_off(self._newest_vm()),
-            changed=self._changed,
+            timeout_seconds=self._ports.stop_timeout_seconds,
+            is_wanted=lambda: not self._abort_reason(),
+            is_forced=lambda: is_forced_off(self._latest_vm()),
+            wakeup=self._wakeup,
         )
 
-    def _why_stay(self) -> str:
-        return why_stay(self._newest(), self._newest_vm())
+    def _abort_reason(self) -> str:
+        return abort_reason(self._latest_operation(), self._latest_vm())
 
-    async def _send(self, offer: Offer) -> bool:
+    async def _send(self, offer: TargetOffer) -> bool:
         """Send the VM through the offered tunnel, and report at once when the guest has left."""
-        has_leader = await self._is_led()
+        has_leader = await self._has_leader()
         tunnel = await self._ports.tunnels.open(offer.tunnel, offer.sockets)
         limit = asyncio.timeout(None)
         background = [
-            self._tell(),
+            self._report_progress(),
             self._abort_on_request(tunnel, limit),
-            self._mind_leader(has_leader),
+            self._watch_leader(has_leader),
         ]
-        tasks = [self._beside(work) for work in background]
+        tasks = [self._spawn_helper(work) for work in background]
         try:
             sent = False
             with suppress(TimeoutError):
@@ -208,13 +208,13 @@ class Departure:
                         self._vm.uuid,
                         offer.berth,
                         offer.sockets,
-                        pace=self._pace(may_switch=has_leader),
-                        told=self._hear,
+                        limits=self._limits(may_switch=has_leader),
+                        on_progress=self._on_progress,
                     )
             if sent:  # The guest is paused, so report first and clean up later.
                 for task in tasks:
                     task.cancel()
-                await self._gone()
+                await self._release_permit()
             return sent
         finally:
             for task in tasks:
@@ -222,43 +222,43 @@ class Departure:
             await asyncio.wait(tasks)
             await tunnel.close()
 
-    def _beside(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        async def tried() -> None:
+    def _spawn_helper(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        async def run_and_log_errors() -> None:
             try:
                 await work
             except BlixardError as error:  # The migration continues without this task.
-                _log.info("migration helper task failed", operation=self._one.id, error=str(error))
+                _log.info("migration helper task failed", operation=self._operation.id, error=str(error))
 
-        return spawn(tried(), name=f"operation {self._one.id}", on_failure=self._on_failure)
+        return spawn(run_and_log_errors(), name=f"operation {self._operation.id}", on_failure=self._on_failure)
 
-    def _hear(self, sent: Sent) -> None:
-        if sent.stage is Stage.SWITCHING and not self._still_since:
-            self._still_since = time.monotonic()
-        self._rate = sent.bytes_per_second or self._rate
-        self._sent = sent
+    def _on_progress(self, progress: MigrationProgress) -> None:
+        if progress.stage is MigrationStage.SWITCHING and not self._paused_since:
+            self._paused_since = time.monotonic()
+        self._rate = progress.bytes_per_second or self._rate
+        self._last_progress = progress
 
-    async def _tell(self) -> None:
+    async def _report_progress(self) -> None:
         """Report the migration's progress periodically."""
         reported, reported_stalled = Progress(), False
         done, done_at = 0, time.monotonic()
         while True:
-            await asyncio.sleep(TOLD_SECONDS)
-            now = self._progress()
-            switching = self._sent.stage is Stage.SWITCHING
-            state = OperationState.SWITCHING if switching else self._one.state
+            await asyncio.sleep(REPORT_SECONDS)
+            now = self._progress_report()
+            switching = self._last_progress.stage is MigrationStage.SWITCHING
+            state = OperationState.SWITCHING if switching else self._operation.state
             if now.bytes_done != done:
                 done, done_at = now.bytes_done, time.monotonic()
             stalled = not switching and time.monotonic() - done_at >= STALLED_SECONDS
-            if (now, stalled) == (reported, reported_stalled) and state is self._one.state:
+            if (now, stalled) == (reported, reported_stalled) and state is self._operation.state:
                 continue
-            message = _DOING[self._sent.stage]
+            message = _STAGE_MESSAGES[self._last_progress.stage]
             if stalled:
                 message += (
-                    f"; no data was sent to {self._one.target} for over {STALLED_SECONDS:g} s"
+                    f"; no data was sent to {self._operation.target} for over {STALLED_SECONDS:g} s"
                 )
-            if await advance(self._ports, self._one, state, message, progress=now):
+            if await advance_migration(self._ports, self._operation, state, message, progress=now):
                 reported, reported_stalled = now, stalled
-                self._one = self._newest()
+                self._operation = self._latest_operation()
 
     async def _abort_on_request(self, tunnel: Tunnel, limit: asyncio.Timeout) -> None:
         """Abort the transfer once the VM is to stay. This task is cancelled when `send` returns.
@@ -266,53 +266,53 @@ class Departure:
         An abort waits for both QEMU processes. Closing the tunnel frees the source from a target
         that hangs. If the source's own QEMU hangs, `limit` ends the wait for the hypervisor.
         """
-        await self._until_it_is_to_stay()
+        await self._wait_for_abort_request()
         with suppress(TimeoutError):
             async with asyncio.timeout(ABORT_SECONDS):
                 while True:  # the hypervisor ignores an abort that comes before the transfer
                     with suppress(BlixardError):
-                        await self._ports.guests.stop_sending(self._vm.uuid)
-                    await asyncio.sleep(ABORT_AGAIN_SECONDS)
-        _log.warning("migration abort had no effect, closing the tunnel", operation=self._one.id)
+                        await self._ports.guests.abort_migration(self._vm.uuid)
+                    await asyncio.sleep(ABORT_RETRY_SECONDS)
+        _log.warning("migration abort had no effect, closing the tunnel", operation=self._operation.id)
         # An offline transfer needs no QEMU, and must not be interrupted while it undefines the VM.
-        if self._one.way is MigrationWay.LIVE:
+        if self._operation.way is MigrationWay.LIVE:
             limit.reschedule(asyncio.get_running_loop().time() + ABORT_SECONDS)
-        await uninterrupted(tunnel.close())
+        await run_uninterrupted(tunnel.close())
 
-    async def _until_it_is_to_stay(self) -> None:
+    async def _wait_for_abort_request(self) -> None:
         async for _ in self._ports.vms.watch():
             state = self._ports.vms.state()
-            vm, operation = state.vms.get(self._vm.uuid), state.operations.get(self._one.id)
-            if vm is None or operation is None or operation.ended or why_stay(operation, vm):
+            vm, operation = state.vms.get(self._vm.uuid), state.operations.get(self._operation.id)
+            if vm is None or operation is None or operation.ended or abort_reason(operation, vm):
                 return
 
-    async def _mind_leader(self, had_leader: bool) -> None:
+    async def _watch_leader(self, had_leader: bool) -> None:
         """Allow the switchover only while the cluster has a leader."""
         while True:
-            await asyncio.sleep(LEADER_SECONDS / 2)
-            has_leader = await self._is_led()
+            await asyncio.sleep(LEADER_CHECK_SECONDS / 2)
+            has_leader = await self._has_leader()
             if has_leader is not had_leader:
                 with suppress(BlixardError):  # Retried, or the switchover could never happen.
-                    pace = self._pace(may_switch=has_leader)
-                    await self._ports.guests.set_pace(self._vm.uuid, pace)
+                    pace = self._limits(may_switch=has_leader)
+                    await self._ports.guests.set_migration_limits(self._vm.uuid, pace)
                     had_leader = has_leader
 
-    async def _is_led(self) -> bool:
+    async def _has_leader(self) -> bool:
         try:
-            async with asyncio.timeout(LEADER_SECONDS):
+            async with asyncio.timeout(LEADER_CHECK_SECONDS):
                 await self._ports.vms.read_index()
         except (BlixardError, TimeoutError):
             return False
         return True
 
-    def _pace(self, *, may_switch: bool) -> Pace:
-        limits = filter(None, (self._one.mib_per_second, self._ports.mib_per_second))
-        return Pace(
+    def _limits(self, *, may_switch: bool) -> MigrationLimits:
+        limits = filter(None, (self._operation.mib_per_second, self._ports.mib_per_second))
+        return MigrationLimits(
             mib_per_second=min(limits, default=0), downtime_ms=DOWNTIME_MS if may_switch else 0
         )
 
-    def _progress(self) -> Progress:
-        sent = self._sent
+    def _progress_report(self) -> Progress:
+        sent = self._last_progress
         return Progress(
             bytes_done=sent.bytes_done,
             bytes_total=sent.bytes_total,
@@ -320,57 +320,57 @@ class Departure:
             downtime_ms=sent.downtime_ms,
         )
 
-    async def _gone(self) -> None:
+    async def _release_permit(self) -> None:
         """Give up the run permit after the guest has left. The VM's files here are now obsolete."""
-        self._ports.permits.withdraw(self._vm.uuid)
+        self._ports.permits.revoke(self._vm.uuid)
         downtime_ms = (
-            round((time.monotonic() - self._still_since) * 1000) if self._still_since else 0
+            round((time.monotonic() - self._paused_since) * 1000) if self._paused_since else 0
         )
-        total = max(self._sent.bytes_total, self._sent.bytes_done)
+        total = max(self._last_progress.bytes_total, self._last_progress.bytes_done)
         progress = Progress(
             bytes_done=total,
             bytes_total=total,
             bytes_per_second=self._rate,
             downtime_ms=downtime_ms,
         )
-        operation = self._newest()
-        if await advance(self._ports, operation, OperationState.COMPLETING, progress=progress):
+        operation = self._latest_operation()
+        if await advance_migration(self._ports, operation, OperationState.COMPLETING, progress=progress):
             # The guest is paused, so do not wait for the target's next update from the leader.
-            self._beside(self._wake_target())
+            self._spawn_helper(self._wake_target())
 
     async def _wake_target(self) -> None:
-        await self._ports.ask(self._one.target, r.GetOperationRequest(id=self._one.id))
+        await self._ports.call_peer(self._operation.target, r.GetOperationRequest(id=self._operation.id))
 
-    async def _failed(self, error: BlixardError) -> None:
+    async def _handle_failure(self, error: BlixardError) -> None:
         """Retry after a transient error; otherwise end the migration."""
         _log.warning("migration attempt failed", vm=self._vm.name, error=str(error))
-        if self._why_stay():  # the abort itself may have caused the error
-            await self._aborted()
+        if self._abort_reason():  # the abort itself may have caused the error
+            await self._handle_abort()
             return
-        if self._one.way is MigrationWay.LIVE and await self._has_shut_down():
-            await self._stays(OperationState.FAILED, "the guest shut down during the migration")
+        if self._operation.way is MigrationWay.LIVE and await self._has_shut_down():
+            await self._end_on_source(OperationState.FAILED, "the guest shut down during the migration")
             return
-        operation = self._newest()
+        operation = self._latest_operation()
         tried = operation.attempts if isinstance(operation.attempts, int) else 0
-        retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and tried + 1 < ATTEMPTS
-        if self._one.way is MigrationWay.RESTART:
+        retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and tried + 1 < ATTEMPTS_MAX
+        if self._operation.way is MigrationWay.RESTART:
             retry = False  # The guest is off and should run, so restart it here without delay.
         if retry and not await self._has_crashed():
             message = f"retrying: {error.message}"
-            await advance(self._ports, operation, OperationState.PREPARING, message)
+            await advance_migration(self._ports, operation, OperationState.PREPARING, message)
             return
-        await self._stays(OperationState.FAILED, error.message)
+        await self._end_on_source(OperationState.FAILED, error.message)
 
-    async def _aborted(self) -> None:
+    async def _handle_abort(self) -> None:
         """End a migration that was cancelled or has missed a deadline."""
-        state = end_state(self._newest(), self._newest_vm())
-        await self._stays(state, self._why_stay() or "the migration was aborted")
+        state = aborted_state(self._latest_operation(), self._latest_vm())
+        await self._end_on_source(state, self._abort_reason() or "the migration was aborted")
 
-    async def _stays(self, state: OperationState, reason: str) -> None:
+    async def _end_on_source(self, state: OperationState, reason: str) -> None:
         """End the migration with the VM on this node, and restart its guest if the attempt ended
         it.
         """
-        vm = self._newest_vm()
+        vm = self._latest_vm()
         if not vm.deleting and vm.power is Power.RUNNING:
             if await self._has_crashed():
                 try:
@@ -383,9 +383,9 @@ class Departure:
                 else:
                     await self._ports.vms.backend.start(vm.uuid)
                     reason = f"{reason}; the guest's process had exited and was restarted"
-            elif self._one.way is MigrationWay.RESTART:
+            elif self._operation.way is MigrationWay.RESTART:
                 await self._ports.vms.backend.start(vm.uuid)
-        await advance(self._ports, self._newest(), state, reason)
+        await advance_migration(self._ports, self._latest_operation(), state, reason)
 
     async def _has_crashed(self) -> bool:
         seen = await self._ports.vms.backend.observe(self._vm.uuid)
@@ -395,12 +395,12 @@ class Departure:
         seen = await self._ports.vms.backend.observe(self._vm.uuid)
         return seen is not None and seen.state in {DomainState.STOPPING, DomainState.STOPPED}
 
-    def _newest_vm(self) -> VmRecord:
+    def _latest_vm(self) -> VmRecord:
         return self._ports.vms.state().vms.get(self._vm.uuid, self._vm)
 
-    def _newest(self) -> OperationRecord:
+    def _latest_operation(self) -> OperationRecord:
         """Return the newest known record. This node's own last command may not be applied here
         yet.
         """
-        known = self._ports.vms.state().operations.get(self._one.id, self._one)
-        return known if known.turns >= self._one.turns else self._one
+        known = self._ports.vms.state().operations.get(self._operation.id, self._operation)
+        return known if known.turns >= self._operation.turns else self._operation

@@ -13,11 +13,11 @@ from pathlib import Path
 
 from blixard.model.operation import MigrationWay, OperationRecord
 from blixard.model.record import VmRecord
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off
 
 
-async def ended_after_sending(ports: Ports, operation: OperationRecord, vm: VmRecord) -> bool:
+async def has_ended_after_transfer(ports: ReconcilePorts, operation: OperationRecord, vm: VmRecord) -> bool:
     """Return whether the guest ended here after the target had it complete, with no later writes.
 
     The source's hypervisor resumes its guest only after several seconds without an answer, while

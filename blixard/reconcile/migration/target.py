@@ -10,64 +10,64 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Disk
-from blixard.hypervisor.contract.migration import Berth
+from blixard.hypervisor.contract.migration import TargetLayout
 from blixard.hypervisor.host import migration_sockets
-from blixard.hypervisor.host.migration_sockets import sockets_of
+from blixard.hypervisor.host.migration_sockets import socket_paths
 from blixard.model.command import AdvanceOperation
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
 from blixard.model.record import VmRecord
 from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
-from blixard.reconcile.images.replicas import Told
-from blixard.reconcile.migration.plan import runs_there
-from blixard.reconcile.migration.ports import MigrationPorts, Offer, encode
-from blixard.reconcile.vm.desired import wanted
+from blixard.reconcile.images.replicas import TransferCallback
+from blixard.reconcile.migration.plan import should_run_on_target
+from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, encode_offer
+from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
-from blixard.reconcile.vm.image_progress import PROGRESS_SECONDS, said
-from blixard.state.vm.addresses import arrived
+from blixard.reconcile.vm.image_progress import PROGRESS_SECONDS, describe_transfer
+from blixard.state.vm.addresses import drop_unusable_addresses
 
 _log = structlog.get_logger(__name__)
 
-OUTSTANDING_SECONDS = 1.0
+PERMIT_WAIT_SECONDS = 1.0
 """How long a fully transferred guest waits for its run permit before the target reports this.
 
 The permit usually arrives at once, and each report is a log entry.
 """
 
 
-class Arrival:
+class MigrationTarget:
     """The target's resources for one incoming migration. Must always be closed."""
 
     def __init__(self, ports: MigrationPorts) -> None:
         self._ports = ports
-        self._held = AsyncExitStack()
-        self._berth: Berth | None = None
+        self._image_holds = AsyncExitStack()
+        self._layout: TargetLayout | None = None
 
     def withdraw(self) -> bool:
         """Withdraw the current preparation from the source. Return whether it was still unused."""
-        berth, self._berth = self._berth, None
+        berth, self._layout = self._layout, None
         return berth is not None
 
-    async def receive(self, operation: OperationRecord, vm: VmRecord) -> None:
+    async def prepare(self, operation: OperationRecord, vm: VmRecord) -> None:
         """Prepare this node for the VM and advance the migration to TRANSFERRING.
 
         :raises BlixardError: if the VM cannot migrate to this node.
         """
-        await self._held.aclose()
+        await self._image_holds.aclose()
         vms = self._ports.vms
         disks, sizes = self._volumes(vm)
-        local_vm = arrived(vms.state(), replace(vm, node=operation.target))
-        domain = await self._held.enter_async_context(
-            wanted(
-                vms, local_vm, disks, lambda image: self._told(operation, image), Priority.MIGRATION
+        local_vm = drop_unusable_addresses(vms.state(), replace(vm, node=operation.target))
+        domain = await self._image_holds.enter_async_context(
+            desired_domain(
+                vms, local_vm, disks, lambda image: self._fetch_progress_callback(operation, image), Priority.MIGRATION
             )
         )
-        self._ports.permits.admit(vm.uuid, operation.id)
+        self._ports.permits.add_migration_ticket(vm.uuid, operation.id)
         domain = replace(domain, name=await available_name(vms.backend, vm))
-        sockets, live = sockets_of(domain.name, operation.id), operation.way is MigrationWay.LIVE
-        self._berth = await self._ports.guests.receive(domain, sizes, sockets, live=live)
-        await advance(self._ports, operation, OperationState.TRANSFERRING)
+        sockets, live = socket_paths(domain.name, operation.id), operation.way is MigrationWay.LIVE
+        self._layout = await self._ports.guests.receive(domain, sizes, sockets, live=live)
+        await advance_migration(self._ports, operation, OperationState.TRANSFERRING)
 
     async def admit(self, operation: OperationRecord) -> bytes:
         """Return the encoded offer for the source.
@@ -77,21 +77,21 @@ class Arrival:
 
         :raises BlixardError: UNAVAILABLE if this node must prepare again.
         """
-        berth, self._berth = self._berth, None
+        berth, self._layout = self._layout, None
         if berth is None:
             why = f"node {operation.target} must prepare for the migration again"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0)
-        sockets = sockets_of(berth.name, operation.id)  # AppArmor matches them by the domain's name
+        sockets = socket_paths(berth.name, operation.id)  # AppArmor matches them by the domain's name
         tunnel = await self._ports.tunnels.admit(operation.source, operation.id, sockets)
-        return encode(Offer(berth=berth, sockets=sockets, tunnel=tunnel))
+        return encode_offer(TargetOffer(berth=berth, sockets=sockets, tunnel=tunnel))
 
-    async def watch(self, operation: OperationRecord) -> None:
+    async def report_arrival(self, operation: OperationRecord) -> None:
         """Report that the guest has fully arrived, if its run permit does not follow promptly."""
         guests = self._ports.guests
         if operation.arrived is True or not await guests.has_arrived(operation.vm, persist=False):
             return
         with suppress(TimeoutError):
-            async with asyncio.timeout(OUTSTANDING_SECONDS):
+            async with asyncio.timeout(PERMIT_WAIT_SECONDS):
                 async for _ in self._ports.vms.watch():
                     if self._ports.vms.state().operations.get(operation.id) != operation:
                         return
@@ -101,24 +101,24 @@ class Arrival:
             f"transfer to {operation.target} is complete, waiting for {operation.source} to "
             "confirm that the guest has left"
         )
-        await advance(self._ports, operation, operation.state, message, arrived=True)
+        await advance_migration(self._ports, operation, operation.state, message, arrived=True)
 
-    async def go_on(self, operation: OperationRecord, vm: VmRecord) -> None:
+    async def resume(self, operation: OperationRecord, vm: VmRecord) -> None:
         """Let the guest run here, now that this node owns the VM, and complete the migration."""
         begun = time.monotonic()
         self._ports.permits.grant(vm.uuid, vm.permit_epoch)
-        if runs_there(operation, vm):
+        if should_run_on_target(operation, vm):
             await self._ports.vms.backend.start(vm.uuid)
         downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - begun) * 1000)
-        self._ports.permits.dismiss(vm.uuid, operation.id)
-        clear_way(operation)
+        self._ports.permits.remove_migration_ticket(vm.uuid, operation.id)
+        remove_stale_sockets(operation)
         total = operation.progress.bytes_total
         progress = replace(operation.progress, bytes_done=total, downtime_ms=downtime_ms)
-        await advance(self._ports, operation, OperationState.COMPLETED, progress=progress)
+        await advance_migration(self._ports, operation, OperationState.COMPLETED, progress=progress)
 
     async def close(self) -> None:
         """Release the images that were held for the guest."""
-        await self._held.aclose()
+        await self._image_holds.aclose()
 
     def _volumes(self, vm: VmRecord) -> tuple[tuple[Disk, ...], dict[str, int]]:
         """Return the VM's volumes as disks on this node, and their sizes in bytes."""
@@ -129,24 +129,24 @@ class Arrival:
         )
         return disks, {disk.volume: known[disk.volume].size_mib * MIB for disk in vm.spec.disks}
 
-    def _told(self, operation: OperationRecord, image: str) -> Told:
+    def _fetch_progress_callback(self, operation: OperationRecord, image: str) -> TransferCallback:
         last = float("-inf")
 
-        async def tell(transfer: Transfer) -> None:
+        async def on_progress(transfer: Transfer) -> None:
             nonlocal last
             if time.monotonic() - last >= PROGRESS_SECONDS:
                 last = time.monotonic()
-                await advance(self._ports, operation, operation.state, said(image, transfer))
+                await advance_migration(self._ports, operation, operation.state, describe_transfer(image, transfer))
 
-        return tell
+        return on_progress
 
 
-def clear_way(operation: OperationRecord) -> None:
+def remove_stale_sockets(operation: OperationRecord) -> None:
     """Remove the migration's sockets on this host, which a killed daemon may have left behind."""
-    migration_sockets.remove(sockets_of(operation.name, operation.id))
+    migration_sockets.remove(socket_paths(operation.name, operation.id))
 
 
-async def advance(
+async def advance_migration(
     ports: MigrationPorts,
     operation: OperationRecord,
     state: OperationState,
@@ -154,7 +154,7 @@ async def advance(
     *,
     progress: Progress | None = None,
     arrived: bool | None = None,
-    sends: bool = False,
+    sending: bool = False,
 ) -> bool:
     """Propose a migration's progress. Return False if refused, usually because it is stale."""
     body = AdvanceOperation(
@@ -165,7 +165,7 @@ async def advance(
         progress=progress,
         arrived=arrived,
         turn=operation.turn,
-        sends=sends,
+        sends=sending,
     )
     outcome = await ports.vms.propose(body)
     if outcome.code is None:

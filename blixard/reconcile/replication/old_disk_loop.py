@@ -22,7 +22,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off
 
 _log = structlog.get_logger(__name__)
@@ -37,45 +37,45 @@ class OldDiskLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(
-        self, ports: Ports, layout: Layout, *, on_failure: Callable[[BaseException], None]
+        self, ports: ReconcilePorts, layout: Layout, *, on_failure: Callable[[BaseException], None]
     ) -> None:
         self._ports = ports
         self._layout = layout
         self._on_failure = on_failure
-        self._follower: asyncio.Task[None] | None = None
-        self._working: dict[str, asyncio.Task[None]] = {}
+        self._watch_task: asyncio.Task[None] | None = None
+        self._disk_tasks: dict[str, asyncio.Task[None]] = {}
         self._found_running: set[str] = set()
 
     def start(self) -> None:
         """Start the loop. The backend must be open."""
-        self._follower = spawn(self._follow(), name="old disks", on_failure=self._on_failure)
+        self._watch_task = spawn(self._watch_state(), name="old disks", on_failure=self._on_failure)
 
     async def close(self) -> None:
         """Stop between steps. The daemon's next start continues."""
-        tasks = [*filter(None, [self._follower]), *self._working.values()]
+        tasks = [*filter(None, [self._watch_task]), *self._disk_tasks.values()]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _follow(self) -> None:
+    async def _watch_state(self) -> None:
         state = self._ports.state
         async for _ in self._ports.watch(lambda: (state().old_disks,)):
             for key in sorted(state().old_disks):
-                if key not in self._working and self._due(key) is not None:
-                    work = self._see_to(key)
-                    self._working[key] = spawn(work, name=key, on_failure=self._on_failure)
+                if key not in self._disk_tasks and self._pending_record(key) is not None:
+                    work = self._reconcile(key)
+                    self._disk_tasks[key] = spawn(work, name=key, on_failure=self._on_failure)
 
-    def _due(self, key: str) -> OldDiskRecord | None:
+    def _pending_record(self, key: str) -> OldDiskRecord | None:
         """Return the old disk's record if this node must set it aside or remove it."""
         old_disk = self._ports.state().old_disks.get(key)
         if old_disk is None or old_disk.node != self._ports.node:
             return None
         return old_disk if old_disk.awaited or old_disk.deleting else None
 
-    async def _see_to(self, key: str) -> None:
+    async def _reconcile(self, key: str) -> None:
         failures = 0
         try:
-            while (old_disk := self._due(key)) is not None:
+            while (old_disk := self._pending_record(key)) is not None:
                 try:
                     await (
                         self._set_aside(old_disk) if old_disk.awaited else self._remove(old_disk)
@@ -87,7 +87,7 @@ class OldDiskLoop:
                     await asyncio.sleep(RETRY_SECONDS[min(failures, len(RETRY_SECONDS) - 1)])
                     failures += 1
         finally:
-            del self._working[key]
+            del self._disk_tasks[key]
             self._found_running.discard(key)
 
     async def _set_aside(self, old_disk: OldDiskRecord) -> None:
@@ -99,9 +99,9 @@ class OldDiskLoop:
         await ports.read_index()
         if not self._is_awaited(old_disk):
             return
-        await self._end_guest(old_disk)  # Before locking: a migration may hold the lock for long.
-        async with ports.hands.on(old_disk.vm):
-            await self._end_guest(old_disk)
+        await self._destroy_guest(old_disk)  # Before locking: a migration may hold the lock for long.
+        async with ports.vm_locks.lock(old_disk.vm):
+            await self._destroy_guest(old_disk)
             work = partial(
                 old_disks.set_aside, self._layout, old_disk.id, old_disk.vm, old_disk.volumes
             )
@@ -114,11 +114,11 @@ class OldDiskLoop:
         )
 
     def _is_awaited(self, old_disk: OldDiskRecord) -> bool:
-        now = self._due(old_disk.id)
+        now = self._pending_record(old_disk.id)
         return now is not None and now.awaited
 
-    async def _end_guest(self, old_disk: OldDiskRecord) -> None:
-        self._ports.permits.withdraw(old_disk.vm)
+    async def _destroy_guest(self, old_disk: OldDiskRecord) -> None:
+        self._ports.permits.revoke(old_disk.vm)
         seen = await self._ports.backend.observe(old_disk.vm)
         if seen is not None and not is_off(seen):
             _log.error(

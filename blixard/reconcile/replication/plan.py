@@ -10,15 +10,15 @@ from blixard.model.record import VmRecord
 from blixard.model.standby import DAMAGED, FULL, StandbyRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
-from blixard.state.images.sources import sources_of
+from blixard.state.images.sources import source_nodes_of
 from blixard.state.vm.disk_damage import known_damage
-from blixard.state.vm.permits import why_busy
+from blixard.state.vm.permits import busy_message
 
 RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
 """The delay after the first failure, the second, and so on; at most one replication interval."""
 
 
-def is_left_alone(state: ClusterState, vm: VmRecord) -> bool:
+def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether replication pauses: the disks are being created, replaced, moved or
     deleted.
     """
@@ -27,14 +27,14 @@ def is_left_alone(state: ClusterState, vm: VmRecord) -> bool:
         or vm.report.state is VmState.CREATING
         or vm.clone_of is not UNSET
         or vm.reverting_to is not None
-        or bool(why_busy(state, vm))
+        or bool(busy_message(state, vm))
     )
 
 
-def shuts_down_first(state: ClusterState, vm: VmRecord) -> bool:
+def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether the daemon stops the guest before a host shutdown, to send its last writes."""
     has_copy = any(replica.is_whole for replica in vm.kept_standbys)
-    return has_copy and not vm.rest and not is_left_alone(state, vm)
+    return has_copy and not vm.rest and not is_replication_paused(state, vm)
 
 
 def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
@@ -44,43 +44,43 @@ def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
     return bool(replica.at_rest) and replica.at_rest == vm.rest
 
 
-def is_held_back(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> bool:
+def is_update_suspended(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> bool:
     """Return whether a replica is not updated for now: it is current, must not be, or cannot be."""
     return is_current(vm, replica) or bool(known_damage(vm)) or lacks_image(state, vm, replica.node)
 
 
-def error_after(replica: StandbyRecord, failure: str) -> str:
+def replica_error_after(replica: StandbyRecord, failure: str) -> str:
     """Return a replica's error after a failed update. Damage stays visible until the rebuild."""
     if replica.is_damaged and not failure.startswith((DAMAGED, FULL)):
         return f"{DAMAGED}, and has not been rebuilt yet: {failure}"
     return failure
 
 
-def lacks_image(state: ClusterState, vm: VmRecord, holder: str) -> bool:
+def lacks_image(state: ClusterState, vm: VmRecord, replica_node: str) -> bool:
     """Return whether the replica node still has to fetch the root disk's base image."""
-    return holder not in sources_of(state, vm.image_sha256)
+    return replica_node not in source_nodes_of(state, vm.image_sha256)
 
 
-def volumes_of(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:
+def replicated_volumes(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:
     """Return the sorted UUIDs of the volumes that a replica must contain."""
     volumes = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
     return tuple(sorted(volume.uuid for volume in volumes if volume is not None))
 
 
-def occasion(vm: VmRecord) -> tuple[object, ...]:
+def update_trigger(vm: VmRecord) -> tuple[object, ...]:
     """Return a value whose change triggers a replica update before the interval has passed."""
     return vm.permit_epoch, vm.rest, vm.power_generation, vm.disk_bytes, vm.spec.disks
 
 
-def cannot_wait(said: Sequence[StandbyRecord], now: Sequence[StandbyRecord]) -> bool:
+def is_report_urgent(reported: Sequence[StandbyRecord], current: Sequence[StandbyRecord]) -> bool:
     """Return whether the replicas changed in more than their age or error, so a report is
     urgent.
     """
 
-    def gist(replica: StandbyRecord) -> tuple[object, ...]:
+    def significant_fields(replica: StandbyRecord) -> tuple[object, ...]:
         return replica.node, replica.is_whole, replica.epoch, replica.at_rest, replica.volumes
 
-    return set(map(gist, said)) != set(map(gist, now))
+    return set(map(significant_fields, reported)) != set(map(significant_fields, current))
 
 
 def retry_seconds(failures: int) -> float:

@@ -8,19 +8,19 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Protocol
 
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 
-Serve = Callable[[socket.socket], None]
+ConnectionHandler = Callable[[socket.socket], None]
 """Takes over a connection from a VM's node."""
-Admit = Callable[[str, str, int], Awaitable[Serve]]
+AdmitCallback = Callable[[str, str, int], Awaitable[ConnectionHandler]]
 """Authorizes a transfer, given the sender's name, VM UUID and permit epoch. Raises BlixardError."""
 
 
-class StandbyWays(Protocol):
+class ReplicationTransport(Protocol):
     """Mutually authenticated connections between nodes, for replication."""
 
     def connect(
-        self, holder: str, uuid: str, epoch: int
+        self, replica_node: str, uuid: str, epoch: int
     ) -> AbstractAsyncContextManager[socket.socket]:
         """Connect to a replica node to send a checkpoint of a VM.
 
@@ -28,27 +28,27 @@ class StandbyWays(Protocol):
         """
         ...
 
-    def serve(self, admit: Admit) -> None:
+    def serve(self, admit: AdmitCallback) -> None:
         """Accept connections from other nodes from now on."""
         ...
 
 
 @dataclass(frozen=True, kw_only=True)
-class StandbyPorts:
+class ReplicationPorts:
     """The dependencies of the replication loops.
 
-    `vms` holds the VM loop's dependencies. `now_ms` returns Unix time. `sent` is called after each
+    `vms` holds the VM loop's dependencies. `now_ms` returns Unix time. `on_sent` is called after each
     attempt to update a replica, with the bytes sent and whether the attempt succeeded.
 
-    Replicas are scrubbed every `scrub_interval_seconds` (0: never). `scrubbed` is called with the
-    bytes read, and `found_damage` once for each replica that fails verification.
+    Replicas are scrubbed every `scrub_interval_seconds` (0: never). `on_scrubbed` is called with the
+    bytes read, and `on_damage` once for each replica that fails verification.
     """
 
-    vms: Ports
-    ways: StandbyWays
+    vms: ReconcilePorts
+    transport: ReplicationTransport
     now_ms: Callable[[], int]
-    sent: Callable[[int, bool], None]
+    on_sent: Callable[[int, bool], None]
     scrub_interval_seconds: float
     scrub_bytes_per_second: int
-    scrubbed: Callable[[int], None]
-    found_damage: Callable[[], None]
+    on_scrubbed: Callable[[int], None]
+    on_damage: Callable[[], None]

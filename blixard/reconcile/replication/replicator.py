@@ -19,107 +19,107 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.reconcile.replication import plan
-from blixard.reconcile.replication.ports import StandbyPorts
+from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.vm.plan import is_off
-from blixard.replication.index import Point
+from blixard.replication.index import ReplicaCheckpoint
 from blixard.replication.sending import CHAIN_PREFIX, chain_for, send
-from blixard.replication.wire import Wire
-from blixard.scheduler.replication.targets import holders
-from blixard.state.liveness import silent_since
+from blixard.replication.wire import ReplicationConnection
+from blixard.scheduler.replication.targets import choose_replica_nodes
+from blixard.state.liveness import unreachable_since
 from blixard.state.vm.disk_damage import known_damage
 
 _log = structlog.get_logger(__name__)
 
-GATHER_SECONDS = 10.0
+REPORT_BATCH_SECONDS = 10.0
 """How long to wait for a slower replica node, so that one command reports all replicas."""
 REPORT_SECONDS = 10.0
-_CONFLICTS_UNTOLD = 3
+_REPORT_AFTER_CONFLICTS = 3
 """The number of consecutive conflicts after which an error is reported.
 
 A transfer that yields to other work on the disks resumes promptly, so a conflict matters only if
 the transfer makes no progress.
 """
-_EARLY_MAX = 4
+_EARLY_RETRIES_MAX = 4
 """The limit on early retries for a missing volume. Some guests get one only at their next start."""
 _PROGRESS_BYTES = 1 << 20
 _ERROR_LENGTH = 300
 
-Places = Callable[[StandbyRecord], AbstractAsyncContextManager[object]]
+SlotProvider = Callable[[StandbyRecord], AbstractAsyncContextManager[object]]
 """Returns a concurrency slot for a replica's transfer. The slots are shared by all VMs."""
 
 
 @dataclass
-class _Holder:
+class _ReplicaState:
     """The replication state for one replica node.
 
-    `news` is the replica's status that has not been reported yet. `asked` is the number of the last
-    `send_last_changes` request that has completed or failed. `too_early` counts the checkpoints
+    `latest_record` is the replica's status that has not been reported yet. `served_request` is the number of the last
+    `send_last_changes` request that has completed or failed. `early_retries` counts the checkpoints
     taken before a change of the VM's volumes had reached the guest.
     """
 
-    news: StandbyRecord | None = None
+    latest_record: StandbyRecord | None = None
     task: asyncio.Task[None] | None = None
-    occasion: tuple[object, ...] = ()
+    trigger: tuple[object, ...] = ()
     tick: float = -math.inf
     retry_at: float = math.inf
     failures: int = 0
-    too_early: int = 0
-    asked: int = 0
+    early_retries: int = 0
+    served_request: int = 0
 
-    def is_due(self, now: float, tick: float, occasion: tuple[object, ...]) -> bool:
-        return self.tick < tick or now >= self.retry_at or occasion != self.occasion
+    def is_due(self, now: float, tick: float, trigger: tuple[object, ...]) -> bool:
+        return self.tick < tick or now >= self.retry_at or trigger != self.trigger
 
 
-class Protector:
-    """Replicates one VM until closed. `ring` wakes its loop."""
+class Replicator:
+    """Replicates one VM until closed. `wake` wakes its loop."""
 
     def __init__(
         self,
         uuid: str,
-        ports: StandbyPorts,
-        places: Places,
+        ports: ReplicationPorts,
+        slots: SlotProvider,
         *,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._uuid = uuid
         self._ports = ports
-        self._places = places
+        self._slots = slots
         self._on_failure = on_failure
         self._now = asyncio.get_running_loop().time
-        self._bell = asyncio.Event()
-        self._holders: dict[str, _Holder] = {}
+        self._wakeup = asyncio.Event()
+        self._replica_states: dict[str, _ReplicaState] = {}
         self._chains: set[str] | None = None
         self._tick = -math.inf
-        self._every = 0
-        self._told_tick = -math.inf
-        self._asked = 0
-        self._waiting: list[tuple[int, asyncio.Event]] = []
+        self._interval_seconds = 0
+        self._reported_tick = -math.inf
+        self._flush_requests = 0
+        self._flush_waiters: list[tuple[int, asyncio.Event]] = []
         self._task = spawn(self._run(), name=f"replication of {uuid}", on_failure=on_failure)
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         """Wake the loop, because something may have changed."""
-        self._bell.set()
+        self._wakeup.set()
 
     async def send_last_changes(self) -> None:
         """Wait until each replica node has a checkpoint newer than this call, or cannot get one."""
-        self._asked += 1
+        self._flush_requests += 1
         done = asyncio.Event()
-        self._waiting.append((self._asked, done))
-        self.ring()
+        self._flush_waiters.append((self._flush_requests, done))
+        self.wake()
         await done.wait()
 
     async def close(self) -> None:
         """Stop replicating. The replica nodes keep the data that they have received."""
         await cancel_and_wait(self._task)
-        await self._drop(set(self._holders))
-        self._release(self._asked)
+        await self._drop_replica_nodes(set(self._replica_states))
+        self._release_flush_waiters(self._flush_requests)
 
     async def _run(self) -> None:
         failures = 0
         while True:
-            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
+            self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
-                wake = await self._look()
+                wake = await self._reconcile()
                 failures = 0
             except BlixardError as error:
                 _log.warning(
@@ -129,97 +129,97 @@ class Protector:
                 wake = self._now() + plan.retry_seconds(failures)
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(None if wake == math.inf else wake):
-                    await self._bell.wait()
+                    await self._wakeup.wait()
 
-    async def _look(self) -> float:
+    async def _reconcile(self) -> float:
         """Do the work that is due, and return the loop time of the next pass."""
         state = self._ports.vms.state()
         vm = state.vms.get(self._uuid)
-        if vm is None or vm.node != self._ports.vms.node or plan.is_left_alone(state, vm):
-            await self._drop(set(self._holders))
-            self._release(self._asked)
+        if vm is None or vm.node != self._ports.vms.node or plan.is_replication_paused(state, vm):
+            await self._drop_replica_nodes(set(self._replica_states))
+            self._release_flush_waiters(self._flush_requests)
             return math.inf
-        size = await in_thread(partial(_allocated, self._files(vm))) if _unsized(vm) else 0
+        size = await in_thread(partial(_allocated_bytes, self._disk_files(vm))) if _is_size_unknown(vm) else 0
         size = max(size, 0, *(replica.size_bytes for replica in vm.kept_standbys))
-        nodes = holders(self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms())
+        nodes = choose_replica_nodes(self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms())
         if known_damage(vm) and vm.spec.protect.copies:
             # No other node could get a replica now, so even a damaged one is worth keeping.
             nodes = tuple(kept.node for kept in vm.kept_standbys if kept.node != vm.node)
-        await self._drop(self._holders.keys() - nodes)
+        await self._drop_replica_nodes(self._replica_states.keys() - nodes)
         for node in nodes:
-            self._holders.setdefault(node, _Holder())
-        wake = self._begin_due(vm)
+            self._replica_states.setdefault(node, _ReplicaState())
+        wake = self._start_due_updates(vm)
         if not nodes:
             await self._end_chains(vm, nodes)  # First: the report ends this protector.
-        wake = min(wake, await self._report(vm, [self._newest(vm, node, size) for node in nodes]))
+        wake = min(wake, await self._report(vm, [self._latest_record(vm, node, size) for node in nodes]))
         await self._end_chains(vm, nodes)
         return wake
 
-    def _newest(self, vm: VmRecord, node: str, size_bytes: int = 0) -> StandbyRecord:
-        news = self._holders[node].news
+    def _latest_record(self, vm: VmRecord, node: str, size_bytes: int = 0) -> StandbyRecord:
+        news = self._replica_states[node].latest_record
         return news or vm.standby_on(node) or StandbyRecord(node=node, size_bytes=size_bytes)
 
-    def _begin_due(self, vm: VmRecord) -> float:
+    def _start_due_updates(self, vm: VmRecord) -> float:
         """Start the replica updates that are due, and return the loop time when the next is due."""
         now, wake, every = self._now(), math.inf, vm.spec.protect.every_seconds
-        if every != self._every:
-            self._tick, self._every = now, every
+        if every != self._interval_seconds:
+            self._tick, self._interval_seconds = now, every
         elif now >= self._tick + every:
             # Keep a fixed rhythm, unless a complete interval was missed.
             self._tick = self._tick + every if now < self._tick + 2 * every else now
-        for node, holder in self._holders.items():
+        for node, holder in self._replica_states.items():
             if vm.standby_on(node) is None:
                 continue  # The node refuses transfers until the state lists its replica.
-            replica = self._newest(vm, node)
-            if plan.is_held_back(self._ports.vms.state(), vm, replica):
-                holder.asked = self._asked
+            replica = self._latest_record(vm, node)
+            if plan.is_update_suspended(self._ports.vms.state(), vm, replica):
+                holder.served_request = self._flush_requests
                 continue
-            if silent_since(self._ports.vms.state(), node):
-                holder.asked = self._asked  # A stop does not wait for an unreachable node.
+            if unreachable_since(self._ports.vms.state(), node):
+                holder.served_request = self._flush_requests  # A stop does not wait for an unreachable node.
             wake = min(wake, self._tick + every)
             if holder.task is not None:
                 continue
-            occasion = (*(plan.occasion(vm) if vm.settled else holder.occasion[:-1]), self._asked)
+            occasion = (*(plan.update_trigger(vm) if vm.settled else holder.trigger[:-1]), self._flush_requests)
             lost = not replica.is_whole and not holder.failures
-            if occasion != holder.occasion:
-                holder.too_early = 0
+            if occasion != holder.trigger:
+                holder.early_retries = 0
             if lost or holder.is_due(now, self._tick, occasion):
-                holder.tick, holder.occasion, holder.retry_at = self._tick, occasion, math.inf
-                work = self._renew(vm, holder, replica, self._asked)
+                holder.tick, holder.trigger, holder.retry_at = self._tick, occasion, math.inf
+                work = self._update_replica(vm, holder, replica, self._flush_requests)
                 holder.task = spawn(work, name=f"replica on {node}", on_failure=self._on_failure)
             wake = min(wake, holder.retry_at)
         return wake
 
-    async def _renew(
-        self, vm: VmRecord, holder: _Holder, replica: StandbyRecord, asked: int
+    async def _update_replica(
+        self, vm: VmRecord, replica_state: _ReplicaState, replica: StandbyRecord, flush_request: int
     ) -> None:
         ports, wire = self._ports, None
 
-        def heard(point: Point | None, size_bytes: int) -> None:
+        def on_replica_status(point: ReplicaCheckpoint | None, size_bytes: int) -> None:
             nonlocal replica
-            replica = _with_point(replica, point, size_bytes)
+            replica = _with_checkpoint(replica, point, size_bytes)
 
         try:
-            async with self._places(replica):
+            async with self._slots(replica):
                 seen = await ports.vms.backend.observe(vm.uuid) if vm.rest else None
-                async with ports.ways.connect(replica.node, vm.uuid, vm.permit_epoch) as connection:
-                    wire = Wire(connection, replica.node)
-                    note = await send(wire, ports.vms.backend, vm, now_ms=ports.now_ms, heard=heard)
-            has_all = replica.volumes == plan.volumes_of(ports.vms.state(), vm)
+                async with ports.transport.connect(replica.node, vm.uuid, vm.permit_epoch) as connection:
+                    wire = ReplicationConnection(connection, replica.node)
+                    note = await send(wire, ports.vms.backend, vm, now_ms=ports.now_ms, on_replica_state=on_replica_status)
+            has_all = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)
             rests = has_all and seen is not None and is_off(seen)
             replica = replace(replica, error=note, at_rest=vm.rest if rests else "")
-            if not has_all and holder.too_early < _EARLY_MAX:
-                holder.too_early += 1
-                holder.retry_at = self._now() + plan.retry_seconds(holder.too_early)
-            holder.failures, holder.asked = 0, max(holder.asked, asked)
+            if not has_all and replica_state.early_retries < _EARLY_RETRIES_MAX:
+                replica_state.early_retries += 1
+                replica_state.retry_at = self._now() + plan.retry_seconds(replica_state.early_retries)
+            replica_state.failures, replica_state.served_request = 0, max(replica_state.served_request, flush_request)
         except BlixardError as error:
-            holder.failures += 1
+            replica_state.failures += 1
             gave_way = error.code is Code.CONFLICT
             if gave_way and wire is not None and wire.sent_bytes >= _PROGRESS_BYTES:
-                holder.failures = 1
-            holder.retry_at = self._now() + plan.retry_seconds(holder.failures)
-            if not gave_way or holder.failures >= _CONFLICTS_UNTOLD:
-                why = plan.error_after(replica, error.message)[:_ERROR_LENGTH]
+                replica_state.failures = 1
+            replica_state.retry_at = self._now() + plan.retry_seconds(replica_state.failures)
+            if not gave_way or replica_state.failures >= _REPORT_AFTER_CONFLICTS:
+                why = plan.replica_error_after(replica, error.message)[:_ERROR_LENGTH]
                 if why != replica.error:
                     _log.warning(
                         "failed to update replica",
@@ -228,39 +228,39 @@ class Protector:
                         error=error.message,
                     )
                 replica = replace(replica, error=why)
-                holder.asked = max(holder.asked, asked)
+                replica_state.served_request = max(replica_state.served_request, flush_request)
         finally:
-            holder.task = None
-            self.ring()
-        holder.news = replica
-        ports.sent(0 if wire is None else wire.sent_bytes, not holder.failures)
+            replica_state.task = None
+            self.wake()
+        replica_state.latest_record = replica
+        ports.on_sent(0 if wire is None else wire.sent_bytes, not replica_state.failures)
 
-    async def _report(self, vm: VmRecord, standbys: list[StandbyRecord]) -> float:
+    async def _report(self, vm: VmRecord, replicas: list[StandbyRecord]) -> float:
         """Report the replicas' status if a report is due, and return when the next is due."""
-        served = min((target.asked for target in self._holders.values()), default=self._asked)
-        if set(standbys) != set(vm.kept_standbys):
-            is_last = any(asked <= served for asked, _ in self._waiting)
-            if not is_last and not plan.cannot_wait(vm.kept_standbys, standbys):
+        served = min((target.served_request for target in self._replica_states.values()), default=self._flush_requests)
+        if set(replicas) != set(vm.kept_standbys):
+            is_last = any(asked <= served for asked, _ in self._flush_waiters)
+            if not is_last and not plan.is_report_urgent(vm.kept_standbys, replicas):
                 every = vm.spec.protect.every_seconds
-                if self._told_tick == self._tick:
+                if self._reported_tick == self._tick:
                     return self._tick + every
-                gathered = self._tick + min(every / 2, GATHER_SECONDS)
-                if self._now() < gathered and any(target.task for target in self._holders.values()):
+                gathered = self._tick + min(every / 2, REPORT_BATCH_SECONDS)
+                if self._now() < gathered and any(target.task for target in self._replica_states.values()):
                     return gathered
             try:
-                await self._propose(vm, standbys)
+                await self._propose(vm, replicas)
             finally:
-                self._release(served)
-            if any(replica.is_whole or replica.error for replica in standbys):
-                self._told_tick = self._tick
-        for holder in self._holders.values():
-            if holder.news in standbys:
-                holder.news = None
-        self._release(served)
+                self._release_flush_waiters(served)
+            if any(replica.is_whole or replica.error for replica in replicas):
+                self._reported_tick = self._tick
+        for holder in self._replica_states.values():
+            if holder.latest_record in replicas:
+                holder.latest_record = None
+        self._release_flush_waiters(served)
         return math.inf
 
-    async def _propose(self, vm: VmRecord, standbys: list[StandbyRecord]) -> None:
-        body = ReportStandbys(uuid=vm.uuid, epoch=vm.permit_epoch, standbys=tuple(standbys))
+    async def _propose(self, vm: VmRecord, replicas: list[StandbyRecord]) -> None:
+        body = ReportStandbys(uuid=vm.uuid, epoch=vm.permit_epoch, standbys=tuple(replicas))
         try:
             async with asyncio.timeout(REPORT_SECONDS):
                 outcome = await self._ports.vms.propose(body)
@@ -271,14 +271,14 @@ class Protector:
         if outcome.code is not None:
             raise BlixardError(outcome.code, outcome.message)
 
-    def _release(self, served: int) -> None:
-        for asked, done in self._waiting:
+    def _release_flush_waiters(self, served: int) -> None:
+        for asked, done in self._flush_waiters:
             if asked <= served:
                 done.set()
-        self._waiting = [waiter for waiter in self._waiting if not waiter[1].is_set()]
+        self._flush_waiters = [waiter for waiter in self._flush_waiters if not waiter[1].is_set()]
 
-    async def _drop(self, nodes: set[str]) -> None:
-        tasks = [task for node in nodes if (task := self._holders.pop(node).task) is not None]
+    async def _drop_replica_nodes(self, nodes: set[str]) -> None:
+        tasks = [task for node in nodes if (task := self._replica_states.pop(node).task) is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -288,17 +288,17 @@ class Protector:
         bitmap.
         """
         backend, wanted = self._ports.vms.backend, set(map(chain_for, nodes))
-        if wanted == self._chains or any(target.task for target in self._holders.values()):
+        if wanted == self._chains or any(target.task for target in self._replica_states.values()):
             return
         if known_damage(vm):
             return  # removing a bitmap would write to the damaged file
         defined = await backend.observe(self._uuid) is not None
         for chain in await backend.chains(self._uuid) - wanted if defined else ():
             if chain.startswith(CHAIN_PREFIX):
-                await backend.end_chain(self._uuid, chain)
+                await backend.delete_chain(self._uuid, chain)
         self._chains = wanted
 
-    def _files(self, vm: VmRecord) -> list[Path]:
+    def _disk_files(self, vm: VmRecord) -> list[Path]:
         ports = self._ports.vms
         volumes = (ports.state().volumes.get(disk.volume) for disk in vm.spec.disks)
         paths = (
@@ -309,7 +309,7 @@ class Protector:
         return [ports.files(vm.uuid).disk, *map(Path, paths)]
 
 
-def _with_point(replica: StandbyRecord, point: Point | None, size_bytes: int) -> StandbyRecord:
+def _with_checkpoint(replica: StandbyRecord, point: ReplicaCheckpoint | None, size_bytes: int) -> StandbyRecord:
     """Return the replica's record, updated with the checkpoint that its node reports."""
     if point is None:
         return StandbyRecord(node=replica.node, size_bytes=replica.size_bytes, error=replica.error)
@@ -326,12 +326,12 @@ def _with_point(replica: StandbyRecord, point: Point | None, size_bytes: int) ->
     )
 
 
-def _unsized(vm: VmRecord) -> bool:
+def _is_size_unknown(vm: VmRecord) -> bool:
     """Return whether the VM has no complete replica from which to take the size."""
     return not any(replica.is_whole for replica in vm.kept_standbys)
 
 
-def _allocated(paths: list[Path]) -> int:
+def _allocated_bytes(paths: list[Path]) -> int:
     total = 0
     for path in paths:
         with suppress(OSError):  # Taking the checkpoint reports the error.

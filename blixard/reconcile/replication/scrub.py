@@ -16,11 +16,11 @@ import structlog
 
 from blixard.images.blobs.scrub_plan import pause_seconds
 from blixard.model.errors import BlixardError
-from blixard.reconcile.replication.ports import StandbyPorts
-from blixard.replication.health import Health
+from blixard.reconcile.replication.ports import ReplicationPorts
+from blixard.replication.health import ReplicaHealth
 
 SLICE_BYTES = 64 << 20
-BUSY_SECONDS = 2.0
+BUSY_RETRY_SECONDS = 2.0
 """The retry interval while a transfer is using the replica."""
 RETRY_SECONDS = 600.0
 """The retry interval after a check that could not run, and the interval for finding new
@@ -30,46 +30,46 @@ replicas.
 _log = structlog.get_logger(__name__)
 
 
-def due_at(health: Health, now: float, interval_seconds: float) -> float:
+def next_scrub_at(health: ReplicaHealth, now: float, interval_seconds: float) -> float:
     """Return when a replica is scrubbed next, in Unix seconds. Interval 0 means only on request."""
     if health.position is not None or not health.verified_at or health.verified_at > now:
         return now
     return health.verified_at + interval_seconds if interval_seconds else math.inf
 
 
-class ReplicaScrub:
+class ReplicaScrubber:
     """Runs until it is cancelled. The store marks and announces the damage that is found."""
 
-    def __init__(self, ports: StandbyPorts) -> None:
+    def __init__(self, ports: ReplicationPorts) -> None:
         self._ports = ports
-        self._store = ports.vms.standbys
-        self._bell = asyncio.Event()
+        self._store = ports.vms.replicas
+        self._wakeup = asyncio.Event()
         self._unchecked: set[str] = set()
         # Both on the monotonic clock. Only the first is cut short by a transfer.
         self._idle_until: dict[str, float] = {}
         self._postponed: dict[str, float] = {}
 
-    def ring(self, uuid: str) -> None:
+    def wake(self, uuid: str) -> None:
         """Wake the scrubber after a transfer, which may have made the replica due."""
         self._idle_until.pop(uuid, None)
-        self._bell.set()
+        self._wakeup.set()
 
     async def run(self) -> None:
         """Check the files of all replicas without pauses, then scrub those that are due."""
         with suppress(BlixardError):  # the first round logs it
             self._unchecked = await self._store.uuids()
         while True:
-            self._bell.clear()
+            self._wakeup.clear()
             try:
-                seconds = await self._round()
+                seconds = await self._run_round()
             except BlixardError as error:
                 _log.warning("failed to list the replicas to verify", error=str(error))
                 seconds = RETRY_SECONDS
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
-                    await self._bell.wait()
+                    await self._wakeup.wait()
 
-    async def _round(self) -> float:
+    async def _run_round(self) -> float:
         """Give each replica one turn; returns the seconds until the next round."""
         uuids = await self._store.uuids()
         self._unchecked &= uuids
@@ -78,12 +78,12 @@ class ReplicaScrub:
                 del times[uuid]
         waits = [RETRY_SECONDS]
         for uuid in sorted(self._unchecked):
-            waits.append(await self._turn(uuid, self._check))
+            waits.append(await self._run_for_replica(uuid, self._check_files))
         for uuid in sorted(uuids - self._unchecked):
-            waits.append(await self._turn(uuid, self._scrub))
+            waits.append(await self._run_for_replica(uuid, self._scrub_slice))
         return min(waits)
 
-    async def _turn(self, uuid: str, work: Callable[[str], Awaitable[float]]) -> float:
+    async def _run_for_replica(self, uuid: str, work: Callable[[str], Awaitable[float]]) -> float:
         until = max(self._idle_until.get(uuid, 0.0), self._postponed.get(uuid, 0.0))
         if (wait := until - time.monotonic()) > 0:
             return wait
@@ -98,24 +98,24 @@ class ReplicaScrub:
             self._idle_until[uuid] = time.monotonic() + wait
         return wait
 
-    async def _check(self, uuid: str) -> float:
+    async def _check_files(self, uuid: str) -> float:
         if self._store.is_busy(uuid):
-            return BUSY_SECONDS
+            return BUSY_RETRY_SECONDS
         await self._store.check(uuid, request_scrub=bool(self._ports.scrub_interval_seconds))
         self._unchecked.discard(uuid)
         return 0.0
 
-    async def _scrub(self, uuid: str) -> float:
+    async def _scrub_slice(self, uuid: str) -> float:
         if (health := await self._store.health(uuid)) is None:
             return math.inf
         now = time.time()
-        if (wait := due_at(health, now, self._ports.scrub_interval_seconds) - now) > 0:
+        if (wait := next_scrub_at(health, now, self._ports.scrub_interval_seconds) - now) > 0:
             return wait
         if self._store.is_busy(uuid):
-            return BUSY_SECONDS
+            return BUSY_RETRY_SECONDS
         began = time.monotonic()
         read_bytes = await self._store.scrub(uuid, SLICE_BYTES)
-        self._ports.scrubbed(read_bytes)
+        self._ports.on_scrubbed(read_bytes)
         rate = self._ports.scrub_bytes_per_second
         await asyncio.sleep(pause_seconds(read_bytes, time.monotonic() - began, rate))
         return 0.0

@@ -1,4 +1,4 @@
-"""The source's side of replication: runs a `Protector` for each replicated VM of this node."""
+"""The source's side of replication: runs a `Replicator` for each replicated VM of this node."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.model.errors import BlixardError
 from blixard.model.standby import StandbyRecord
-from blixard.reconcile.local_vms import Residents
-from blixard.reconcile.replication.plan import shuts_down_first
-from blixard.reconcile.replication.ports import StandbyPorts
-from blixard.reconcile.replication.replicator import Protector
+from blixard.reconcile.local_vms import LocalVms
+from blixard.reconcile.replication.plan import should_stop_before_host
+from blixard.reconcile.replication.ports import ReplicationPorts
+from blixard.reconcile.replication.replicator import Replicator
 from blixard.reconcile.vm.disk_checks import check_suspects
 from blixard.reconcile.vm.plan import is_off
 
@@ -25,48 +25,48 @@ _log = structlog.get_logger(__name__)
 
 LAST_CHANGES_SECONDS = 20.0
 """How long the stop of a guest or of the daemon waits for the last changes to be replicated."""
-GUESTS_SECONDS = 30.0
+GUEST_SHUTDOWN_SECONDS = 30.0
 """How long guests get to shut down before their host does. systemd allows the daemon 90 s."""
-LOOK_SECONDS = 60.0
+RESYNC_SECONDS = 60.0
 """How often replica nodes are re-evaluated. No event announces that an outage has become long."""
-AT_ONCE = 4
+UPDATE_CONCURRENCY = 4
 """The limit on concurrent updates per replica node. Initial transfers have a separate, equal
 limit.
 """
 
 
-class ProtectLoop:
+class ReplicationSourceLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: StandbyPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, ports: ReplicationPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
         self._on_failure = on_failure
-        self._protectors: dict[str, Protector] = {}
-        self._places: dict[tuple[str, bool], asyncio.Semaphore] = defaultdict(
-            lambda: asyncio.Semaphore(AT_ONCE)
+        self._replicators: dict[str, Replicator] = {}
+        self._slots: dict[tuple[str, bool], asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(UPDATE_CONCURRENCY)
         )
         self._tasks: list[asyncio.Task[None]] = []
-        ports.vms.before_off.append(self.send_last_changes)
+        ports.vms.before_stop_hooks.append(self.send_last_changes)
 
     def start(self) -> None:
         """Start the loop. The backend must be open."""
         checks = check_suspects(self._ports.vms)
-        for work in (self._follow_state(), self._look_regularly(), checks):
+        for work in (self._watch_state(), self._resync_periodically(), checks):
             self._tasks.append(spawn(work, name="protect", on_failure=self._on_failure))
 
     async def send_last_changes(self, uuid: str) -> None:
         """Update a VM's replicas now, if it has any. Waits at most LAST_CHANGES_SECONDS."""
-        if (protector := self._protectors.get(uuid)) is not None:
+        if (protector := self._replicators.get(uuid)) is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LAST_CHANGES_SECONDS):
                     await protector.send_last_changes()
                     return
             _log.warning("timed out sending the last changes to all replicas", uuid=uuid)
 
-    def guests(self) -> set[str]:
+    def guests_to_shut_down(self) -> set[str]:
         """Return the UUIDs of the guests that must shut down before their host."""
         state = self._ports.vms.state()
-        return {vm.uuid for vm in state.vms_on(self._ports.vms.node) if shuts_down_first(state, vm)}
+        return {vm.uuid for vm in state.vms_on(self._ports.vms.node) if should_stop_before_host(state, vm)}
 
     async def shut_guests_down(self) -> None:
         """Shut down replicated guests before the host, while the daemon can still send their
@@ -74,9 +74,9 @@ class ProtectLoop:
 
         `close` sends those last writes. No other task may still consume the hypervisor's events.
         """
-        await self._send_all()  # The replica nodes may be shutting down too.
-        bells = {uuid: asyncio.Event() for uuid in self.guests()}
-        ringing = spawn(self._ring_at_events(bells), name="protect", on_failure=self._on_failure)
+        await self._send_all_last_changes()  # The replica nodes may be shutting down too.
+        bells = {uuid: asyncio.Event() for uuid in self.guests_to_shut_down()}
+        ringing = spawn(self._wake_on_events(bells), name="protect", on_failure=self._on_failure)
         try:
             # Independently, so that a guest that hangs or fails does not cost others their last
             # writes.
@@ -88,74 +88,74 @@ class ProtectLoop:
     async def close(self) -> None:
         """Send the last changes, because the host may be shutting down, and stop the loop."""
         try:
-            await self._send_all()
+            await self._send_all_last_changes()
         finally:
             for task in self._tasks:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
-            await asyncio.gather(*(protector.close() for protector in self._protectors.values()))
-            self._protectors.clear()
+            await asyncio.gather(*(protector.close() for protector in self._replicators.values()))
+            self._replicators.clear()
 
-    async def _send_all(self) -> None:
-        await asyncio.gather(*map(self.send_last_changes, list(self._protectors)))
+    async def _send_all_last_changes(self) -> None:
+        await asyncio.gather(*map(self.send_last_changes, list(self._replicators)))
 
-    async def _ring_at_events(self, bells: Mapping[str, asyncio.Event]) -> None:
+    async def _wake_on_events(self, wakeups: Mapping[str, asyncio.Event]) -> None:
         with suppress(BlixardError):  # Without events, each guest gets its full timeout.
             async for _ in self._ports.vms.backend.events():
-                for bell in bells.values():
+                for bell in wakeups.values():
                     bell.set()
 
-    async def _shut_down(self, uuid: str, bell: asyncio.Event) -> None:
+    async def _shut_down(self, uuid: str, wakeup: asyncio.Event) -> None:
         backend = self._ports.vms.backend
         try:
-            async with asyncio.timeout(GUESTS_SECONDS):
+            async with asyncio.timeout(GUEST_SHUTDOWN_SECONDS):
                 seen = await backend.observe(uuid)
                 # A paused guest writes nothing, and would have to resume to see the power button.
                 if seen is None or seen.state is not DomainState.RUNNING:
                     return
                 await backend.shutdown(uuid)
                 while await self._is_on(uuid):
-                    await bell.wait()
-                    bell.clear()
+                    await wakeup.wait()
+                    wakeup.clear()
         except (TimeoutError, BlixardError) as error:
             _log.warning(
                 "guest did not shut down, so its further writes are not replicated",
                 uuid=uuid,
-                error=str(error) or f"the guest is still running after {GUESTS_SECONDS:g} s",
+                error=str(error) or f"the guest is still running after {GUEST_SHUTDOWN_SECONDS:g} s",
             )
 
     async def _is_on(self, uuid: str) -> bool:
         seen = await self._ports.vms.backend.observe(uuid)
         return seen is not None and not is_off(seen)
 
-    def _place(self, replica: StandbyRecord) -> asyncio.Semaphore:
-        return self._places[replica.node, replica.is_whole]
+    def _slot_for(self, replica: StandbyRecord) -> asyncio.Semaphore:
+        return self._slots[replica.node, replica.is_whole]
 
-    async def _follow_state(self) -> None:
+    async def _watch_state(self) -> None:
         ports = self._ports.vms
-        replicated = Residents(ports.node, lambda vm: bool(vm.spec.protect.copies or vm.standbys))
+        replicated = LocalVms(ports.node, lambda vm: bool(vm.spec.protect.copies or vm.standbys))
         around: tuple[object, ...] = ()
         async for _ in ports.watch():
             state = ports.state()
             # The maps are persistent, so the same object means no change.
             before, around = around, (state.nodes, state.images)
             if any(map(is_not, before, around)):
-                for protector in self._protectors.values():
-                    protector.ring()
-            changes = replicated.catch_up(state)
+                for protector in self._replicators.values():
+                    protector.wake()
+            changes = replicated.refresh(state)
             for uuid, old, new in changes:
                 if old is None:
-                    self._protectors[uuid] = Protector(
-                        uuid, self._ports, self._place, on_failure=self._on_failure
+                    self._replicators[uuid] = Replicator(
+                        uuid, self._ports, self._slot_for, on_failure=self._on_failure
                     )
                 elif new is not None:
-                    self._protectors[uuid].ring()
+                    self._replicators[uuid].wake()
             for uuid in [change.uuid for change in changes if change.new is None]:
-                await self._protectors[uuid].close()
-                del self._protectors[uuid]
+                await self._replicators[uuid].close()
+                del self._replicators[uuid]
 
-    async def _look_regularly(self) -> None:
+    async def _resync_periodically(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
-            for protector in self._protectors.values():
-                protector.ring()
+            await asyncio.sleep(RESYNC_SECONDS)
+            for protector in self._replicators.values():
+                protector.wake()

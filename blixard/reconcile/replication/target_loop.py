@@ -13,58 +13,58 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import LoseStandby
-from blixard.reconcile.replication.ports import Serve, StandbyPorts
-from blixard.reconcile.replication.scrub import ReplicaScrub
-from blixard.replication.index import Damaged
+from blixard.reconcile.replication.ports import ConnectionHandler, ReplicationPorts
+from blixard.reconcile.replication.scrub import ReplicaScrubber
+from blixard.replication.index import ReplicaDamagedError
 from blixard.replication.receiving import receive
-from blixard.replication.wire import Wire
+from blixard.replication.wire import ReplicationConnection
 
 _log = structlog.get_logger(__name__)
 
-LOOK_SECONDS = 600.0
+RESYNC_SECONDS = 600.0
 """How often to check that the replicas still exist. Nothing else reads a stopped VM's replica."""
 RETRY_SECONDS = 5.0
 CATCH_UP_SECONDS = 5.0
 
 
-class HolderLoop:
+class ReplicationTargetLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: StandbyPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, ports: ReplicationPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports.vms
-        self._ways = ports.ways
-        self._found_damage = ports.found_damage
-        self._scrub = ReplicaScrub(ports)
+        self._transport = ports.transport
+        self._damage_callback = ports.on_damage
+        self._scrubber = ReplicaScrubber(ports)
         self._on_failure = on_failure
-        self._bell = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
-        self._arrivals: dict[asyncio.Task[None], Wire] = {}
+        self._transfers: dict[asyncio.Task[None], ReplicationConnection] = {}
         self._closed = False
 
     def start(self) -> None:
         """Start the loop. The backend must be open."""
-        self._ways.serve(self._admit)
-        self._ports.standbys.on_damage = self._on_damage
-        for work in (self._follow_state(), self._run(), self._scrub.run()):
+        self._transport.serve(self._admit)
+        self._ports.replicas.on_damage = self._on_damage
+        for work in (self._watch_state(), self._run(), self._scrubber.run()):
             self._tasks.append(spawn(work, name="holder", on_failure=self._on_failure))
 
     async def close(self) -> None:
         """Stop the loop. Partly received checkpoints are saved if that takes only a few seconds."""
         self._closed = True
-        for wire in self._arrivals.values():
-            wire.cut()
-        if self._arrivals:
-            await asyncio.wait(self._arrivals, timeout=RETRY_SECONDS)
-        tasks = [*self._tasks, *self._arrivals]
+        for wire in self._transfers.values():
+            wire.shut_down()
+        if self._transfers:
+            await asyncio.wait(self._transfers, timeout=RETRY_SECONDS)
+        tasks = [*self._tasks, *self._transfers]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _on_damage(self) -> None:
-        self._found_damage()
-        self._bell.set()
+        self._damage_callback()
+        self._wakeup.set()
 
-    async def _admit(self, peer: str, uuid: str, epoch: int) -> Serve:
+    async def _admit(self, peer: str, uuid: str, epoch: int) -> ConnectionHandler:
         await self._catch_up()
         self._check_permit(peer, uuid, epoch)
         return partial(self._serve, peer, uuid, epoch)
@@ -83,12 +83,12 @@ class HolderLoop:
             raise BlixardError(
                 Code.PERMISSION_DENIED, f"node {peer} does not hold the run permit of the VM"
             )
-        if not self._holds(uuid):
+        if not self._is_assigned(uuid):
             why = f"node {self._ports.node} is not a replica node of VM {vm.name}"
             raise BlixardError(Code.FAILED_PRECONDITION, why)
 
-    def _holds(self, uuid: str) -> bool:
-        return uuid in self._ports.state().holdings.get(self._ports.node, ())
+    def _is_assigned(self, uuid: str) -> bool:
+        return uuid in self._ports.state().replicas_by_node.get(self._ports.node, ())
 
     def _serve(self, peer: str, uuid: str, epoch: int, connection: socket.socket) -> None:
         if self._closed:
@@ -100,32 +100,32 @@ class HolderLoop:
                 await self._catch_up()
             self._check_permit(peer, uuid, epoch)
 
-        def ended(task: asyncio.Task[None]) -> None:
+        def on_done(task: asyncio.Task[None]) -> None:
             connection.close()
-            del self._arrivals[task]
-            self._scrub.ring(uuid)
-            if not self._holds(uuid):
-                self._bell.set()
+            del self._transfers[task]
+            self._scrubber.wake(uuid)
+            if not self._is_assigned(uuid):
+                self._wakeup.set()
 
-        wire = Wire(connection, peer)
-        work = receive(wire, self._ports.standbys, uuid, epoch, check_permit=check_permit)
+        wire = ReplicationConnection(connection, peer)
+        work = receive(wire, self._ports.replicas, uuid, epoch, check_permit=check_permit)
         task = spawn(work, name=f"replica of {uuid}", on_failure=self._on_failure)
-        self._arrivals[task] = wire
-        task.add_done_callback(ended)
+        self._transfers[task] = wire
+        task.add_done_callback(on_done)
 
-    async def _follow_state(self) -> None:
+    async def _watch_state(self) -> None:
         ports = self._ports
 
         def watched() -> tuple[object, ...]:
             # A late report of the VM's node can list a damaged replica as complete again.
             state = ports.state()
-            listed = any(self._is_listed(uuid) for uuid in ports.standbys.damaged)
-            return state.holdings.get(ports.node), state.vms if listed else None
+            listed = any(self._is_recorded_complete(uuid) for uuid in ports.replicas.damaged)
+            return state.replicas_by_node.get(ports.node), state.vms if listed else None
 
         async for _ in ports.watch(watched):
-            self._bell.set()
+            self._wakeup.set()
 
-    def _is_listed(self, uuid: str) -> bool:
+    def _is_recorded_complete(self, uuid: str) -> bool:
         """Return whether the state lists this node's replica of the VM as complete."""
         vm = self._ports.state().vms.get(uuid)
         replica = None if vm is None else vm.standby_on(self._ports.node)
@@ -133,44 +133,44 @@ class HolderLoop:
 
     async def _run(self) -> None:
         while True:
-            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
+            self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
-                await self._remove_others()
-                await self._tell_lost()
-                seconds = LOOK_SECONDS
+                await self._remove_obsolete_replicas()
+                await self._report_lost_replicas()
+                seconds = RESYNC_SECONDS
             except BlixardError as error:
                 _log.warning("failed to reconcile the replicas on this node", error=str(error))
                 seconds = RETRY_SECONDS
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
-                    await self._bell.wait()
+                    await self._wakeup.wait()
 
-    async def _remove_others(self) -> None:
-        store = self._ports.standbys
-        others = [uuid for uuid in await store.uuids() if not self._holds(uuid)]
+    async def _remove_obsolete_replicas(self) -> None:
+        store = self._ports.replicas
+        others = [uuid for uuid in await store.uuids() if not self._is_assigned(uuid)]
         if others:
             # Never remove a replica based on a state that is still replaying.
             await self._catch_up()
         for uuid in others:
-            if not self._holds(uuid):
+            if not self._is_assigned(uuid):
                 _log.info("removing obsolete replica", uuid=uuid)
-                await store.remove(uuid, unless=partial(self._holds, uuid))
+                await store.remove(uuid, unless=partial(self._is_assigned, uuid))
 
-    async def _tell_lost(self) -> None:
+    async def _report_lost_replicas(self) -> None:
         node, state = self._ports.node, self._ports.state()
-        for uuid in state.holdings.get(node, ()):
+        for uuid in state.replicas_by_node.get(node, ()):
             vm = state.vms[uuid]
             if (replica := vm.standby_on(node)) is None or not replica.is_whole:
                 continue
-            if vm.node == node and uuid not in self._ports.standbys.damaged:
+            if vm.node == node and uuid not in self._ports.replicas.damaged:
                 continue  # the replica is becoming the VM's disks
             try:
                 why = (
                     ""
-                    if await self._ports.standbys.whole(uuid)
+                    if await self._ports.replicas.complete_checkpoint(uuid)
                     else "the replica is missing on its node"
                 )
-            except Damaged as error:
+            except ReplicaDamagedError as error:
                 why = error.message
             if why:
                 _log.error("replica lost", vm=vm.name, why=why)

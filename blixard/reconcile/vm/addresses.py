@@ -17,24 +17,24 @@ from blixard.model.record import NodeRecord, VmRecord
 from blixard.model.subnet import is_guests
 from blixard.model.vm import NAT_NETWORK, NicSpec
 from blixard.reconcile.vm.plan import is_off
-from blixard.scheduler.vm.addresses import drawn
+from blixard.scheduler.vm.addresses import pick_free_address
 from blixard.state.cluster import ClusterState
-from blixard.state.indexes.addresses import had
-from blixard.state.vm.addresses import is_free_at
+from blixard.state.indexes.addresses import assigned_addresses
+from blixard.state.vm.addresses import is_free_on
 
 
-def due(state: ClusterState, record: VmRecord, seen: Observation | None) -> GiveAddresses | None:
+def plan_addresses(state: ClusterState, record: VmRecord, observed: Observation | None) -> GiveAddresses | None:
     """Return the command that assigns a VM's missing addresses, or None if none can be assigned."""
     node = state.nodes.get(record.node)
     if state.level < ADDRESSES_LEVEL or node is None or not node.nat_subnet or record.deleting:
         return None
-    leased = None if seen is None or is_off(seen) else seen.leased
-    taken = had(record.spec.nics)
+    leased = None if observed is None or is_off(observed) else observed.leased
+    taken = assigned_addresses(record.spec.nics)
     found: dict[str, str] = {}
     for nic in record.spec.nics:
         if nic.network != NAT_NETWORK or (nic.address and is_guests(node.nat_subnet, nic.address)):
             continue
-        address = _address(state, node, record, nic, leased, taken)
+        address = _choose_address(state, node, record, nic, leased, taken)
         if address:
             found[nic.mac] = address
             taken |= {address}
@@ -43,13 +43,13 @@ def due(state: ClusterState, record: VmRecord, seen: Observation | None) -> Give
     return GiveAddresses(uuid=record.uuid, expect_revision=record.revision, addresses=found)
 
 
-def _address(
+def _choose_address(
     state: ClusterState,
     node: NodeRecord,
     record: VmRecord,
     nic: NicSpec,
     leased: Mapping[str, str] | None,
-    taken: set[str],
+    used_addresses: set[str],
 ) -> str:
     """Return the address for one interface, or '' if none can be assigned yet.
 
@@ -60,9 +60,9 @@ def _address(
         lease = leased.get(nic.mac, "")
         if not lease:
             return ""  # The guest may be about to lease an address, or may not need one.
-        if is_guests(node.nat_subnet or "", lease) and is_free_at(
+        if is_guests(node.nat_subnet or "", lease) and is_free_on(
             state, lease, record.uuid, node.name
         ):
             return lease
         # Two guests with the same DHCP client identifier leased the same address.
-    return drawn(state, node, record.uuid, nic.mac, taken, nodes_own=unmanaged) or ""
+    return pick_free_address(state, node, record.uuid, nic.mac, used_addresses, allow_used_elsewhere=unmanaged) or ""

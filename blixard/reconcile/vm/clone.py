@@ -9,28 +9,28 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.hypervisor.contract.clone_source import Original
+from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.host import nvram_tpm
 from blixard.model.command import CloneMade
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Cloning, VmRecord, VmReport
 from blixard.model.volume import MIB
-from blixard.reconcile.ports import Ports
-from blixard.reconcile.vm.domain import domain
-from blixard.state.vm.clones import why_not_as, why_not_plain
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.domain import build_domain
+from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
 
 PROGRESS_SECONDS = 2.0
 """How often a long copy reports its progress. Each report is a log entry."""
 
-Report = Callable[[VmRecord, VmReport], Awaitable[None]]
+ReportCallback = Callable[[VmRecord, VmReport], Awaitable[None]]
 
 
-async def clone(
-    ports: Ports, record: VmRecord, report: Report, closing: Callable[[], bool]
+async def clone_disks(
+    ports: ReconcilePorts, record: VmRecord, report: ReportCallback, is_closing: Callable[[], bool]
 ) -> None:
     """Copy the disks and propose `CloneMade`. A crash in between does not repeat the copy.
 
-    The copy ends early if the clone is deleted or `closing` returns True.
+    The copy ends early if the clone is deleted or `is_closing` returns True.
 
     :raises BlixardError: FAILED_PRECONDITION if the source is gone, or is running or has snapshots
         for a plain copy; otherwise as `Backend.copy_disk`.
@@ -45,63 +45,63 @@ async def clone(
         )
     # A failed clone no longer restricts its source, and may be retried later. So check again.
     how = record.cloning
-    if reason := why_not_plain(source) if how is UNSET else why_not_as(ports.state(), source, how):
+    if reason := snapshots_blocker(source) if how is UNSET else cloning_blocker(ports.state(), source, how):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
-    original = None if how is UNSET else _original(ports, source, how)
-    progress = _Progress(ports, record, source.name, report, closing)
+    original = None if how is UNSET else _clone_source(ports, source, how)
+    progress = _CloneProgress(ports, record, source.name, report, is_closing)
     async with ports.images.hold(record.image_sha256) as image:
-        wanted = domain(record, ports.files(record.uuid), image, user_data="")
+        wanted = build_domain(record, ports.files(record.uuid), image, user_data="")
         if original is None:
-            complete = await ports.backend.copy_disk(wanted, source.uuid, progress.proceed)
+            complete = await ports.backend.copy_disk(wanted, source.uuid, progress.on_progress)
         else:
-            complete = await ports.backend.clone_disks(wanted, original, progress.proceed)
+            complete = await ports.backend.clone_disks(wanted, original, progress.on_progress)
     if complete:
         await in_thread(lambda: nvram_tpm.copy_variables(ports.files(source.uuid), wanted))
         await ports.propose(CloneMade(uuid=record.uuid))
 
 
-def _original(ports: Ports, source: VmRecord, how: Cloning) -> Original:
+def _clone_source(ports: ReconcilePorts, source: VmRecord, cloning: Cloning) -> CloneSource:
     state = ports.state()
 
-    def path(name: str) -> str:
+    def volume_path(name: str) -> str:
         return ports.volumes.disk(state.volumes[name], read_only=True).path
 
     room, rules = state.rooms.get(ports.node), state.placement_rules
     spare_mib = room.disk_mib * rules.free_disk_per_mille // 1000 if room and rules.enforced else 0
-    return Original(
+    return CloneSource(
         uuid=source.uuid,
-        snapshot=how.snapshot,
-        volumes={path(old): path(new) for new, old in how.volumes.items()},
+        snapshot=cloning.snapshot,
+        volumes={volume_path(old): volume_path(new) for new, old in cloning.volumes.items()},
         spare_bytes=spare_mib * MIB,
     )
 
 
-class _Progress:
+class _CloneProgress:
     """Reports the copy's progress in the VM's status, and decides whether the copy continues."""
 
     def __init__(
         self,
-        ports: Ports,
+        ports: ReconcilePorts,
         record: VmRecord,
         source: str,
-        report: Report,
-        closing: Callable[[], bool],
+        report: ReportCallback,
+        is_closing: Callable[[], bool],
     ) -> None:
         self._ports = ports
         self._record = record
         self._source = source
         self._report = report
-        self._closing = closing
-        self._told = time.monotonic()
+        self._is_closing = is_closing
+        self._last_report_at = time.monotonic()
 
-    async def proceed(self, done: int, total: int) -> bool:
-        """Return whether the copy should continue. See `Proceed`."""
+    async def on_progress(self, bytes_done: int, bytes_total: int) -> bool:
+        """Return whether the copy should continue. See `ProgressCallback`."""
         now = self._ports.state().vms.get(self._record.uuid)
-        if self._closing() or now is None or now.deleting:
+        if self._is_closing() or now is None or now.deleting:
             return False
-        if time.monotonic() - self._told >= PROGRESS_SECONDS:
-            percent = 100 * done // max(total, 1)
+        if time.monotonic() - self._last_report_at >= PROGRESS_SECONDS:
+            percent = 100 * bytes_done // max(bytes_total, 1)
             message = f"copying the disk of {self._source}: {percent} %"
             await self._report(now, replace(now.report, message=message))
-            self._told = time.monotonic()
+            self._last_report_at = time.monotonic()
         return True

@@ -10,41 +10,41 @@ from msgspec import UnsetType
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
 from blixard.model.record import VmRecord
 from blixard.model.transfer import Priority
-from blixard.reconcile.images.replicas import Told
-from blixard.reconcile.ports import Ports
-from blixard.reconcile.vm.domain import domain, guest_platform
+from blixard.reconcile.images.replicas import TransferCallback
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.domain import build_domain, guest_platform
 
 
 @asynccontextmanager
-async def wanted(
-    ports: Ports,
+async def desired_domain(
+    ports: ReconcilePorts,
     record: VmRecord,
     disks: tuple[Disk, ...],
-    told: Callable[[str], Told],
+    progress_callback_for: Callable[[str], TransferCallback],
     priority: Priority = Priority.BOOT,
 ) -> AsyncIterator[Domain]:
     """Yield the desired domain of a VM on this node.
 
-    :param told: given an image's name, returns the callback for its transfer progress.
+    :param progress_callback_for: given an image's name, returns the callback for its transfer progress.
     :raises BlixardError: if an image cannot be fetched or the user-data cannot be decrypted.
     """
     async with AsyncExitStack() as stack:
         hold = ports.images.hold
-        on_progress = told(record.image)
+        on_progress = progress_callback_for(record.image)
         image = await stack.enter_async_context(
             hold(record.image_sha256, priority=priority, told=on_progress)
         )
 
-        async def disc(name: str, sha256: str | UnsetType) -> Cdrom | None:
+        async def hold_cdrom(name: str, sha256: str | UnsetType) -> Cdrom | None:
             if isinstance(sha256, UnsetType):
                 return None
-            held = hold(sha256, priority=priority, told=told(name))
+            held = hold(sha256, priority=priority, told=progress_callback_for(name))
             return Cdrom(path=str(await stack.enter_async_context(held)))
 
-        cdrom = await disc(record.spec.cdrom, record.cdrom_sha256)
-        drivers = await disc(record.spec.drivers, record.drivers_sha256)
+        cdrom = await hold_cdrom(record.spec.cdrom, record.cdrom_sha256)
+        drivers = await hold_cdrom(record.spec.drivers, record.drivers_sha256)
         user_data = ports.user_data(record)
-        yield domain(
+        yield build_domain(
             record,
             ports.files(record.uuid),
             image,

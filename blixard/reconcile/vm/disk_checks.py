@@ -13,17 +13,17 @@ from pathlib import Path
 
 import structlog
 
-from blixard.hypervisor.contract.checkpoints import Checkpoints
+from blixard.hypervisor.contract.checkpoints import CheckpointBackend
 from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
-from blixard.reconcile.local_vms import Residents
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.local_vms import LocalVms
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.cluster import ClusterState
-from blixard.state.vm.disk_damage import described, known_damage
-from blixard.state.vm.permits import why_busy
+from blixard.state.vm.disk_damage import describe_damage, known_damage
+from blixard.state.vm.permits import busy_message
 
 RETRY_SECONDS = 30.0
 
@@ -41,7 +41,7 @@ def disk_files(
 
 
 async def find_damage(
-    backend: Checkpoints, uuid: str, files: Iterator[tuple[str, Path]]
+    backend: CheckpointBackend, uuid: str, files: Iterator[tuple[str, Path]]
 ) -> tuple[DiskDamageRecord, ...]:
     """Check the given disks of a VM and return the damage found.
 
@@ -54,17 +54,17 @@ async def find_damage(
     return tuple(found)
 
 
-async def report_damage(ports: Ports, vm: VmRecord, disks: tuple[DiskDamageRecord, ...]) -> None:
+async def report_damage(ports: ReconcilePorts, vm: VmRecord, disks: tuple[DiskDamageRecord, ...]) -> None:
     """Report the damage, unless it is already recorded or the feature level cannot record it."""
     if disks == (vm.disk_damage or ()):
         return
     if disks:
-        _log.error("VM disk is damaged", vm=vm.name, damage=described(disks))
+        _log.error("VM disk is damaged", vm=vm.name, damage=describe_damage(disks))
     if ports.state().level >= INTEGRITY_LEVEL:
         await ports.propose(ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks))
 
 
-async def check_before_start(ports: Ports, vm: VmRecord) -> None:
+async def check_before_start(ports: ReconcilePorts, vm: VmRecord) -> None:
     """Refuse to start a guest on a damaged disk, because replication would overwrite its replica.
 
     A VM without a replica starts in any case, since it has nothing better to start from.
@@ -73,12 +73,12 @@ async def check_before_start(ports: Ports, vm: VmRecord) -> None:
     """
     if not vm.has_copy and not vm.disk_damage:
         return
-    disks = await _find(ports, vm)
+    disks = await _find_vm_damage(ports, vm)
     await report_damage(ports, vm, disks)
     if disks and vm.has_copy:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{described(disks)}: run blixard vm recover {vm.name} to start the VM from its "
+            f"{describe_damage(disks)}: run blixard vm recover {vm.name} to start the VM from its "
             "replica",
         )
 
@@ -90,13 +90,13 @@ def is_suspect(vm: VmRecord) -> bool:
     return vm.state is VmState.FAILED or any(replica.error for replica in vm.kept_standbys)
 
 
-async def check_suspects(ports: Ports) -> None:
+async def check_suspects(ports: ReconcilePorts) -> None:
     """Check each suspect VM once for each time that it goes off. Runs until it is cancelled."""
-    suspects = Residents(ports.node, is_suspect)
+    suspects = LocalVms(ports.node, is_suspect)
     checked: dict[str, str] = {}
     async for _ in ports.watch(lambda: (ports.state().vms,)):
         while True:
-            suspects.catch_up(ports.state())
+            suspects.refresh(ports.state())
             checked = {uuid: rest for uuid, rest in checked.items() if uuid in suspects.vms}
             due = [vm for vm in suspects.vms.values() if checked.get(vm.uuid) != vm.rest]
             failures = 0
@@ -110,12 +110,12 @@ async def check_suspects(ports: Ports) -> None:
             await asyncio.sleep(RETRY_SECONDS)
 
 
-async def _check_suspect(ports: Ports, vm: VmRecord) -> bool:
+async def _check_suspect(ports: ReconcilePorts, vm: VmRecord) -> bool:
     """Check one VM's disks. Return False if the check has to be repeated."""
-    if known_damage(vm) or why_busy(ports.state(), vm):
+    if known_damage(vm) or busy_message(ports.state(), vm):
         return True
     try:
-        if disks := await _find(ports, vm):
+        if disks := await _find_vm_damage(ports, vm):
             await report_damage(ports, vm, disks)
     except BlixardError as error:
         _log.warning("failed to check VM disks", vm=vm.name, error=str(error))
@@ -123,6 +123,6 @@ async def _check_suspect(ports: Ports, vm: VmRecord) -> bool:
     return True
 
 
-async def _find(ports: Ports, vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
+async def _find_vm_damage(ports: ReconcilePorts, vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
     files = disk_files(ports.state(), vm, ports.files(vm.uuid).disk, ports.volumes.path)
     return await find_damage(ports.backend, vm.uuid, files)

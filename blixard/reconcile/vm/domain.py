@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from blixard.cloud_init.network import by_dhcp
+from blixard.cloud_init.network import dhcp_config
 from blixard.hypervisor.contract.backend import (
     Cdrom,
     Disk,
@@ -18,11 +18,11 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.platform import NO_BOOT_ROM
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmSpec
-from blixard.scheduler.placement.platform import cpu_at
+from blixard.scheduler.placement.platform import guest_cpu_on
 from blixard.state.cluster import ClusterState
 
 
-def domain(
+def build_domain(
     record: VmRecord,
     files: VmFiles,
     image: Path,
@@ -54,7 +54,7 @@ def domain(
             hostname=spec.hostname,
             instance_id=record.uuid,
             user_data=user_data,
-            network_config=spec.network_config or _every_card(spec),
+            network_config=spec.network_config or _default_network_config(spec),
         ),
         nics=tuple(
             Nic(mac=nic.mac, network=nic.network, address=nic.address or "", model=spec.nic_model)
@@ -83,7 +83,7 @@ def guest_platform(record: VmRecord, state: ClusterState, node: str) -> GuestPla
     """Return the machine type and CPU that the guest gets if it starts on `node`."""
     if not record.platform or (platform := state.platforms.get(record.platform)) is None:
         return None
-    cpu = cpu_at(platform, state.nodes.get(node))
+    cpu = guest_cpu_on(platform, state.nodes.get(node))
     return GuestPlatform(
         number=platform.number,
         machine=platform.machine,
@@ -92,9 +92,9 @@ def guest_platform(record: VmRecord, state: ClusterState, node: str) -> GuestPla
     )
 
 
-def _every_card(spec: VmSpec) -> str:
+def _default_network_config(spec: VmSpec) -> str:
     """Return the default network-config for a VM that has none.
 
     A single interface needs none, because the image and cloud-init bring one up automatically.
     """
-    return by_dhcp([nic.mac for nic in spec.nics]) if len(spec.nics) > 1 else ""
+    return dhcp_config([nic.mac for nic in spec.nics]) if len(spec.nics) > 1 else ""

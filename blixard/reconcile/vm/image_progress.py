@@ -14,28 +14,28 @@ from blixard.model.transfer import Transfer, TransferPhase
 PROGRESS_SECONDS = 5.0
 """How often the message is updated. Each update is a log entry."""
 
-Report = Callable[[VmRecord, VmReport], Awaitable[None]]
+ReportCallback = Callable[[VmRecord, VmReport], Awaitable[None]]
 
 
-class Waiting:
+class ImageProgressReporter:
     """Reports a transfer's progress in a VM's status: at once, and then periodically."""
 
-    def __init__(self, record: VmRecord, image: str, report: Report) -> None:
+    def __init__(self, record: VmRecord, image: str, report: ReportCallback) -> None:
         self._record = record
         self._image = image
         self._report = report
-        self._told = float("-inf")
+        self._last_report_at = float("-inf")
 
     async def __call__(self, transfer: Transfer) -> None:
-        """Handle a progress update. Implements `blixard.reconcile.images.replicas.Told`."""
-        if time.monotonic() - self._told < PROGRESS_SECONDS:
+        """Handle a progress update. Implements `blixard.reconcile.images.replicas.TransferCallback`."""
+        if time.monotonic() - self._last_report_at < PROGRESS_SECONDS:
             return
-        self._told = time.monotonic()
-        message = said(self._image, transfer)
+        self._last_report_at = time.monotonic()
+        message = describe_transfer(self._image, transfer)
         await self._report(self._record, replace(self._record.report, message=message))
 
 
-def said(image: str, transfer: Transfer) -> str:
+def describe_transfer(image: str, transfer: Transfer) -> str:
     """Return a one-line description of a transfer's progress. Pure."""
     size = format_bytes(transfer.total_bytes)
     if transfer.phase is TransferPhase.WAITING:

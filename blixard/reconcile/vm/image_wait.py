@@ -7,20 +7,20 @@ import asyncio
 from msgspec import UNSET
 
 from blixard.model.record import VmRecord
-from blixard.reconcile.ports import Ports
-from blixard.reconcile.vm.image_progress import Report, Waiting
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.image_progress import ReportCallback, ImageProgressReporter
 
 
-class ImageWait:
+class ImageWaiter:
     """The image wait of one VM's worker. `report` is called with the transfers' progress."""
 
-    def __init__(self, uuid: str, ports: Ports, report: Report) -> None:
+    def __init__(self, uuid: str, ports: ReconcilePorts, report: ReportCallback) -> None:
         self._uuid = uuid
         self._ports = ports
         self._report = report
-        self._waiting: asyncio.Timeout | None = None
+        self._cancel_scope: asyncio.Timeout | None = None
 
-    async def come(self, record: VmRecord, *, discs: bool) -> bool:
+    async def fetch_images(self, record: VmRecord, *, discs: bool) -> bool:
         """Fetch the VM's image and, with `discs`, its CD-ROM images.
 
         Return False if the VM is deleted first.
@@ -32,26 +32,26 @@ class ImageWait:
             needed.append((record.spec.cdrom, record.cdrom_sha256))
         if discs and record.drivers_sha256 is not UNSET:
             needed.append((record.spec.drivers, record.drivers_sha256))
-        self._waiting = waiting = asyncio.timeout(None)
+        self._cancel_scope = waiting = asyncio.timeout(None)
         try:
             async with waiting:
-                self.end_if_deleted()
+                self.cancel_if_deleted()
                 for name, sha256 in needed:
-                    await self._ports.images.restore(sha256, Waiting(record, name, self._report))
+                    await self._ports.images.fetch_if_missing(sha256, ImageProgressReporter(record, name, self._report))
         except TimeoutError:
             if not waiting.expired():
                 raise
             return False
         finally:
-            self._waiting = None
+            self._cancel_scope = None
         return True
 
-    def end_if_deleted(self) -> None:
+    def cancel_if_deleted(self) -> None:
         """End the wait if the VM is being deleted. Call this whenever the VM's record changes.
 
         The transfer continues, because other VMs may need the image.
         """
-        if self._waiting is not None and not self._waiting.expired():
+        if self._cancel_scope is not None and not self._cancel_scope.expired():
             record = self._ports.state().vms.get(self._uuid)
             if record is not None and record.deleting:
-                self._waiting.reschedule(0)
+                self._cancel_scope.reschedule(0)

@@ -13,16 +13,16 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError
-from blixard.reconcile.local_vms import Residents
-from blixard.reconcile.ports import Ports
-from blixard.reconcile.vm.permits import keep
-from blixard.reconcile.vm.worker import Worker
+from blixard.reconcile.local_vms import LocalVms
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.permits import sync_permits
+from blixard.reconcile.vm.worker import VmWorker
 from blixard.state.vm.addresses import subnet_of
 
 _log = structlog.get_logger(__name__)
 
 EVENTS_RETRY_SECONDS = 1.0
-LOOK_SECONDS = 60.0
+RESYNC_SECONDS = 60.0
 """How often each VM is observed even without an event.
 
 libvirt sends no event when a definition's devices or memory change, or when a signal stops QEMU.
@@ -35,16 +35,16 @@ class ReconcileLoop:
     `on_change` is called with the UUID of each domain for which the hypervisor sends an event.
     """
 
-    def __init__(self, ports: Ports, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, ports: ReconcilePorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
         self._on_failure = on_failure
-        self._workers: dict[str, Worker] = {}
+        self._workers: dict[str, VmWorker] = {}
         self._tasks: list[asyncio.Task[None]] = []
         self.on_change: Callable[[str], None] = lambda uuid: None
 
     def start(self) -> None:
         """Start the loop. The backend must be open."""
-        for work in (self._follow_state(), self._follow_events(), self._look_regularly()):
+        for work in (self._watch_state(), self._watch_events(), self._resync_periodically()):
             self._tasks.append(spawn(work, name="reconcile", on_failure=self._on_failure))
 
     async def close(self) -> None:
@@ -55,15 +55,15 @@ class ReconcileLoop:
         await asyncio.gather(*(worker.close() for worker in self._workers.values()))
         self._workers.clear()
 
-    async def _follow_state(self) -> None:
-        local_vms = Residents(self._ports.node)
+    async def _watch_state(self) -> None:
+        local_vms = LocalVms(self._ports.node)
         all_kept = False
         subnet = subnet_of(self._ports.state(), self._ports.node)
         async for _ in self._ports.watch():
-            changes = local_vms.catch_up(self._ports.state())
+            changes = local_vms.refresh(self._ports.state())
             updated = [change.new for change in changes if change.new is not None]
             try:
-                keep(
+                sync_permits(
                     self._ports.permits,
                     local_vms.vms,
                     updated if all_kept else local_vms.vms.values(),
@@ -75,54 +75,54 @@ class ReconcileLoop:
             for uuid, old, new in changes:
                 # A report does not change the revision: the VM's own worker has just made it.
                 if new is not None and (old is None or old.revision != new.revision):
-                    self._ring(uuid)
+                    self._wake_or_create_worker(uuid)
             for uuid, _old, new in changes:
                 if new is None and (worker := self._workers.pop(uuid, None)) is not None:
                     await worker.close()
             if (new_subnet := subnet_of(self._ports.state(), self._ports.node)) != subnet:
                 subnet = new_subnet
-                self._ring_all()  # VMs on the nat network may need new addresses.
+                self._wake_all()  # VMs on the nat network may need new addresses.
 
-    def ring(self, uuid: str) -> None:
+    def wake(self, uuid: str) -> None:
         """Wake the worker of a VM, if the VM has one."""
         if uuid in self._workers:
-            self._workers[uuid].ring()
+            self._workers[uuid].wake()
 
-    def _ring(self, uuid: str) -> None:
+    def _wake_or_create_worker(self, uuid: str) -> None:
         worker = self._workers.get(uuid)
         if worker is None:
-            worker = self._workers[uuid] = Worker(uuid, self._ports, on_failure=self._on_failure)
-        worker.ring()
+            worker = self._workers[uuid] = VmWorker(uuid, self._ports, on_failure=self._on_failure)
+        worker.wake()
 
-    async def _follow_events(self) -> None:
-        await self._tell_strays()
+    async def _watch_events(self) -> None:
+        await self._log_orphaned_domains()
         while True:
             try:
                 async for event in self._ports.backend.events():
                     if event.resync:
-                        self._ring_all()
+                        self._wake_all()
                         continue
                     self.on_change(event.uuid)
                     if event.uuid in self._workers:
-                        self._workers[event.uuid].ring()
+                        self._workers[event.uuid].wake()
                 return
             except BlixardError as error:
                 _log.error("hypervisor event stream was interrupted", error=str(error))
             await asyncio.sleep(EVENTS_RETRY_SECONDS)
-            self._ring_all()  # Events may have been missed.
+            self._wake_all()  # Events may have been missed.
 
-    def _ring_all(self) -> None:
+    def _wake_all(self) -> None:
         _log.info("resynchronizing all VMs")
         for worker in self._workers.values():
-            worker.ring(urgent=True)
+            worker.wake(urgent=True)
 
-    async def _look_regularly(self) -> None:
+    async def _resync_periodically(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(RESYNC_SECONDS)
             for worker in self._workers.values():
-                worker.ring()
+                worker.wake()
 
-    async def _tell_strays(self) -> None:
+    async def _log_orphaned_domains(self) -> None:
         known = self._ports.state().vms
         try:
             seen = await self._ports.backend.observe_all()

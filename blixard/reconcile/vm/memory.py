@@ -6,22 +6,22 @@ from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.model.record import VmRecord
 
 
-def behind(record: VmRecord, seen: Observation) -> str:
+def memory_mismatch_message(record: VmRecord, observed: Observation) -> str:
     """Return a status message if the guest's memory has not reached the requested size, or ''.
 
     The guest is not expected to exceed the maximum that it was started with. The need for a restart
     is reported elsewhere.
     """
-    wanted = min(record.spec.memory_mib, seen.max_memory_mib or 0)
+    wanted = min(record.spec.memory_mib, observed.max_memory_mib or 0)
     if (
-        seen.state is not DomainState.RUNNING
-        or seen.running_revision != record.config_revision
+        observed.state is not DomainState.RUNNING
+        or observed.running_revision != record.config_revision
         or not record.spec.max_memory_mib
-        or seen.memory_mib in {None, wanted}
+        or observed.memory_mib in {None, wanted}
     ):
         return ""
     return (
-        f"the guest has {seen.memory_mib} MiB of memory instead of {wanted} MiB: the balloon "
+        f"the guest has {observed.memory_mib} MiB of memory instead of {wanted} MiB: the balloon "
         "driver is missing, has not responded yet, or cannot reclaim memory that programs are "
         "using"
     )

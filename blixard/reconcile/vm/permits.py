@@ -9,14 +9,14 @@ from msgspec import UNSET
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import Step
 
-UNDER_PERMIT = {Step.START, Step.RESUME, Step.REVERT}
+STEPS_NEEDING_PERMIT = {Step.START, Step.RESUME, Step.REVERT}
 """The steps that make a guest run, and therefore require the run permit."""
 
 
-def keep(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRecord]) -> None:
+def sync_permits(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRecord]) -> None:
     """Write the run permits for a node's `vms`, keyed by UUID, and remove all other permits.
 
     The permit of a migrating VM is written and removed by its migration instead.
@@ -27,7 +27,7 @@ def keep(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRe
     epochs = files.epochs
     if epochs.keys() != vms.keys():
         for uuid in epochs.keys() - vms.keys():
-            files.withdraw(uuid)
+            files.revoke(uuid)
         changed = (*changed, *(vms[uuid] for uuid in vms.keys() - epochs.keys()))
     for vm in changed:
         if vm.moving is UNSET:
@@ -35,7 +35,7 @@ def keep(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRe
     files.enforce()
 
 
-def require_permit(ports: Ports, uuid: str) -> None:
+def require_permit(ports: ReconcilePorts, uuid: str) -> None:
     """Check that this node owns the VM and write its permit. Call right before running a guest.
 
     :raises BlixardError: CONFLICT if this node may no longer start the VM, and UNAVAILABLE if the

@@ -1,4 +1,4 @@
-"""`plan(record, seen)`: the next step that brings one VM to its desired state. Pure.
+"""`plan_step(record, seen)`: the next step that brings one VM to its desired state. Pure.
 
 The worker executes one step and then observes again. A step that is interrupted at any point, by a
 crash or from outside, is therefore simply planned again.
@@ -16,8 +16,8 @@ from blixard.model.base import Value
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.vm import Power, PowerAction, VmState
 from blixard.reconcile.vm.domain_names import substitute_name
-from blixard.reconcile.vm.memory import behind
-from blixard.reconcile.vm.status import told
+from blixard.reconcile.vm.memory import memory_mismatch_message
+from blixard.reconcile.vm.status import derive_status
 
 ACPI_REPEAT_SECONDS = 5.0
 """The interval between presses of the power button, which a booting guest can miss."""
@@ -36,13 +36,13 @@ class Step(StrEnum):
     PAUSE = "pause"
     RESUME = "resume"
     RESET = "reset"
-    NOTE_OFF = "note_off"
+    REPORT_OFF = "note_off"
     GROW_DISK = "grow_disk"
     UPDATE = "update"
     MARK_REVERT = "mark_revert"
-    NOTE_REVERT = "note_revert"
+    REPORT_REVERT = "note_revert"
     REVERT = "revert"
-    NOTE_REVERTED = "note_reverted"
+    REPORT_REVERTED = "note_reverted"
     RELEASE = "release"
     CLONE = "clone"
     RESTORE = "restore"
@@ -50,19 +50,19 @@ class Step(StrEnum):
     RECOVER = "recover"
 
 
-class Stopping(Value, frozen=True):
+class GracefulStop(Value, frozen=True):
     """A graceful stop in progress. Times are seconds on a monotonic clock.
 
-    `order` identifies the request behind the stop, so that a newer request gets its own timeout.
-    `pressed` is when the power button was last pressed, and `until` is when the timeout ends.
+    `request_key` identifies the request behind the stop, so that a newer request gets its own timeout.
+    `pressed_at` is when the power button was last pressed, and `deadline` is when the timeout ends.
     """
 
-    order: tuple[int, bool]
-    pressed: float
-    until: float
+    request_key: tuple[int, bool]
+    pressed_at: float
+    deadline: float
 
 
-class Plan(Value, frozen=True):
+class PlannedStep(Value, frozen=True):
     """The next step and, for WAIT and SHUTDOWN, the seconds until the next observation."""
 
     step: Step
@@ -72,45 +72,45 @@ class Plan(Value, frozen=True):
 _OFF = {DomainState.STOPPED, DomainState.FAILED}
 
 
-def plan(record: VmRecord, seen: Observation | None, stopping: Stopping | None, now: float) -> Plan:
+def plan_step(record: VmRecord, observed: Observation | None, stopping: GracefulStop | None, now: float) -> PlannedStep:
     """Return the next step for one VM of this node.
 
-    :param seen: the domain's observed state, or None if there is no domain.
+    :param observed: the domain's observed state, or None if there is no domain.
     :param stopping: the graceful stop in progress, if any.
     :param now: the current time on the clock of `stopping`.
     """
     if record.recovering:
-        return Plan(step=Step.RECOVER)
+        return PlannedStep(step=Step.RECOVER)
     if record.restoring is not UNSET:
-        return Plan(step=Step.RESTORE)
+        return PlannedStep(step=Step.RESTORE)
     if record.deleting:
-        if seen is None or seen.state in _OFF or record.stop_force:
-            return Plan(step=Step.REMOVE)
-        gentle = _stop(record, stopping, now)
-        return Plan(step=Step.REMOVE) if gentle.step is Step.DESTROY else gentle
+        if observed is None or observed.state in _OFF or record.stop_force:
+            return PlannedStep(step=Step.REMOVE)
+        gentle = _plan_stop(record, stopping, now)
+        return PlannedStep(step=Step.REMOVE) if gentle.step is Step.DESTROY else gentle
     if record.clone_of is not UNSET:
-        return Plan(step=Step.CLONE)
-    if seen is None:
-        return Plan(step=Step.DEFINE)
-    planned = _power(record, seen, stopping, now)
-    if seen.revision != record.config_revision and not _is_ending(record, planned):
-        return Plan(step=Step.DEFINE)
+        return PlannedStep(step=Step.CLONE)
+    if observed is None:
+        return PlannedStep(step=Step.DEFINE)
+    planned = _plan_power(record, observed, stopping, now)
+    if observed.revision != record.config_revision and not _is_stopping(record, planned):
+        return PlannedStep(step=Step.DEFINE)
     # A saved guest continues with the definition that was saved with it.
-    if planned.step is Step.START and seen.other_accelerator and is_off(seen) and not seen.saved:
-        return Plan(step=Step.DEFINE)
-    if planned.step in {Step.NOTHING, Step.START} and _rename_due(record, seen):
-        return Plan(step=Step.RENAME)
+    if planned.step is Step.START and observed.other_accelerator and is_off(observed) and not observed.saved:
+        return PlannedStep(step=Step.DEFINE)
+    if planned.step in {Step.NOTHING, Step.START} and _is_rename_due(record, observed):
+        return PlannedStep(step=Step.RENAME)
     # Grow before a start, so that the guest boots with the new size, but never delay a stop.
-    if planned.step in {Step.NOTHING, Step.START} and disk_too_small(record, seen):
-        return Plan(step=Step.GROW_DISK)
-    if planned.step is Step.NOTHING and update_due(record, seen):
-        return Plan(step=Step.UPDATE)
-    if planned.step is Step.NOTHING and release_due(record, seen):
-        return Plan(step=Step.RELEASE)
+    if planned.step in {Step.NOTHING, Step.START} and is_disk_too_small(record, observed):
+        return PlannedStep(step=Step.GROW_DISK)
+    if planned.step is Step.NOTHING and is_update_due(record, observed):
+        return PlannedStep(step=Step.UPDATE)
+    if planned.step is Step.NOTHING and is_release_due(record, observed):
+        return PlannedStep(step=Step.RELEASE)
     return planned
 
 
-def _is_ending(record: VmRecord, planned: Plan) -> bool:
+def _is_stopping(record: VmRecord, planned: PlannedStep) -> bool:
     """Return whether the guest is being stopped.
 
     Stopping takes priority over redefining, because a domain whose QEMU hangs cannot be redefined
@@ -120,172 +120,172 @@ def _is_ending(record: VmRecord, planned: Plan) -> bool:
     return waiting or planned.step in {Step.SHUTDOWN, Step.DESTROY}
 
 
-def _rename_due(record: VmRecord, seen: Observation) -> bool:
+def _is_rename_due(record: VmRecord, observed: Observation) -> bool:
     """Return whether the domain should be renamed to its VM's name now.
 
     A domain that cannot be renamed starts under its current name.
     """
-    if seen.name == record.name:
+    if observed.name == record.name:
         return False
-    return can_rename(record, seen) and seen.name != substitute_name(record)
+    return can_rename(record, observed) and observed.name != substitute_name(record)
 
 
-def can_rename(record: VmRecord, seen: Observation) -> bool:
+def can_rename(record: VmRecord, observed: Observation) -> bool:
     """Return whether libvirt allows renaming the domain now."""
-    return is_off(seen) and not seen.keeps_name and not record.kept_snapshots
+    return is_off(observed) and not observed.keeps_name and not record.kept_snapshots
 
 
-def disk_too_small(record: VmRecord, seen: Observation) -> bool:
+def is_disk_too_small(record: VmRecord, observed: Observation) -> bool:
     """Return whether the root disk is still smaller than its recorded size."""
-    return seen.disk_bytes is not None and seen.disk_bytes < record.disk_bytes
+    return observed.disk_bytes is not None and observed.disk_bytes < record.disk_bytes
 
 
-def update_due(record: VmRecord, seen: Observation) -> bool:
+def is_update_due(record: VmRecord, observed: Observation) -> bool:
     """Return whether a running or paused guest has not received the latest live changes yet."""
-    on = seen.state in {DomainState.RUNNING, DomainState.PAUSED}
-    return on and seen.running_revision not in {None, record.config_revision}
+    on = observed.state in {DomainState.RUNNING, DomainState.PAUSED}
+    return on and observed.running_revision not in {None, record.config_revision}
 
 
-def release_due(record: VmRecord, seen: Observation) -> bool:
+def is_release_due(record: VmRecord, observed: Observation) -> bool:
     """Return whether both the definition and the guest have released the detached volumes.
 
     A guest that is shutting down still has its volumes, and a saved guest gets them back on resume.
     """
     up_to_date = (
-        is_off(seen) and not seen.saved
-    ) or seen.running_revision == record.config_revision
+        is_off(observed) and not observed.saved
+    ) or observed.running_revision == record.config_revision
     return record.detaching is not UNSET and up_to_date
 
 
-def _power(record: VmRecord, seen: Observation, stopping: Stopping | None, now: float) -> Plan:
+def _plan_power(record: VmRecord, observed: Observation, stopping: GracefulStop | None, now: float) -> PlannedStep:
     """Return the next step towards the requested power state."""
     if record.settled:
-        return Plan(step=Step.NOTHING)
+        return PlannedStep(step=Step.NOTHING)
     if record.action is PowerAction.RESTART:
-        return _restart(record, seen, stopping, now)
+        return _plan_restart(record, observed, stopping, now)
     if record.action is PowerAction.RESET:
-        on = seen.state in {DomainState.RUNNING, DomainState.PAUSED}
-        return Plan(step=Step.RESET if on else Step.NOTHING)
+        on = observed.state in {DomainState.RUNNING, DomainState.PAUSED}
+        return PlannedStep(step=Step.RESET if on else Step.NOTHING)
     if record.action is PowerAction.RESUME:
-        paused = seen.state is DomainState.PAUSED
-        return Plan(step=Step.RESUME if paused else Step.NOTHING)
+        paused = observed.state is DomainState.PAUSED
+        return PlannedStep(step=Step.RESUME if paused else Step.NOTHING)
     if record.power is Power.RUNNING:
-        return _start(seen, stopping, now)
+        return _plan_start(observed, stopping, now)
     if record.power is Power.PAUSED:
-        return Plan(step=Step.PAUSE if seen.state is DomainState.RUNNING else Step.NOTHING)
-    if seen.state in _OFF:
-        return Plan(step=Step.NOTHING)
-    return Plan(step=Step.DESTROY) if record.stop_force else _stop(record, stopping, now)
+        return PlannedStep(step=Step.PAUSE if observed.state is DomainState.RUNNING else Step.NOTHING)
+    if observed.state in _OFF:
+        return PlannedStep(step=Step.NOTHING)
+    return PlannedStep(step=Step.DESTROY) if record.stop_force else _plan_stop(record, stopping, now)
 
 
-def _restart(record: VmRecord, seen: Observation, stopping: Stopping | None, now: float) -> Plan:
+def _plan_restart(record: VmRecord, observed: Observation, stopping: GracefulStop | None, now: float) -> PlannedStep:
     """Stop, report the stop, then start. After a crash, the report identifies the new boot."""
     if record.report.power_generation == record.power_generation - 1:
-        return _start(seen, stopping, now)
-    if seen.state in _OFF:
-        return Plan(step=Step.NOTE_OFF)
-    return Plan(step=Step.DESTROY) if record.stop_force else _stop(record, stopping, now)
+        return _plan_start(observed, stopping, now)
+    if observed.state in _OFF:
+        return PlannedStep(step=Step.REPORT_OFF)
+    return PlannedStep(step=Step.DESTROY) if record.stop_force else _plan_stop(record, stopping, now)
 
 
-def _start(seen: Observation, stopping: Stopping | None, now: float) -> Plan:
+def _plan_start(observed: Observation, stopping: GracefulStop | None, now: float) -> PlannedStep:
     """Start the guest. A guest that was just told to power off is started once it is off."""
-    if seen.state is DomainState.STOPPING:
-        return Plan(step=Step.WAIT, wake_seconds=ACPI_REPEAT_SECONDS)
-    if seen.state is not DomainState.RUNNING:
-        return Plan(step=Step.START)
-    if stopping is not None and stopping.until > now:
-        return Plan(step=Step.WAIT, wake_seconds=stopping.until - now)
-    return Plan(step=Step.NOTHING)
+    if observed.state is DomainState.STOPPING:
+        return PlannedStep(step=Step.WAIT, wake_seconds=ACPI_REPEAT_SECONDS)
+    if observed.state is not DomainState.RUNNING:
+        return PlannedStep(step=Step.START)
+    if stopping is not None and stopping.deadline > now:
+        return PlannedStep(step=Step.WAIT, wake_seconds=stopping.deadline - now)
+    return PlannedStep(step=Step.NOTHING)
 
 
-def press(record: VmRecord, stopping: Stopping | None, now: float) -> Stopping:
+def after_button_press(record: VmRecord, stopping: GracefulStop | None, now: float) -> GracefulStop:
     """Return the state of the graceful stop after a SHUTDOWN step at time `now`."""
-    order = order_of(record)
-    if stopping is not None and stopping.order == order:
-        return replace(stopping, pressed=now)
-    return Stopping(order=order, pressed=now, until=now + record.stop_timeout_seconds)
+    order = stop_request_key(record)
+    if stopping is not None and stopping.request_key == order:
+        return replace(stopping, pressed_at=now)
+    return GracefulStop(request_key=order, pressed_at=now, deadline=now + record.stop_timeout_seconds)
 
 
-def is_off(seen: Observation) -> bool:
+def is_off(observed: Observation) -> bool:
     """Return whether the domain is stopped or has failed."""
-    return seen.state in _OFF
+    return observed.state in _OFF
 
 
-def order_of(record: VmRecord) -> tuple[int, bool]:
+def stop_request_key(record: VmRecord) -> tuple[int, bool]:
     """Return the key that identifies the request behind a graceful stop."""
     return record.power_generation, record.deleting
 
 
-def _stop(record: VmRecord, stopping: Stopping | None, now: float) -> Plan:
-    if stopping is None or stopping.order != order_of(record):
+def _plan_stop(record: VmRecord, stopping: GracefulStop | None, now: float) -> PlannedStep:
+    if stopping is None or stopping.request_key != stop_request_key(record):
         wake_seconds = min(float(record.stop_timeout_seconds), ACPI_REPEAT_SECONDS)
-        return Plan(step=Step.SHUTDOWN, wake_seconds=wake_seconds)
-    left = stopping.until - now
+        return PlannedStep(step=Step.SHUTDOWN, wake_seconds=wake_seconds)
+    left = stopping.deadline - now
     if left <= 0:
-        return Plan(step=Step.DESTROY)
-    again = stopping.pressed + ACPI_REPEAT_SECONDS - now
+        return PlannedStep(step=Step.DESTROY)
+    again = stopping.pressed_at + ACPI_REPEAT_SECONDS - now
     if again <= 0:
-        return Plan(step=Step.SHUTDOWN, wake_seconds=min(left, ACPI_REPEAT_SECONDS))
-    return Plan(step=Step.WAIT, wake_seconds=min(left, again))
+        return PlannedStep(step=Step.SHUTDOWN, wake_seconds=min(left, ACPI_REPEAT_SECONDS))
+    return PlannedStep(step=Step.WAIT, wake_seconds=min(left, again))
 
 
-def report(record: VmRecord, seen: Observation, *, done: bool) -> VmReport:
+def observation_report(record: VmRecord, observed: Observation, *, done: bool) -> VmReport:
     """Return the report for a VM after an observation.
 
     :param done: whether the newest power request is fulfilled.
     """
     old = record.report
-    on = not is_off(seen)
-    state, message = told(record, seen)
+    on = not is_off(observed)
+    state, message = derive_status(record, observed)
     return VmReport(
         state=state,
-        message=message or behind(record, seen),
-        addresses=seen.addresses if on else (),
+        message=message or memory_mismatch_message(record, observed),
+        addresses=observed.addresses if on else (),
         power_generation=record.power_generation if done else old.power_generation,
-        boot_revision=(seen.boot_revision or old.boot_revision or seen.revision) if on else 0,
+        boot_revision=(observed.boot_revision or old.boot_revision or observed.revision) if on else 0,
         console_offset=old.console_offset,
-        agent_connected=True if on and seen.agent_connected else UNSET,
-        vcpus=UNSET if seen.vcpus is None else seen.vcpus,
-        memory_mib=UNSET if seen.memory_mib is None else seen.memory_mib,
-        saved=True if seen.saved else UNSET,
-        machine=(on and seen.machine) or UNSET,
-        platform=(on and seen.platform) or UNSET,
+        agent_connected=True if on and observed.agent_connected else UNSET,
+        vcpus=UNSET if observed.vcpus is None else observed.vcpus,
+        memory_mib=UNSET if observed.memory_mib is None else observed.memory_mib,
+        saved=True if observed.saved else UNSET,
+        machine=(on and observed.machine) or UNSET,
+        platform=(on and observed.platform) or UNSET,
     )
 
 
-def off_for_restart(record: VmRecord, seen: Observation) -> VmReport:
+def restart_stopped_report(record: VmRecord, observed: Observation) -> VmReport:
     """Return the report for a guest that is off in the middle of a restart."""
-    return replace(report(record, seen, done=False), power_generation=record.power_generation - 1)
+    return replace(observation_report(record, observed, done=False), power_generation=record.power_generation - 1)
 
 
-def reset(record: VmRecord, seen: Observation, console_offset: int) -> VmReport:
+def reset_report(record: VmRecord, observed: Observation, console_offset: int) -> VmReport:
     """Return the report right after a reset. The guest reboots with its current configuration."""
-    return replace(report(record, seen, done=True), console_offset=console_offset)
+    return replace(observation_report(record, observed, done=True), console_offset=console_offset)
 
 
-def disobeyed(record: VmRecord, seen: Observation) -> bool:
+def has_power_mismatch(record: VmRecord, observed: Observation) -> bool:
     """Return whether the VM differs from its requested power state after the worker gave up."""
     if record.action is PowerAction.REVERT:
         return True
-    if seen.state is not DomainState.RUNNING:
-        return record.power is Power.STOPPED and seen.state not in _OFF
+    if observed.state is not DomainState.RUNNING:
+        return record.power is Power.STOPPED and observed.state not in _OFF
     turned = record.action in {PowerAction.RESTART, PowerAction.RESET}
     return turned or record.power is not Power.RUNNING
 
 
-def booted(record: VmRecord, seen: Observation, console_offset: int) -> VmReport:
+def boot_report(record: VmRecord, observed: Observation, console_offset: int) -> VmReport:
     """Return the report right after a successful start.
 
     The request counts as fulfilled whatever is observed, so a guest that powers off at once is not
     started again.
     """
     # A guest that libvirt had saved resumes with the definition that was saved with it.
-    boot_revision = seen.boot_revision or record.config_revision
+    boot_revision = observed.boot_revision or record.config_revision
     boot = replace(record.report, boot_revision=boot_revision, console_offset=console_offset)
-    return report(replace(record, report=boot), seen, done=True)
+    return observation_report(replace(record, report=boot), observed, done=True)
 
 
-def failed(record: VmRecord, message: str) -> VmReport:
+def failure_report(record: VmRecord, message: str) -> VmReport:
     """Return the report for a request that was given up, with the reason.
 
     A guest that is on as requested is not marked as failed: it only could not apply a change.
@@ -303,18 +303,18 @@ def failed(record: VmRecord, message: str) -> VmReport:
     )
 
 
-def without_guest(said: VmReport) -> VmReport:
+def without_domain(vm_report: VmReport) -> VmReport:
     """Adjust a report for a VM that has no domain and therefore cannot be running."""
-    if said.state not in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}:
-        return said
+    if vm_report.state not in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}:
+        return vm_report
     return VmReport(
         state=VmState.STOPPED,
-        message=said.message,
-        power_generation=said.power_generation,
-        console_offset=said.console_offset,
+        message=vm_report.message,
+        power_generation=vm_report.power_generation,
+        console_offset=vm_report.console_offset,
     )
 
 
-def defined(record: VmRecord) -> VmReport:
+def defined_report(record: VmRecord) -> VmReport:
     """Return the report for a VM that was defined successfully after an earlier failure."""
     return replace(record.report, state=VmState.STOPPED, message="")

@@ -6,44 +6,44 @@ from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm_recovery import FinishRecovery
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import report_damage
 from blixard.state.cluster import ClusterState
-from blixard.state.replication.old_disks import why_in_the_way
-from blixard.state.tables.operations import left_there
+from blixard.state.replication.old_disks import old_files_blocker
+from blixard.state.tables.operations import leftover_operation
 
 
-def has_to_wait(state: ClusterState, uuid: str, node: str) -> bool:
+def has_old_files(state: ClusterState, uuid: str, node: str) -> bool:
     """Return whether older files of the VM still occupy its paths. Other loops clear them."""
     vm = state.vms.get(uuid)
     if vm is None or vm.node != node:
         return False
     return bool(
-        why_in_the_way(state, vm, node) or (vm.recovering and left_there(state, uuid, node))
+        old_files_blocker(state, vm, node) or (vm.recovering and leftover_operation(state, uuid, node))
     )
 
 
-async def way_is_clear(ports: Ports, uuid: str) -> None:
-    """Wait until `has_to_wait` is false for the VM."""
-    if has_to_wait(ports.state(), uuid, ports.node):
+async def wait_for_old_files(ports: ReconcilePorts, uuid: str) -> None:
+    """Wait until `has_old_files` is false for the VM."""
+    if has_old_files(ports.state(), uuid, ports.node):
         async for _ in ports.watch():
-            if not has_to_wait(ports.state(), uuid, ports.node):
+            if not has_old_files(ports.state(), uuid, ports.node):
                 return
 
 
-async def take_copy(ports: Ports, record: VmRecord) -> None:
+async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
     """Promote the replica and propose `FinishRecovery`. Safe to repeat after a crash.
 
     Promotion is attempted even for a VM that is being deleted, because its volumes outlive it.
 
-    :raises BlixardError: as `StandbyStore.hand_over`.
+    :raises BlixardError: as `ReplicaStore.promote`.
     """
     assert record.recovery, "a failover is in progress"
     known, copy_at_ms = ports.state().volumes, record.recovery.copy_at_ms
     try:
         async with ports.images.hold(record.image_sha256):
             volumes = [known[disk.volume].uuid for disk in record.spec.disks]
-            copy_at_ms = (await ports.standbys.hand_over(record, volumes)).taken_at_ms
+            copy_at_ms = (await ports.replicas.promote(record, volumes)).taken_at_ms
     except BlixardError as error:
         if not record.deleting:
             why = f"failed to promote the VM's replica: {error.message}"
@@ -54,7 +54,7 @@ async def take_copy(ports: Ports, record: VmRecord) -> None:
     )
 
 
-async def check_disk(ports: Ports, record: VmRecord) -> None:
+async def check_root_disk_exists(ports: ReconcilePorts, record: VmRecord) -> None:
     """Check that a replicated VM still has its root disk.
 
     The VM must not get a new, empty disk, because replication would overwrite the good replica.

@@ -12,10 +12,10 @@ from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm_backup_commands import VmRestored
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 
 
-async def take_files(ports: Ports, record: VmRecord) -> None:
+async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> None:
     """Replace the VM's files and propose `VmRestored`. Safe to repeat after a crash.
 
     :raises BlixardError: FAILED_PRECONDITION if the staged files are gone. The old files then stay.
@@ -24,7 +24,7 @@ async def take_files(ports: Ports, record: VmRecord) -> None:
     assert how is not UNSET
     staging = Staging(files.directory.parent, how.id)
     with file_errors("cannot move the restored files into place"):
-        if await in_thread(staging.is_waiting):
+        if await in_thread(staging.is_awaiting_handover):
             await ports.backend.undefine(record.uuid, str(files.directory))
             await in_thread(partial(staging.hand_over, files))
         complete = await in_thread(partial(staging.was_handed_over, files))

@@ -14,46 +14,46 @@ from blixard.hypervisor.contract.backend import Backend, Observation
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.snapshot import RevertOrder
 from blixard.model.vm import Power
-from blixard.reconcile.vm.plan import Plan, Step, is_off, report
+from blixard.reconcile.vm.plan import PlannedStep, Step, is_off, observation_report
 
 
-def plan_revert(record: VmRecord, seen: Observation | None) -> Plan | None:
+def plan_revert(record: VmRecord, observed: Observation | None) -> PlannedStep | None:
     """Return the next step of a pending revert, or None if normal planning applies. Pure.
 
     If the snapshot has no memory, the guest is off after the revert. Normal planning then applies
     the current definition and disk size, and starts the guest.
     """
     order = record.reverting_to
-    if order is None or seen is None or record.deleting:
+    if order is None or observed is None or record.deleting:
         return None
-    bears_note = seen.reverting == record.power_generation
+    bears_note = observed.reverting == record.power_generation
     if record.report.power_generation < record.power_generation - 1:
-        if not bears_note and not seen.revision:
+        if not bears_note and not observed.revision:
             return None  # The domain was undefined externally, so it cannot be marked yet.
-        return Plan(step=Step.NOTE_REVERT if bears_note else Step.MARK_REVERT)
+        return PlannedStep(step=Step.REPORT_REVERT if bears_note else Step.MARK_REVERT)
     if bears_note:
-        return Plan(step=Step.REVERT)
+        return PlannedStep(step=Step.REVERT)
     if not order.memory:
         return None
-    if record.power is Power.STOPPED and not is_off(seen):
-        return Plan(step=Step.DESTROY)
-    return Plan(step=Step.NOTE_REVERTED)
+    if record.power is Power.STOPPED and not is_off(observed):
+        return PlannedStep(step=Step.DESTROY)
+    return PlannedStep(step=Step.REPORT_REVERTED)
 
 
-def is_back(record: VmRecord, seen: Observation | None) -> bool:
+def is_reverted(record: VmRecord, observed: Observation | None) -> bool:
     """Return whether the domain has been reverted but that is not reported yet. Pure."""
     return (
         record.reverting_to is not None
-        and seen is not None
+        and observed is not None
         and record.report.power_generation == record.power_generation - 1
-        and seen.reverting != record.power_generation
+        and observed.reverting != record.power_generation
     )
 
 
-async def take(step: Step, backend: Backend, record: VmRecord, order: RevertOrder) -> None:
+async def execute_revert_step(step: Step, backend: Backend, record: VmRecord, order: RevertOrder) -> None:
     """Execute the step MARK_REVERT or REVERT."""
     if step is Step.MARK_REVERT:
-        await backend.revert_note(record.uuid, record.power_generation)
+        await backend.record_revert(record.uuid, record.power_generation)
         return
     run = None
     if order.memory:
@@ -61,31 +61,31 @@ async def take(step: Step, backend: Backend, record: VmRecord, order: RevertOrde
     await backend.snapshot_revert(record.uuid, order.snapshot, run=run)
 
 
-def noted(record: VmRecord, seen: Observation, console_offset: int) -> VmReport:
+def marked_report(record: VmRecord, observed: Observation, console_offset: int) -> VmReport:
     """Return the report for a marked domain. The new boot's console output begins at the offset."""
     first = replace(
-        report(record, seen, done=False),
+        observation_report(record, observed, done=False),
         power_generation=record.power_generation - 1,
         console_offset=console_offset,
     )
-    return replace(first, message=f"reverting to snapshot {_snapshot(record)}")
+    return replace(first, message=f"reverting to snapshot {_snapshot_name(record)}")
 
 
-def reverted(record: VmRecord, seen: Observation) -> VmReport:
+def reverted_report(record: VmRecord, observed: Observation) -> VmReport:
     """Return the report for a guest whose memory was restored, with the snapshot's boot
     revision.
     """
     order = record.reverting_to
-    done = report(record, seen, done=True)
-    if order is None or is_off(seen):
+    done = observation_report(record, observed, done=True)
+    if order is None or is_off(observed):
         return done
     return replace(done, boot_revision=order.boot_revision)
 
 
-def gave_up(record: VmRecord, message: str) -> VmReport:
+def revert_failed_report(record: VmRecord, message: str) -> VmReport:
     """Return the report for a revert that failed: the VM's state is unchanged, with the reason."""
     return replace(record.report, power_generation=record.power_generation, message=message)
 
 
-def _snapshot(record: VmRecord) -> str:
+def _snapshot_name(record: VmRecord) -> str:
     return "" if record.reverting_to is None else record.reverting_to.snapshot

@@ -14,24 +14,24 @@ _STATES = {
     DomainState.FAILED: VmState.FAILED,
     DomainState.UNKNOWN: VmState.UNKNOWN,
 }
-_WORDS = {"memory": "memory", "vcpus": "vCPUs", "disks": "disks", "cards": "network interfaces"}
+_DRIFT_LABELS = {"memory": "memory", "vcpus": "vCPUs", "disks": "disks", "cards": "network interfaces"}
 
 
-def told(record: VmRecord, seen: Observation) -> tuple[VmState, str]:
+def derive_status(record: VmRecord, observed: Observation) -> tuple[VmState, str]:
     """Return the state and the status message of a VM after an observation."""
     old = record.report
     # A failed start leaves the domain off, but users must still see the failure.
-    if old.state is VmState.FAILED and record.settled and seen.state in _OFF:
+    if old.state is VmState.FAILED and record.settled and observed.state in _OFF:
         return VmState.FAILED, old.message
-    if seen.state is DomainState.FAILED and _off_by_order(record):
-        return VmState.STOPPED, _and_changed("", seen)
-    return _STATES[seen.state], _and_changed(seen.reason, seen)
+    if observed.state is DomainState.FAILED and _is_stop_requested(record):
+        return VmState.STOPPED, _with_drift_note("", observed)
+    return _STATES[observed.state], _with_drift_note(observed.reason, observed)
 
 
 _OFF = {DomainState.STOPPED, DomainState.FAILED}
 
 
-def _off_by_order(record: VmRecord) -> bool:
+def _is_stop_requested(record: VmRecord) -> bool:
     """Return whether a guest is off because a stop was requested.
 
     If a guest is stopped while a restarted libvirtd is still reconnecting to its guests, libvirtd
@@ -42,9 +42,9 @@ def _off_by_order(record: VmRecord) -> bool:
     return record.power is Power.STOPPED and record.stop_force
 
 
-def _and_changed(reason: str, seen: Observation) -> str:
-    if not seen.changed:
+def _with_drift_note(reason: str, observed: Observation) -> str:
+    if not observed.changed:
         return reason
-    words = ", ".join(_WORDS.get(word, word) for word in seen.changed)
+    words = ", ".join(_DRIFT_LABELS.get(word, word) for word in observed.changed)
     note = f"the domain definition was changed outside Blixard ({words})"
     return f"{reason}; {note}" if reason else note

@@ -16,7 +16,7 @@ from blixard.model.vm_backup import VmBackup
 IDS_SHOWN = 5
 
 
-def for_replacement(
+def choose_for_replacement(
     backups: Sequence[VmBackup], cluster_id: str, source: VmRecord | None, target: VmRecord | None
 ) -> VmBackup | None:
     """The backup that may overwrite an existing VM; None if the caller has to choose.
@@ -35,7 +35,7 @@ def for_replacement(
     return next((backup for backup in reversed(local) if backup.uuid in uuids), None)
 
 
-def for_copy(
+def choose_for_copy(
     backups: Sequence[VmBackup], cluster_id: str, source: VmRecord | None
 ) -> VmBackup | None:
     """The backup for a restore that overwrites nothing.
@@ -51,15 +51,15 @@ def for_copy(
     )
 
 
-def origin(backup: VmBackup, cluster_id: str) -> str:
+def describe_origin(backup: VmBackup, cluster_id: str) -> str:
     """Describe the VM that a backup was taken of, and its cluster if that is a different one."""
     other = "" if backup.cluster_id == cluster_id else f" of cluster {backup.cluster_id}"
     return f"VM {backup.uuid}{other}"
 
 
-def described(backups: Sequence[VmBackup], cluster_id: str) -> str:
+def describe_backups(backups: Sequence[VmBackup], cluster_id: str) -> str:
     """List the newest backups with their origins, for an error message."""
     newest = reversed(backups[-IDS_SHOWN:])
-    text = ", ".join(f"{backup.id} ({origin(backup, cluster_id)})" for backup in newest)
+    text = ", ".join(f"{backup.id} ({describe_origin(backup, cluster_id)})" for backup in newest)
     older = len(backups) - IDS_SHOWN
     return f"{text} and {older} older" if older > 0 else text

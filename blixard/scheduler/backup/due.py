@@ -17,29 +17,29 @@ from blixard.model.record import VmRecord
 from blixard.model.schedule import RunRecord, RunState, ScheduledVm, ScheduleRecord
 from blixard.model.times_of_day import WEEKDAYS
 from blixard.model.vm import VmState
-from blixard.state.backup.schedules import covered, run_of
+from blixard.state.backup.schedules import covered_vms, last_run
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 
-Zones = Callable[[str], tzinfo]
+ZoneLookup = Callable[[str], tzinfo]
 
 RETRY_SECONDS = (5, 30, 120, 600, 1800, 3600)
 """Delay before the retry after the first failure, the second failure, and so on."""
-PATIENCE_MS = 6 * 3600 * 1000
+OVERDUE_AFTER_MS = 6 * 3600 * 1000
 """A backup is overdue this long after its due time, or at the next scheduled time if sooner."""
 
 
-class Turn(NamedTuple):
-    """A backup that is due at `owed_ms` and that the node may start from `from_ms` on."""
+class DueBackup(NamedTuple):
+    """A backup that is due at `due_ms` and that the node may start from `earliest_start_ms` on."""
 
-    owed_ms: int
-    from_ms: int
+    due_ms: int
+    earliest_start_ms: int
     schedule: ScheduleRecord
     vm: VmRecord
     number: int
 
 
-def next_turn(schedule: ScheduleRecord, after_ms: int, zone: tzinfo) -> int:
+def next_scheduled_ms(schedule: ScheduleRecord, after_ms: int, zone: tzinfo) -> int:
     """Return the first scheduled time after `after_ms`.
 
     A time of day that daylight saving time skips is delayed by the length of the jump. A time that
@@ -62,7 +62,7 @@ def next_turn(schedule: ScheduleRecord, after_ms: int, zone: tzinfo) -> int:
     return min(turns)
 
 
-def owed_ms(
+def next_due_ms(
     schedule: ScheduleRecord, vm: VmRecord, run: RunRecord | None, now_ms: int, zone: tzinfo
 ) -> int:
     """Return the first scheduled time, past or future, for which the VM has no backup.
@@ -74,57 +74,57 @@ def owed_ms(
         after_ms = max(schedule.since_ms, vm.created_at_ms) - 1
     elif run.backup:
         after_ms = run.backup_ms
-        if not _in_future(schedule.since_ms, now_ms):
+        if not _is_in_future(schedule.since_ms, now_ms):
             after_ms = max(after_ms, schedule.since_ms - 1)
     else:
         return min(now_ms, max(run.first_ms, schedule.since_ms))
-    return now_ms if _in_future(after_ms, now_ms) else next_turn(schedule, after_ms, zone)
+    return now_ms if _is_in_future(after_ms, now_ms) else next_scheduled_ms(schedule, after_ms, zone)
 
 
-def retry_ms(schedule: ScheduleRecord, run: RunRecord | None, now_ms: int, zone: tzinfo) -> int:
+def next_retry_ms(schedule: ScheduleRecord, run: RunRecord | None, now_ms: int, zone: tzinfo) -> int:
     """Return when to retry a failure, at the next scheduled time at the latest; 0 for no wait."""
-    if run is None or not run.failures or _in_future(run.ended_ms, now_ms):
+    if run is None or not run.failures or _is_in_future(run.ended_ms, now_ms):
         return 0
     if run.ended_ms < schedule.since_ms <= now_ms:  # the schedule was edited, perhaps fixed
         return 0
     seconds = RETRY_SECONDS[min(run.failures, len(RETRY_SECONDS)) - 1]
-    return min(run.ended_ms + seconds * 1000, next_turn(schedule, run.ended_ms, zone))
+    return min(run.ended_ms + seconds * 1000, next_scheduled_ms(schedule, run.ended_ms, zone))
 
 
-def turns_on(state: ClusterState, node: str, now_ms: int, zones: Zones) -> list[Turn]:
+def next_backups_on(state: ClusterState, node: str, now_ms: int, zones: ZoneLookup) -> list[DueBackup]:
     """Return each schedule's next backup for each VM of a node, earliest due time first.
 
     Omits running backups, paused schedules, and VMs that are migrating or being created.
     """
     found = []
-    vms = [vm for vm in state.vms_on(node) if _readable(vm)]
+    vms = [vm for vm in state.vms_on(node) if _can_back_up(vm)]
     for schedule in state.schedules.values():
         zone = zones(schedule.spec.time_zone)
         for vm in () if schedule.spec.paused else filter(schedule.covers, vms):
-            run = run_of(state, schedule.name, vm.uuid)
+            run = last_run(state, schedule.name, vm.uuid)
             if run is None or run.ended_ms:
-                owed = owed_ms(schedule, vm, run, now_ms, zone)
-                start = max(owed, retry_ms(schedule, run, now_ms, zone))
-                found.append(Turn(owed, start, schedule, vm, 1 if run is None else run.number + 1))
-    return sorted(found, key=lambda turn: (turn.owed_ms, turn.vm.name, turn.schedule.name))
+                owed = next_due_ms(schedule, vm, run, now_ms, zone)
+                start = max(owed, next_retry_ms(schedule, run, now_ms, zone))
+                found.append(DueBackup(owed, start, schedule, vm, 1 if run is None else run.number + 1))
+    return sorted(found, key=lambda turn: (turn.due_ms, turn.vm.name, turn.schedule.name))
 
 
-def standing(
+def schedule_statuses(
     state: ClusterState, schedule: ScheduleRecord, now_ms: int, zone: tzinfo
 ) -> Iterator[ScheduledVm]:
     """Yield the schedule's status for each of its VMs, and for listed names that match no VM."""
-    vms = covered(state, schedule)
-    yield from (_standing(state, schedule, vm, now_ms, zone) for vm in vms)
+    vms = covered_vms(state, schedule)
+    yield from (_vm_status(state, schedule, vm, now_ms, zone) for vm in vms)
     for name in set(schedule.spec.vms) - {vm.name for vm in vms}:
         yield ScheduledVm(name=name, state=RunState.MISSING, message=f"there is no VM {name}")
 
 
-def _standing(
+def _vm_status(
     state: ClusterState, schedule: ScheduleRecord, vm: VmRecord, now_ms: int, zone: tzinfo
 ) -> ScheduledVm:
-    run, paused = run_of(state, schedule.name, vm.uuid), schedule.spec.paused
-    owed = 0 if paused else owed_ms(schedule, vm, run, now_ms, zone)
-    late, away = 0 < owed <= now_ms, why_unknown(state, vm.node)
+    run, paused = last_run(state, schedule.name, vm.uuid), schedule.spec.paused
+    owed = 0 if paused else next_due_ms(schedule, vm, run, now_ms, zone)
+    late, away = 0 < owed <= now_ms, unreachable_reason(state, vm.node)
     if run is not None and not run.ended_ms and run.node == vm.node and not away:
         run_state = RunState.RUNNING
     elif paused:
@@ -133,12 +133,12 @@ def _standing(
         run_state = RunState.FAILED
     else:
         run_state = RunState.DUE if late else RunState.WAITING
-    retry = retry_ms(schedule, run, now_ms, zone) if run_state is RunState.FAILED else 0
+    retry = next_retry_ms(schedule, run, now_ms, zone) if run_state is RunState.FAILED else 0
     return ScheduledVm(
         name=vm.name,
         node=vm.node,
         state=run_state,
-        overdue=late and now_ms >= min(owed + PATIENCE_MS, next_turn(schedule, owed, zone)),
+        overdue=late and now_ms >= min(owed + OVERDUE_AFTER_MS, next_scheduled_ms(schedule, owed, zone)),
         due_at_ms=owed,
         backup="" if run is None else run.backup,
         backup_at_ms=0 if run is None else run.backup_ms,
@@ -149,9 +149,9 @@ def _standing(
     )
 
 
-def _readable(vm: VmRecord) -> bool:
+def _can_back_up(vm: VmRecord) -> bool:
     return vm.moving is UNSET and vm.state is not VmState.CREATING
 
 
-def _in_future(then_ms: int, now_ms: int) -> bool:
-    return then_ms > now_ms + CLOCKS_DIFFER_MS
+def _is_in_future(time_ms: int, now_ms: int) -> bool:
+    return time_ms > now_ms + CLOCKS_DIFFER_MS

@@ -28,7 +28,7 @@ def scheduled_backup_id(cluster_id: str, schedule: ScheduleRecord, run: RunRecor
     return prefix + _tag(schedule.uuid, run.uuid, prefix)
 
 
-def took(cluster_id: str, schedule: ScheduleRecord, backup: VmBackup) -> bool:
+def is_owned_by_schedule(cluster_id: str, schedule: ScheduleRecord, backup: VmBackup) -> bool:
     """Return whether this cluster's schedule took the backup, so that its retention applies."""
     if (backup.schedule, backup.cluster_id) != (schedule.name, cluster_id):
         return False

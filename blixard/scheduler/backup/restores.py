@@ -13,64 +13,64 @@ from blixard.model import validate
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
-from blixard.scheduler.placement.platform import why_not_started
+from blixard.scheduler.placement.platform import start_blocker
 from blixard.scheduler.vm import nics
-from blixard.scheduler.vm.clones import copy_name
-from blixard.state.backup.restores import why_not_taken_over
+from blixard.scheduler.vm.clones import cloned_volume_name
+from blixard.state.backup.restores import takeover_blocker
 from blixard.state.cluster import ClusterState
-from blixard.state.failover import is_at_hand, newest
-from blixard.state.liveness import why_unknown
+from blixard.state.failover import is_image_available, newest_replicas
+from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.disk_damage import known_damage
 
 
 @dataclass(frozen=True)
-class Fitted:
+class AdaptedSpec:
     """The adapted spec, with the backup's disks in order, and warnings about the differences."""
 
     spec: VmSpec
     warnings: tuple[str, ...]
 
 
-def fitted(
+def adapt_spec(
     state: ClusterState,
-    had: VmSpec,
+    backup_spec: VmSpec,
     name: str,
     *,
-    old: VmRecord | None,
-    same: bool,
+    replaced_vm: VmRecord | None,
+    keep_identity: bool,
     discs: Mapping[str, str],
-    taken: frozenset[str],
+    used_volume_names: frozenset[str],
     lost_node: str = "",
-) -> Fitted:
+) -> AdaptedSpec:
     """Adapt a backup's spec for a restore under `name`.
 
-    :param old: the VM that the restore replaces.
-    :param same: whether the restored VM keeps the UUID in the backup.
+    :param replaced_vm: the VM that the restore replaces.
+    :param keep_identity: whether the restored VM keeps the UUID in the backup.
     :param discs: by drive, the hash of the image that was inserted.
-    :param taken: the names of all volumes of all tenants.
-    :param lost_node: the node of `old`, if its host is off.
+    :param used_volume_names: the names of all volumes of all tenants.
+    :param lost_node: the node of `replaced_vm`, if its host is off.
     """
     warnings = []
-    hostname = "" if had.hostname == had.name and not same else had.hostname
-    spec = replace(had, name=name, hostname=hostname, nics=_nics(had.nics, old, same=same))
+    hostname = "" if backup_spec.hostname == backup_spec.name and not keep_identity else backup_spec.hostname
+    spec = replace(backup_spec, name=name, hostname=hostname, nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity))
     for drive in ("cdrom", "drivers"):
-        if disc := getattr(had, drive):
+        if disc := getattr(backup_spec, drive):
             image = state.images.get(disc)
             if image is None or image.sha256 != discs.get(drive):
                 image = state.image_by_content(discs.get(drive, ""))
             if image is None:
                 warnings.append(f"the CD-ROM drive is left empty: the cluster has no image {disc}")
-            elif lost_node and not is_at_hand(state, image.sha256, lost_node):
+            elif lost_node and not is_image_available(state, image.sha256, lost_node):
                 warnings.append(
                     f"the CD-ROM drive is left empty: no reachable node has image {disc}"
                 )
                 image = None
             spec = replace(spec, **{drive: "" if image is None else image.key})
-    own = set() if old is None else {disk.volume for disk in old.spec.disks}
+    own = set() if replaced_vm is None else {disk.volume for disk in replaced_vm.spec.disks}
     disks: list[DiskSpec] = []
-    for disk in had.disks:
-        others = {other.volume for other in (*had.disks, *disks) if other is not disk}
-        volume = _free_name(disk.volume, had.name, name, (taken - own) | others, others)
+    for disk in backup_spec.disks:
+        others = {other.volume for other in (*backup_spec.disks, *disks) if other is not disk}
+        volume = _free_volume_name(disk.volume, backup_spec.name, name, (used_volume_names - own) | others, others)
         disks.append(replace(disk, volume=volume))
         if volume != disk.volume:
             warnings.append(
@@ -81,7 +81,7 @@ def fitted(
         f"volume {volume} is not in the backup: the volume is detached and left unchanged"
         for volume in sorted(own - {disk.volume for disk in disks})
     ]
-    return Fitted(replace(spec, disks=tuple(disks)), tuple(warnings))
+    return AdaptedSpec(replace(spec, disks=tuple(disks)), tuple(warnings))
 
 
 def check_takeover(
@@ -92,13 +92,13 @@ def check_takeover(
     :param by_id: the caller has named the backup, and so accepts the loss of newer replicas.
     :raises BlixardError: FAILED_PRECONDITION with the reason.
     """
-    if reason := why_not_taken_over(state, vm, node):
+    if reason := takeover_blocker(state, vm, node):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="replace")
-    if reason := why_not_started(vm, state.nodes[node], state.platforms):
+    if reason := start_blocker(vm, state.nodes[node], state.platforms):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="on_node")
-    for replica in () if by_id or vm.deleting else newest(state, vm):
+    for replica in () if by_id or vm.deleting else newest_replicas(state, vm):
         if replica.taken_at_ms > backup_at_ms:
-            silent = " once that node is reachable" if why_unknown(state, replica.node) else ""
+            silent = " once that node is reachable" if unreachable_reason(state, replica.node) else ""
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"node {replica.node} has a replica of VM {vm.name} that is newer than the "
@@ -114,37 +114,37 @@ def takeover_warnings(state: ClusterState, vm: VmRecord) -> Iterator[str]:
     if vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         yield f"backups do not include snapshots: the VM loses {names}"
-    if replicas := newest(state, vm):
+    if replicas := newest_replicas(state, vm):
         yield (
             f"the VM's replicas on {', '.join(replica.node for replica in replicas)} are discarded"
         )
 
 
-def _nics(had: Sequence[NicSpec], old: VmRecord | None, *, same: bool) -> tuple[NicSpec, ...]:
-    if old is None:
+def _adapt_nics(backup_nics: Sequence[NicSpec], replaced_vm: VmRecord | None, *, keep_identity: bool) -> tuple[NicSpec, ...]:
+    if replaced_vm is None:
         return (
-            tuple(replace(nic, address=nic.address or UNSET) for nic in had)
-            if same
-            else nics.anew(had)
+            tuple(replace(nic, address=nic.address or UNSET) for nic in backup_nics)
+            if keep_identity
+            else nics.fresh_nics(backup_nics)
         )
-    if not same:  # the VM that was backed up may still use the backup's MACs
-        return tuple(replace(nic, address=nic.address or UNSET) for nic in old.spec.nics)
+    if not keep_identity:  # the VM that was backed up may still use the backup's MACs
+        return tuple(replace(nic, address=nic.address or UNSET) for nic in replaced_vm.spec.nics)
     # An address in the backup may now belong to another VM or to another node's subnet.
-    addresses = {(nic.mac, nic.network): nic.address or UNSET for nic in old.spec.nics}
-    return tuple(replace(nic, address=addresses.get((nic.mac, nic.network), UNSET)) for nic in had)
+    addresses = {(nic.mac, nic.network): nic.address or UNSET for nic in replaced_vm.spec.nics}
+    return tuple(replace(nic, address=addresses.get((nic.mac, nic.network), UNSET)) for nic in backup_nics)
 
 
-def _free_name(
-    volume: str, was: str, name: str, taken: set[str] | frozenset[str], beside: set[str]
+def _free_volume_name(
+    volume: str, old_vm_name: str, name: str, used_names: set[str] | frozenset[str], sibling_volumes: set[str]
 ) -> str:
-    """Return the volume's name if free, else a name whose serial differs from those `beside`."""
-    if volume not in taken:
+    """Return the volume's name if free, else a name whose serial differs from those `sibling_volumes`."""
+    if volume not in used_names:
         return volume
-    serials = {validate.disk_serial(other) for other in beside}
-    first = copy_name(volume, was, name)[:63].rstrip("-")
+    serials = {validate.disk_serial(other) for other in sibling_volumes}
+    first = cloned_volume_name(volume, old_vm_name, name)[:63].rstrip("-")
     stem = volume[: validate.DISK_SERIAL_BYTES - 4].rstrip("-")
     names = chain([first], (f"{stem}-{number}" for number in count(2)))
-    return next(n for n in names if n not in taken and validate.disk_serial(n) not in serials)
+    return next(n for n in names if n not in used_names and validate.disk_serial(n) not in serials)
 
 
 def check_no_newer_replica(vm: VmRecord, backup_at_ms: int) -> None:

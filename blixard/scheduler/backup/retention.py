@@ -20,16 +20,16 @@ _PERIODS: Mapping[str, Callable[[date], Hashable]] = {
 }
 
 
-class Dated(NamedTuple):
-    """The facts about a backup that retention needs. `whole`: no damage is known."""
+class BackupSummary(NamedTuple):
+    """The facts about a backup that retention needs. `is_intact`: no damage is known."""
 
     id: str
     at_ms: int
-    whole: bool = True
+    is_intact: bool = True
 
 
-def kept(
-    backups: Iterable[Dated], keep: Retention, now_ms: int, zone: tzinfo
+def select_retained(
+    backups: Iterable[BackupSummary], keep: Retention, now_ms: int, zone: tzinfo
 ) -> dict[str, tuple[str, ...]]:
     """Return the IDs of one VM's backups to keep, each with the rules that keep it.
 
@@ -41,11 +41,11 @@ def kept(
         return {backup.id: ("all are kept",) for backup in newest_first}
     future = [backup for backup in newest_first if backup.at_ms > now_ms + CLOCKS_DIFFER_MS]
     past = newest_first[len(future) :]
-    whole = [backup for backup in past if backup.whole]
+    whole = [backup for backup in past if backup.is_intact]
     found: dict[str, tuple[str, ...]] = {backup.id: ("dated in the future",) for backup in future}
     found |= {backup.id: ("last",) for backup in whole[: keep.last]}
     for rule, period_of in _PERIODS.items():
-        newest: dict[Hashable, Dated] = {}
+        newest: dict[Hashable, BackupSummary] = {}
         for backup in whole:
             day = datetime.fromtimestamp(backup.at_ms // 1000, zone).date()
             newest.setdefault(period_of(day), backup)
@@ -54,5 +54,5 @@ def kept(
     # A damaged backup may be partly recoverable, so keep it within the retained time span.
     oldest_ms = min((backup.at_ms for backup in whole if backup.id in found), default=0)
     return found | {
-        backup.id: ("damaged",) for backup in past if not backup.whole and backup.at_ms > oldest_ms
+        backup.id: ("damaged",) for backup in past if not backup.is_intact and backup.at_ms > oldest_ms
     }

@@ -11,16 +11,16 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind
-from blixard.scheduler.drain.balance import plan_balance
-from blixard.scheduler.drain.batch import Planned, Terms, bytes_of, operation
+from blixard.scheduler.drain.balance import select_rebalance_steps
+from blixard.scheduler.drain.batch import BatchPlan, BatchOptions, migration_bytes, build_operation
 from blixard.scheduler.placement import replica_warnings
 from blixard.state.cluster import ClusterState
 
 
-def plan_balancing(state: ClusterState, terms: Terms, most: int = 0) -> Planned:
+def plan_rebalance(state: ClusterState, options: BatchOptions, max_migrations: int = 0) -> BatchPlan:
     """Plan a rebalance with few migrations. The plan has no command if none are needed.
 
-    :param most: maximum number of migrations; 0 for as many as help.
+    :param max_migrations: maximum number of migrations; 0 for as many as help.
     :raises BlixardError: while a node is drained for maintenance, because its VMs will return.
     """
     for node, cordon in sorted(state.cordons.items()):
@@ -30,17 +30,17 @@ def plan_balancing(state: ClusterState, terms: Terms, most: int = 0) -> Planned:
                 "before rebalancing"
             )
             raise BlixardError(Code.FAILED_PRECONDITION, why)
-    stuck = {uuid for uuid, measured in terms.measured.items() if measured.why_not_live}
+    stuck = {uuid for uuid, measured in options.measurements.items() if measured.live_blocker}
     steps = [
         replace(
             step,
-            barred=tuple(sorted(terms.barred.get(step.vm, ()))) or UNSET,
-            bytes=bytes_of(state.vms[step.vm], terms),
+            barred=tuple(sorted(options.excluded_nodes.get(step.vm, ()))) or UNSET,
+            bytes=migration_bytes(state.vms[step.vm], options),
         )
-        for step in plan_balance(state, most=most, barred=terms.barred, stuck=stuck)
+        for step in select_rebalance_steps(state, max_migrations=max_migrations, excluded_nodes=options.excluded_nodes, unmovable_vms=stuck)
     ]
     if not steps:
-        return Planned(None)
-    notes = tuple(replica_warnings.on_plan(state, steps))
-    planned = replace(operation(OperationKind.BALANCE_CLUSTER, steps, terms), notes=notes)
-    return Planned(c.BeginPlan(operation=planned), notes)
+        return BatchPlan(None)
+    notes = tuple(replica_warnings.plan_warnings(state, steps))
+    planned = replace(build_operation(OperationKind.BALANCE_CLUSTER, steps, options), notes=notes)
+    return BatchPlan(c.BeginPlan(operation=planned), notes)

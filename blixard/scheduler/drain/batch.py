@@ -24,27 +24,27 @@ from blixard.model.record import VmRecord
 from blixard.model.sizes import format_bytes, format_mib
 from blixard.model.taken import taken
 from blixard.model.volume import MIB
-from blixard.scheduler.migration.plan import Move, choose_target, plan_move
-from blixard.scheduler.placement.filters import FORBIDDEN
-from blixard.scheduler.what_if import PLAN, with_vm_on
+from blixard.scheduler.migration.plan import MigrationRequest, choose_target, plan_migration
+from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
+from blixard.scheduler.what_if import PLANNED_OPERATION_ID, with_vm_on
 from blixard.state.cluster import ClusterState
-from blixard.state.placement.capacity import load
+from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import is_on
 
-AT_ONCE_MAX = 1000
+CONCURRENCY_MAX = 1000
 """Upper limit for concurrent migrations. The nodes' own settings allow fewer."""
-NAMED = 10
+ITEMS_SHOWN = 10
 """Number of items that a message names before it only counts the rest."""
 
 
-class Measured(NamedTuple):
+class VmMeasurement(NamedTuple):
     """Facts from a VM's node: disk usage in bytes, and why live migration is impossible."""
 
     bytes: int = 0
-    why_not_live: str = ""
+    live_blocker: str = ""
 
 
-class Planned(NamedTuple):
+class BatchPlan(NamedTuple):
     """The command that starts a plan (None: nothing to do), and the plan's warnings.
 
     The operation in the command has no ID yet.
@@ -55,20 +55,20 @@ class Planned(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Terms:
+class BatchOptions:
     """Constraints and inputs for a multi-VM plan.
 
-    `measured` is keyed by VM UUID and omits VMs whose node did not respond. `barred`, also by UUID,
-    has the target nodes that policies forbid to the caller. `every` requests an explanation for
+    `measurements` is keyed by VM UUID and omits VMs whose node did not respond. `excluded_nodes`, also by UUID,
+    has the target nodes that policies forbid to the caller. `explain` requests an explanation for
     each rejected node, which is slow for many VMs in a large cluster.
     """
 
-    at_once: int = AT_ONCE_MAX
+    concurrency: int = CONCURRENCY_MAX
     deadline_age_ms: int = 0
     force: bool = False
-    measured: Mapping[str, Measured] = field(default_factory=dict)
-    barred: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    every: bool = False
+    measurements: Mapping[str, VmMeasurement] = field(default_factory=dict)
+    excluded_nodes: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    explain: bool = False
 
 
 def check_node(state: ClusterState, node: str) -> None:
@@ -80,54 +80,54 @@ def check_node(state: ClusterState, node: str) -> None:
         )
 
 
-def hardest(vm: VmRecord) -> tuple[int, bool, str]:
+def hardest_first_key(vm: VmRecord) -> tuple[int, bool, str]:
     """Return a sort key: the most memory first, and among equals VMs without a home node."""
     return -taken(vm).memory_mib, vm.home is not UNSET, vm.name
 
 
-def moved(
-    state: ClusterState, vm: VmRecord, target: str, terms: Terms
+def plan_migration_step(
+    state: ClusterState, vm: VmRecord, target: str, options: BatchOptions
 ) -> tuple[StepRecord, ClusterState]:
     """Return a VM's migration step and the resulting state. :raises BlixardError: if refused."""
-    measured = terms.measured.get(vm.uuid, Measured())
-    barred = _barred(state, vm, terms, measured.bytes)
+    measured = options.measurements.get(vm.uuid, VmMeasurement())
+    barred = _excluded_nodes(state, vm, options, measured.bytes)
     if target in barred:
         why = f"VM {vm.name} cannot migrate to node {target}: {barred[target]}"
         raise BlixardError(Code.FAILED_PRECONDITION, why)
-    move = Move(
+    move = MigrationRequest(
         vm=vm.name,
         target=target,
-        force=terms.force,
-        barred=barred,
+        force=options.force,
+        excluded_nodes=barred,
         # With a fixed target, affinity to the plan's other VMs must not hold this VM back: VMs
         # that belong together leave one at a time.
-        part_of=PLAN if target else "",
+        parent_operation=PLANNED_OPERATION_ID if target else "",
     )
-    migration = plan_move(state, move).operation
-    if migration.way is MigrationWay.LIVE and measured.why_not_live:
+    migration = plan_migration(state, move).operation
+    if migration.way is MigrationWay.LIVE and measured.live_blocker:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {vm.name} cannot be live-migrated: {measured.why_not_live}",
+            f"VM {vm.name} cannot be live-migrated: {measured.live_blocker}",
         )
-    others = () if target or not terms.every else _elsewhere(state, vm, migration, barred)
+    others = () if target or not options.explain else _rejection_notes(state, vm, migration, barred)
     step = StepRecord(
         vm=vm.uuid,
         name=vm.name,
         way=PlannedWay(migration.way.value),
         target=migration.target,
-        reason="; ".join((_why_there(state, vm, migration.target), *migration.notes, *others)),
-        barred=tuple(sorted(terms.barred.get(vm.uuid, ()))) or UNSET,
-        bytes=bytes_of(vm, terms),
+        reason="; ".join((_target_reason(state, vm, migration.target), *migration.notes, *others)),
+        barred=tuple(sorted(options.excluded_nodes.get(vm.uuid, ()))) or UNSET,
+        bytes=migration_bytes(vm, options),
     )
     return step, with_vm_on(state, vm, migration.target, disk_bytes=measured.bytes)
 
 
-def _barred(state: ClusterState, vm: VmRecord, terms: Terms, disk_bytes: int) -> Mapping[str, str]:
+def _excluded_nodes(state: ClusterState, vm: VmRecord, options: BatchOptions, disk_bytes: int) -> Mapping[str, str]:
     """Return the nodes excluded by policy or by measured disk size, with the reasons.
 
     The cluster state contains neither of these inputs.
     """
-    found = dict.fromkeys(terms.barred.get(vm.uuid, ()), FORBIDDEN)
+    found = dict.fromkeys(options.excluded_nodes.get(vm.uuid, ()), FORBIDDEN_BY_POLICY)
     per_mille = state.placement_rules.free_disk_per_mille
     for node, room in state.rooms.items() if disk_bytes else ():
         free_mib = max(0, room.free_mib - room.disk_mib * per_mille // 1000)
@@ -139,45 +139,45 @@ def _barred(state: ClusterState, vm: VmRecord, terms: Terms, disk_bytes: int) ->
     return found
 
 
-def bytes_of(vm: VmRecord, terms: Terms) -> int | UnsetType:
+def migration_bytes(vm: VmRecord, options: BatchOptions) -> int | UnsetType:
     """Return the bytes that a migration copies: disk usage, plus memory if the guest is on."""
-    measured = terms.measured.get(vm.uuid)
+    measured = options.measurements.get(vm.uuid)
     if measured is None:
         return UNSET
     return measured.bytes + (taken(vm).memory_mib * MIB if is_on(vm) else 0)
 
 
-def _why_there(state: ClusterState, vm: VmRecord, node: str) -> str:
+def _target_reason(state: ClusterState, vm: VmRecord, node: str) -> str:
     if vm.home == node:
         return "home node"
-    usage = load(state, node)
+    usage = node_capacity(state, node)
     return (
         f"{format_mib(max(0, usage.most_memory_mib - usage.memory_mib))} of memory free on the "
         "target"
     )
 
 
-def _elsewhere(
-    state: ClusterState, vm: VmRecord, migration: OperationRecord, barred: Mapping[str, str]
+def _rejection_notes(
+    state: ClusterState, vm: VmRecord, migration: OperationRecord, excluded_nodes: Mapping[str, str]
 ) -> Iterator[str]:
     """Yield the reasons why other nodes were rejected for a VM."""
-    chosen = choose_target(state, vm, migration.way, barred=barred, every=True)
-    for node, error in list(chosen.refusals.items())[:NAMED]:
+    chosen = choose_target(state, vm, migration.way, excluded_nodes=excluded_nodes, explain=True)
+    for node, error in list(chosen.refusals.items())[:ITEMS_SHOWN]:
         yield f"rejected {node}: {error.message}"
 
 
-def staying(vm: VmRecord, unmovable: Unmovable, why: str) -> StepRecord:
+def unmovable_step(vm: VmRecord, unmovable: Unmovable, reason: str) -> StepRecord:
     """Return the step for a VM that cannot migrate: shut it down or leave it."""
     if unmovable is Unmovable.SHUT_DOWN and is_on(vm):
-        return StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.SHUT_DOWN, reason=why)
+        return StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.SHUT_DOWN, reason=reason)
     leave = PlannedWay.LEAVE
-    return StepRecord(vm=vm.uuid, name=vm.name, way=leave, reason=why, state=StepState.DONE)
+    return StepRecord(vm=vm.uuid, name=vm.name, way=leave, reason=reason, state=StepState.DONE)
 
 
-def operation(
+def build_operation(
     kind: OperationKind,
     steps: list[StepRecord],
-    terms: Terms,
+    options: BatchOptions,
     unmovable: Unmovable = Unmovable.LEAVE,
 ) -> OperationRecord:
     return OperationRecord(
@@ -190,9 +190,9 @@ def operation(
         way=MigrationWay.LIVE,
         plan=PlanRecord(
             steps=tuple(steps),
-            at_once=terms.at_once,
+            at_once=options.concurrency,
             unmovable=unmovable,
-            deadline_age_ms=terms.deadline_age_ms,
-            force=terms.force,
+            deadline_age_ms=options.deadline_age_ms,
+            force=options.force,
         ),
     )

@@ -11,25 +11,25 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind, Unmovable
 from blixard.model.record import VmRecord
 from blixard.scheduler.drain.batch import (
-    NAMED,
-    Planned,
-    Terms,
+    ITEMS_SHOWN,
+    BatchPlan,
+    BatchOptions,
     check_node,
-    hardest,
-    moved,
-    operation,
-    staying,
+    hardest_first_key,
+    plan_migration_step,
+    build_operation,
+    unmovable_step,
 )
 from blixard.scheduler.placement import replica_warnings
-from blixard.scheduler.placement.replica_warnings import named
-from blixard.scheduler.what_if import at_rest, supposed, with_vm_on
+from blixard.scheduler.placement.replica_warnings import format_vm_names
+from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_vm_on
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
-from blixard.state.placement.capacity import load
+from blixard.state.liveness import unreachable_reason
+from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import is_on
 
 
-def leaving(state: ClusterState, node: str, *, all_vms: bool = False) -> list[VmRecord]:
+def vms_to_drain(state: ClusterState, node: str, *, all_vms: bool = False) -> list[VmRecord]:
     """Return the VMs that a drain migrates, in settled form, including incoming VMs.
 
     The largest VMs come first because they are hardest to place; among equals, VMs without a home
@@ -43,73 +43,73 @@ def leaving(state: ClusterState, node: str, *, all_vms: bool = False) -> list[Vm
         if not migration.ended and migration.target == node and migration.vm in state.vms
     ]
     found = {vm.uuid: vm for vm in (*state.vms_on(node), *coming) if not vm.deleting}
-    gone = (at_rest(vm) for vm in found.values() if all_vms or is_on(vm))
-    return sorted(gone, key=hardest)
+    gone = (as_settled(vm) for vm in found.values() if all_vms or is_on(vm))
+    return sorted(gone, key=hardest_first_key)
 
 
 def plan_drain(
     state: ClusterState,
     node: str,
-    terms: Terms,
+    options: BatchOptions,
     *,
     unmovable: Unmovable = Unmovable.REFUSE,
     all_vms: bool = False,
     reason: str = "",
-) -> Planned:
+) -> BatchPlan:
     """Plan the drain of a node. If no VM has to leave, the node is only cordoned.
 
     :raises BlixardError: with the reasons, if a VM cannot migrate and `unmovable` is REFUSE.
     """
     check_node(state, node)
-    if why := why_unknown(state, node):
+    if why := unreachable_reason(state, node):
         why = f"{why}: VMs cannot migrate from an unreachable node"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
-    vms = leaving(state, node, all_vms=all_vms)
-    remains = (*_of_those_off(state, node, all_vms), *replica_warnings.on_cordon(state, node))
+    vms = vms_to_drain(state, node, all_vms=all_vms)
+    remains = (*_stopped_vm_warnings(state, node, all_vms), *replica_warnings.cordon_warnings(state, node))
     if not vms:
         cordoned = node in state.cordons
-        return Planned(None if cordoned else c.CordonNode(node=node, reason=reason), remains)
-    now, steps, stuck = supposed(state, vms, emptied=node), [], []
+        return BatchPlan(None if cordoned else c.CordonNode(node=node, reason=reason), remains)
+    now, steps, stuck = with_planned_migrations(state, vms, drained_node=node), [], []
     for vm in vms:
         now = with_vm_on(now, vm, node)
         try:
-            step, now = moved(now, vm, "", terms)
+            step, now = plan_migration_step(now, vm, "", options)
         except BlixardError as error:
-            stuck.append(_about(vm, error))
-            step = staying(vm, unmovable, error.message)
+            stuck.append(_message_with_vm_name(vm, error))
+            step = unmovable_step(vm, unmovable, error.message)
         steps.append(step)
     if stuck and unmovable is Unmovable.REFUSE:
-        raise _refused(node, stuck)
-    drain = operation(OperationKind.DRAIN_NODE, steps, terms, unmovable)
-    notes = (*remains, *replica_warnings.on_plan(state, steps), *_without_one_more(now, node))
+        raise _drain_error(node, stuck)
+    drain = build_operation(OperationKind.DRAIN_NODE, steps, options, unmovable)
+    notes = (*remains, *replica_warnings.plan_warnings(state, steps), *_spare_capacity_warnings(now, node))
     drain = replace(drain, source=node, message=reason, notes=notes)
-    return Planned(c.BeginPlan(operation=drain), notes)
+    return BatchPlan(c.BeginPlan(operation=drain), notes)
 
 
-def _about(vm: VmRecord, error: BlixardError) -> str:
+def _message_with_vm_name(vm: VmRecord, error: BlixardError) -> str:
     """Return the error message with the VM's name, which a reason common to all nodes lacks."""
     has_name = f"VM {vm.name} " in f"{error.message} "
     return error.message if has_name else f"VM {vm.name}: {error.message}"
 
 
-def _refused(node: str, stuck: list[str]) -> BlixardError:
-    more = f"; and {len(stuck) - NAMED} more VMs" if len(stuck) > NAMED else ""
+def _drain_error(node: str, blockers: list[str]) -> BlixardError:
+    more = f"; and {len(blockers) - ITEMS_SHOWN} more VMs" if len(blockers) > ITEMS_SHOWN else ""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"node {node} cannot be drained, and no migration was started: "
-        f"{'; '.join(stuck[:NAMED])}{more}",
+        f"{'; '.join(blockers[:ITEMS_SHOWN])}{more}",
         field="unmovable",
     )
 
 
-def _of_those_off(state: ClusterState, node: str, all_vms: bool) -> Iterator[str]:
+def _stopped_vm_warnings(state: ClusterState, node: str, all_vms: bool) -> Iterator[str]:
     off = [vm.name for vm in state.vms_on(node) if not is_on(vm)]
     if off and not all_vms:
         stay = "is stopped and stays" if len(off) == 1 else "are stopped and stay"
-        yield f"{named(off)} {stay} on the node"
+        yield f"{format_vm_names(off)} {stay} on the node"
 
 
-def _without_one_more(after: ClusterState, node: str) -> Iterator[str]:
+def _spare_capacity_warnings(after: ClusterState, node: str) -> Iterator[str]:
     """Yield a warning if the VMs of a second node would not fit while this node is drained.
 
     The estimate compares memory totals; it does not check that each VM fits.
@@ -117,7 +117,7 @@ def _without_one_more(after: ClusterState, node: str) -> Iterator[str]:
     others = [name for name in after.nodes if name != node and name not in after.cordons]
     if len(others) < 2:
         return  # obvious with a single remaining node
-    loads = {name: load(after, name) for name in others}
+    loads = {name: node_capacity(after, name) for name in others}
     free = {name: max(0, usage.most_memory_mib - usage.memory_mib) for name, usage in loads.items()}
     fullest = max(others, key=lambda name: (loads[name].memory_mib + free[name], name))
     taken_mib, left_mib = loads[fullest].memory_mib, sum(free.values()) - free[fullest]

@@ -11,22 +11,22 @@ from blixard.model.operation import OperationKind, PlannedWay, StepState, Unmova
 from blixard.model.record import VmRecord
 from blixard.model.requests import Returning
 from blixard.scheduler.drain.batch import (
-    Planned,
-    Terms,
+    BatchPlan,
+    BatchOptions,
     check_node,
-    hardest,
-    moved,
-    operation,
-    staying,
+    hardest_first_key,
+    plan_migration_step,
+    build_operation,
+    unmovable_step,
 )
 from blixard.scheduler.placement import replica_warnings
-from blixard.scheduler.what_if import at_rest, supposed, with_vm_on
+from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_vm_on
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
-from blixard.state.placement.cordons import lifted, why_cordoned
+from blixard.state.liveness import unreachable_reason
+from blixard.state.placement.cordons import lift_cordon, cordon_message
 
 
-def due_back(state: ClusterState, node: str, which: Returning) -> list[VmRecord]:
+def vms_to_return(state: ClusterState, node: str, which: Returning) -> list[VmRecord]:
     """Return the VMs to migrate back, in settled form; VMs with this home node come first."""
     found = {vm.uuid: vm for vm in state.vms.values() if vm.home == node}
     if which is Returning.ALL:
@@ -40,18 +40,18 @@ def due_back(state: ClusterState, node: str, which: Returning) -> list[VmRecord]
             vm = state.vms.get(step.vm)
             if step.state is StepState.DONE and vm is not None and vm.home is UNSET:
                 found[vm.uuid] = vm
-    away = (at_rest(vm) for vm in found.values() if vm.node != node and not vm.deleting)
-    return sorted(away, key=lambda vm: (vm.home is UNSET, *hardest(vm)))
+    away = (as_settled(vm) for vm in found.values() if vm.node != node and not vm.deleting)
+    return sorted(away, key=lambda vm: (vm.home is UNSET, *hardest_first_key(vm)))
 
 
 def plan_return(
     state: ClusterState,
     node: str,
-    terms: Terms,
-    which: Returning = Returning.PINNED,
+    options: BatchOptions,
+    selection: Returning = Returning.PINNED,
     *,
     uncordon: bool = False,
-) -> Planned:
+) -> BatchPlan:
     """Plan the return of a node's VMs. VMs that cannot return keep running and are not an error.
 
     :param uncordon: whether to uncordon the node as well.
@@ -60,25 +60,25 @@ def plan_return(
     check_node(state, node)
     uncordons = uncordon and node in state.cordons
     if uncordons:
-        state = lifted(state, node)
-    if why := why_cordoned(state, node):
+        state = lift_cordon(state, node)
+    if why := cordon_message(state, node):
         why = f"{why}: uncordon the node so that its VMs can return"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
-    if why := why_unknown(state, node):
+    if why := unreachable_reason(state, node):
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
-    vms = due_back(state, node, which)
-    now, steps, stay = supposed(state, vms), [], []
+    vms = vms_to_return(state, node, selection)
+    now, steps, stay = with_planned_migrations(state, vms), [], []
     for vm in vms:
         now = with_vm_on(now, vm, vm.node)
         try:
-            step, now = moved(now, vm, node, terms)
+            step, now = plan_migration_step(now, vm, node, options)
         except BlixardError as error:
             stay.append(f"VM {vm.name} stays on node {vm.node}: {error.message}")
-            step = staying(vm, Unmovable.LEAVE, error.message)
+            step = unmovable_step(vm, Unmovable.LEAVE, error.message)
         steps.append(step)
     if all(step.way is PlannedWay.LEAVE for step in steps):
-        return Planned(c.UncordonNode(node=node) if uncordons else None, tuple(stay))
-    planned = operation(OperationKind.RETURN_VMS, steps, terms)
-    notes = (*stay, *replica_warnings.on_plan(state, steps))
+        return BatchPlan(c.UncordonNode(node=node) if uncordons else None, tuple(stay))
+    planned = build_operation(OperationKind.RETURN_VMS, steps, options)
+    notes = (*stay, *replica_warnings.plan_warnings(state, steps))
     planned = replace(planned, target=node, notes=notes)
-    return Planned(c.BeginPlan(operation=planned, uncordon=uncordons), notes)
+    return BatchPlan(c.BeginPlan(operation=planned, uncordon=uncordons), notes)

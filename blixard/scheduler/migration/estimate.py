@@ -13,7 +13,7 @@ from blixard.model.sizes import format_bytes
 from blixard.model.taken import taken
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
-from blixard.state.images.sources import sources_of
+from blixard.state.images.sources import source_nodes_of
 
 SAMPLES = 5
 """The fixed cost of a migration is estimated from this many earlier ones."""
@@ -21,7 +21,7 @@ OVERHEAD_SECONDS_MAX = 30.0
 """Cap on the time outside copying. A migration that took longer was waiting for something."""
 
 
-class Expected(NamedTuple):
+class MigrationEstimate(NamedTuple):
     """The estimated rate and total duration; 0 if unknown."""
 
     bytes_per_second: int = 0
@@ -34,50 +34,50 @@ def memory_bytes(state: ClusterState, operation: OperationRecord) -> int:
     return taken(vm).memory_mib * MIB if vm and operation.way is MigrationWay.LIVE else 0
 
 
-def expected(state: ClusterState, operation: OperationRecord, total_bytes: int) -> Expected:
+def estimate_migration(state: ClusterState, operation: OperationRecord, total_bytes: int) -> MigrationEstimate:
     """Estimate from the latest completed migration, preferably between the same two nodes."""
     limit = operation.mib_per_second * MIB
     ends = {operation.source, operation.target}
     earlier = sorted(
-        filter(_tells, state.operations.values()),
+        filter(_has_usable_rate, state.operations.values()),
         key=lambda old: ({old.source, old.target} == ends, old.since_ms),
         reverse=True,
     )
     if not earlier:
-        return Expected(limit, -(-total_bytes // limit) if limit else 0)
+        return MigrationEstimate(limit, -(-total_bytes // limit) if limit else 0)
     seen = earlier[0].progress.bytes_per_second
     rate = min(seen, limit or seen)
     overhead = median_low(map(_overhead_seconds, earlier[:SAMPLES]))
-    return Expected(rate, ceil(total_bytes / rate + overhead))
+    return MigrationEstimate(rate, ceil(total_bytes / rate + overhead))
 
 
-def _overhead_seconds(old: OperationRecord) -> float:
+def _overhead_seconds(migration: OperationRecord) -> float:
     """Return the time that a completed migration spent outside copying, as in starting QEMU.
 
     Time in the queue and failed attempts do not predict the next migration. Records from before
     INTEGRITY_LEVEL include them, so the result is also capped.
     """
-    took = (old.since_ms - (old.sent_at_ms or old.created_at_ms)) / 1000
-    copying = old.progress.bytes_total / old.progress.bytes_per_second
+    took = (migration.since_ms - (migration.sent_at_ms or migration.created_at_ms)) / 1000
+    copying = migration.progress.bytes_total / migration.progress.bytes_per_second
     return min(max(0.0, took - copying), OVERHEAD_SECONDS_MAX)
 
 
-def fetched_first(state: ClusterState, operation: OperationRecord) -> tuple[str, ...]:
+def image_fetch_notes(state: ClusterState, operation: OperationRecord) -> tuple[str, ...]:
     """Return a note for each image that the target must fetch first."""
     return tuple(
         f"{operation.target} must first fetch image {image.key} ({format_bytes(image.size_bytes)})"
-        for image in _lacking(state, operation)
+        for image in _missing_images(state, operation)
     )
 
 
-def _lacking(state: ClusterState, operation: OperationRecord) -> Iterator[ImageRecord]:
+def _missing_images(state: ClusterState, operation: OperationRecord) -> Iterator[ImageRecord]:
     vm = state.vms.get(operation.vm)
     for sha256 in dict.fromkeys(sha256 for _, sha256 in vm.images) if vm else ():
         image = state.image_by_content(sha256)
-        if image is not None and operation.target not in sources_of(state, sha256):
+        if image is not None and operation.target not in source_nodes_of(state, sha256):
             yield image
 
 
-def _tells(old: OperationRecord) -> bool:
+def _has_usable_rate(migration: OperationRecord) -> bool:
     """Return whether a past migration provides a usable transfer rate."""
-    return old.state is OperationState.COMPLETED and old.progress.bytes_per_second > 0
+    return migration.state is OperationState.COMPLETED and migration.progress.bytes_per_second > 0

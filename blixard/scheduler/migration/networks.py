@@ -15,11 +15,11 @@ from blixard.model.record import NodeRecord, VmRecord
 from blixard.model.subnet import is_guests
 from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.indexes.addresses import had
-from blixard.state.vm.addresses import is_free_at
+from blixard.state.indexes.addresses import assigned_addresses
+from blixard.state.vm.addresses import is_free_on
 
 
-class Refusal(Value, frozen=True):
+class NetworkRefusal(Value, frozen=True):
     """A reason not to migrate a VM.
 
     `forcible` is set if the migration may still work, or the guest would run with some loss.
@@ -29,53 +29,53 @@ class Refusal(Value, frozen=True):
     forcible: bool = False
 
 
-class Verdict(Value, frozen=True):
+class NetworkVerdict(Value, frozen=True):
     """The refusals of a migration, and the notes to show in its plan and result."""
 
-    refusals: tuple[Refusal, ...] = ()
+    refusals: tuple[NetworkRefusal, ...] = ()
     notes: tuple[str, ...] = ()
 
 
-def between(
+def check_networks(
     record: VmRecord,
     source: NodeRecord,
     target: NodeRecord,
     *,
-    taken: Collection[str] = (),
-    on: bool = True,
-) -> Verdict:
+    used_addresses: Collection[str] = (),
+    is_running: bool = True,
+) -> NetworkVerdict:
     """Check the networks of a VM for a migration from `source` to `target`.
 
-    :param taken: the VM's addresses that are unavailable on the target; see `taken_at`.
-    :param on: whether the guest is on. A guest that is off has no connections and discovers its
+    :param used_addresses: the VM's addresses that are unavailable on the target; see `conflicting_addresses`.
+    :param is_running: whether the guest is on. A guest that is off has no connections and discovers its
         networks when it boots.
     """
     nics = record.spec.nics
-    found = (_refusal(name, source, target) for name in dict.fromkeys(nic.network for nic in nics))
+    found = (_network_refusal(name, source, target) for name in dict.fromkeys(nic.network for nic in nics))
     refusals = tuple(
-        refusal for refusal in found if refusal is not None and (on or not refusal.forcible)
+        refusal for refusal in found if refusal is not None and (is_running or not refusal.forcible)
     )
-    notes = (*(_ending(nics) if on else ()), *_changing(nics, target, taken))
-    return Verdict(refusals=refusals, notes=tuple(dict.fromkeys(notes)))
+    notes = (*(_dropped_connection_notes(nics) if is_running else ()), *_address_change_notes(nics, target, used_addresses))
+    return NetworkVerdict(refusals=refusals, notes=tuple(dict.fromkeys(notes)))
 
 
-def taken_at(state: ClusterState, record: VmRecord, node: str) -> frozenset[str]:
+def conflicting_addresses(state: ClusterState, record: VmRecord, node: str) -> frozenset[str]:
     """Return the VM's addresses that another VM already has on `node`.
 
     This happens only if two nodes assigned the same address before addresses were allocated
     cluster-wide, or if the subnet is too small for all VMs.
     """
-    addresses = had(record.spec.nics)
+    addresses = assigned_addresses(record.spec.nics)
     return frozenset(
-        address for address in addresses if not is_free_at(state, address, record.uuid, node)
+        address for address in addresses if not is_free_on(state, address, record.uuid, node)
     )
 
 
-def _refusal(name: str, source: NodeRecord, target: NodeRecord) -> Refusal | None:
+def _network_refusal(name: str, source: NodeRecord, target: NodeRecord) -> NetworkRefusal | None:
     if name not in target.all_networks:
         networks = ", ".join(target.all_networks)
         message = f"there is no network {name} on node {target.name} (networks: {networks})"
-        return Refusal(message=message)
+        return NetworkRefusal(message=message)
     if name in BUILT_IN_NETWORKS:
         return None
     if source.mtus is UNSET or target.mtus is UNSET or name not in source.mtus:
@@ -93,17 +93,17 @@ def _refusal(name: str, source: NodeRecord, target: NodeRecord) -> Refusal | Non
         )
     else:
         return None
-    return Refusal(message=message, forcible=True)
+    return NetworkRefusal(message=message, forcible=True)
 
 
-def _ending(nics: tuple[NicSpec, ...]) -> Iterator[str]:
+def _dropped_connection_notes(nics: tuple[NicSpec, ...]) -> Iterator[str]:
     for nic in nics:
         if nic.network in BUILT_IN_NETWORKS:
             yield f"open connections on network {nic.network} will be dropped"
 
 
-def _changing(
-    nics: tuple[NicSpec, ...], target: NodeRecord, taken: Collection[str]
+def _address_change_notes(
+    nics: tuple[NicSpec, ...], target: NodeRecord, used_addresses: Collection[str]
 ) -> Iterator[str]:
     for nic in nics:
         if nic.network != NAT_NETWORK:
@@ -118,5 +118,5 @@ def _changing(
                 f"the address {nic.address} will change: network nat uses subnet "
                 f"{target.nat_subnet} on node {target.name}"
             )
-        elif nic.address in taken:
+        elif nic.address in used_addresses:
             yield f"the address {nic.address} will change: another VM uses it on node {target.name}"

@@ -13,32 +13,32 @@ from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.record import VmRecord
 from blixard.model.taken import taken
 from blixard.model.vm import Power
-from blixard.scheduler.migration.emulated import may_lose_writes
-from blixard.scheduler.migration.networks import Verdict, between, taken_at
+from blixard.scheduler.migration.emulated import lost_writes_warning
+from blixard.scheduler.migration.networks import NetworkVerdict, check_networks, conflicting_addresses
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import replica_warnings
-from blixard.scheduler.placement.filters import ROOM, Choice, Objection, choose, nowhere
-from blixard.scheduler.placement.platform import why_not_between, why_not_started
-from blixard.scheduler.vm.disks import check_at_hand
-from blixard.scheduler.vm.update import seen_power
+from blixard.scheduler.placement.filters import CAPACITY_FIELD, NodeChoice, Objection, choose_node, no_node_error
+from blixard.scheduler.placement.platform import live_migration_blocker, start_blocker
+from blixard.scheduler.vm.disks import check_image_available
+from blixard.scheduler.vm.update import effective_power
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import why_not_yet
-from blixard.state.liveness import why_unknown
-from blixard.state.migration.operations import why_not_moved
-from blixard.state.nodes.clock_skew import why_clock_wrong
-from blixard.state.placement.affinity import going_with
-from blixard.state.vm.clones import OFF
+from blixard.state.feature_levels import level_blocker
+from blixard.state.liveness import unreachable_reason
+from blixard.state.migration.operations import migration_blocker
+from blixard.state.nodes.clock_skew import clock_skew_error
+from blixard.state.placement.affinity import pending_batch_vms
+from blixard.state.vm.clones import OFF_STATES
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.permits import busy_reason
 
 
 @dataclass(frozen=True, kw_only=True)
-class Move:
+class MigrationRequest:
     """A migration request.
 
-    An empty `target` selects the best node that is not in `barred`. `live` requires that the guest
+    An empty `target` selects the best node that is not in `excluded_nodes`. `live` requires that the guest
     keeps running; `offline` shuts a running guest down for the migration. `force` overrides soft
-    objections. `part_of` is the ID of the multi-VM operation that the migration belongs to.
+    objections. `parent_operation` is the ID of the multi-VM operation that the migration belongs to.
     """
 
     vm: str
@@ -47,23 +47,23 @@ class Move:
     offline: bool = False
     force: bool = False
     mib_per_second: int = 0
-    barred: Collection[str] = ()
-    part_of: str = ""
+    excluded_nodes: Collection[str] = ()
+    parent_operation: str = ""
 
 
-def plan_move(state: ClusterState, move: Move) -> c.BeginMigration:
+def plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMigration:
     """Return the command that starts the migration. Its operation has no ID yet.
 
     :raises BlixardError: if the migration is impossible; the error names the field.
     """
-    vm = state.vm(move.vm)
+    vm = state.vm(request.vm)
     if vm is None:
-        raise BlixardError(Code.NOT_FOUND, f"there is no VM {move.vm}", field="vm_name")
-    if reason := why_not_yet(state, c.MOVING_LEVEL):  # first: old nodes omit facts used below
+        raise BlixardError(Code.NOT_FOUND, f"there is no VM {request.vm}", field="vm_name")
+    if reason := level_blocker(state, c.MOVING_LEVEL):  # first: old nodes omit facts used below
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
-    way = _way(vm, move)
-    going = going_with(state, move.part_of)
-    target, overridden = _target(state, vm, move, way, going)
+    way = _migration_mode(vm, request)
+    going = pending_batch_vms(state, request.parent_operation)
+    target, overridden = _resolve_target(state, vm, request, way, going)
     operation = OperationRecord(
         id="",
         kind=OperationKind.MIGRATE_VM,
@@ -72,9 +72,9 @@ def plan_move(state: ClusterState, move: Move) -> c.BeginMigration:
         source=vm.node,
         target=target,
         way=way,
-        notes=(*overridden, *_notes(state, vm, target, way)),
-        mib_per_second=move.mib_per_second,
-        part_of=move.part_of or UNSET,
+        notes=(*overridden, *_side_effect_notes(state, vm, target, way)),
+        mib_per_second=request.mib_per_second,
+        part_of=request.parent_operation or UNSET,
     )
     return c.BeginMigration(
         operation=operation,
@@ -83,15 +83,15 @@ def plan_move(state: ClusterState, move: Move) -> c.BeginMigration:
     )
 
 
-def _notes(state: ClusterState, vm: VmRecord, target: str, way: MigrationWay) -> Iterator[str]:
+def _side_effect_notes(state: ClusterState, vm: VmRecord, target: str, mode: MigrationWay) -> Iterator[str]:
     """Yield notes on the side effects of the migration."""
-    yield from _networks(state, vm, target, way).notes
-    yield from replica_warnings.on_migration(vm, target)
-    if way is MigrationWay.LIVE and (risk := may_lose_writes(state.nodes[vm.node])):
+    yield from _network_verdict(state, vm, target, mode).notes
+    yield from replica_warnings.migration_warnings(vm, target)
+    if mode is MigrationWay.LIVE and (risk := lost_writes_warning(state.nodes[vm.node])):
         yield risk
 
 
-def _way(vm: VmRecord, move: Move) -> MigrationWay:
+def _migration_mode(vm: VmRecord, request: MigrationRequest) -> MigrationWay:
     """Return the kind of migration. :raises BlixardError: if the VM's state does not allow it."""
     if not vm.settled:
         raise BlixardError(
@@ -100,17 +100,17 @@ def _way(vm: VmRecord, move: Move) -> MigrationWay:
             field="vm_name",
             retry_after=1.0,
         )
-    if vm.report.state in OFF:
-        if move.live:
+    if vm.report.state in OFF_STATES:
+        if request.live:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"VM {vm.name} is stopped and can only be migrated offline: omit live_migration",
                 field="live_migration",
             )
         return MigrationWay.OFFLINE
-    if not move.offline:
+    if not request.offline:
         return MigrationWay.LIVE
-    if seen_power(vm) is Power.PAUSED:
+    if effective_power(vm) is Power.PAUSED:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"VM {vm.name} is paused and cannot respond to a shutdown request: resume the VM first",
@@ -122,50 +122,50 @@ def _way(vm: VmRecord, move: Move) -> MigrationWay:
 def choose_target(
     state: ClusterState,
     vm: VmRecord,
-    way: MigrationWay,
+    mode: MigrationWay,
     *,
     force: bool = False,
-    barred: Collection[str] = (),
-    going: Collection[str] = (),
-    every: bool = False,
-) -> Choice[tuple[str, ...]]:
+    excluded_nodes: Collection[str] = (),
+    migrating_vms: Collection[str] = (),
+    explain: bool = False,
+) -> NodeChoice[tuple[str, ...]]:
     """Choose the best other node for a VM, and list the objections that were overridden.
 
-    For the remaining parameters, see :func:`blixard.scheduler.placement.filters.choose`.
+    For the remaining parameters, see :func:`blixard.scheduler.placement.filters.choose_node`.
 
-    :param way: the kind of migration.
+    :param mode: the kind of migration.
     :param force: whether to override soft objections.
     """
 
-    def judge(node: str) -> tuple[str, ...]:
-        return _accepted(vm, objections(state, vm, node, way, going), force=force)
+    def check_node(node: str) -> tuple[str, ...]:
+        return _override_objections(vm, migration_objections(state, vm, node, mode, migrating_vms), force=force)
 
-    return choose(state, vm, judge, barred=barred, going=going, every=every)
+    return choose_node(state, vm, check_node, excluded_nodes=excluded_nodes, migrating_vms=migrating_vms, explain=explain)
 
 
-def _target(
-    state: ClusterState, vm: VmRecord, move: Move, way: MigrationWay, going: Collection[str]
+def _resolve_target(
+    state: ClusterState, vm: VmRecord, request: MigrationRequest, mode: MigrationWay, migrating_vms: Collection[str]
 ) -> tuple[str, tuple[str, ...]]:
     """Return the target and the overridden objections. :raises BlixardError: if there is none."""
-    if move.target:
-        if move.target not in state.nodes:
+    if request.target:
+        if request.target not in state.nodes:
             known = ", ".join(sorted(state.nodes))
-            why = f"there is no node {move.target} (nodes: {known})"
+            why = f"there is no node {request.target} (nodes: {known})"
             raise BlixardError(Code.NOT_FOUND, why, field="target_node_id")
-        against = objections(state, vm, move.target, way, going)
-        return move.target, _accepted(vm, against, force=move.force)
-    chosen = choose_target(state, vm, way, force=move.force, barred=move.barred, going=going)
-    if chosen.found is None:
-        raise nowhere(state, vm, chosen.refusals, field="target_node_id", going=going)
-    return chosen.node, chosen.found
+        against = migration_objections(state, vm, request.target, mode, migrating_vms)
+        return request.target, _override_objections(vm, against, force=request.force)
+    chosen = choose_target(state, vm, mode, force=request.force, excluded_nodes=request.excluded_nodes, migrating_vms=migrating_vms)
+    if chosen.result is None:
+        raise no_node_error(state, vm, chosen.refusals, field="target_node_id", migrating_vms=migrating_vms)
+    return chosen.node, chosen.result
 
 
-def _accepted(vm: VmRecord, found: Iterable[Objection], *, force: bool) -> tuple[str, ...]:
+def _override_objections(vm: VmRecord, raised: Iterable[Objection], *, force: bool) -> tuple[str, ...]:
     """Return notes on overridden objections. :raises BlixardError: for any other objection."""
     overridden = []
-    for objection in found:
-        if objection.grave or not force:
-            insist = "" if objection.grave else "; force overrides that"
+    for objection in raised:
+        if objection.is_hard or not force:
+            insist = "" if objection.is_hard else "; force overrides that"
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{objection.reason}{insist}",
@@ -177,27 +177,27 @@ def _accepted(vm: VmRecord, found: Iterable[Objection], *, force: bool) -> tuple
 
 
 def _error_reason(objection: Objection) -> str:
-    if objection.field == ROOM:
+    if objection.field == CAPACITY_FIELD:
         return Reason.NODE_FULL
-    return "" if objection.grave else Reason.FORCE_REQUIRED
+    return "" if objection.is_hard else Reason.FORCE_REQUIRED
 
 
-def objections(
+def migration_objections(
     state: ClusterState,
     vm: VmRecord,
     target: str,
-    way: MigrationWay,
-    going: Collection[str] = (),
+    mode: MigrationWay,
+    migrating_vms: Collection[str] = (),
 ) -> Iterator[Objection]:
     """Yield the objections to migrating a VM to `target`, the most serious first.
 
-    :param going: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
+    :param migrating_vms: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
     """
     where = "target_node_id"
-    if reason := why_not_moved(state, vm, target):
+    if reason := migration_blocker(state, vm, target):
         yield Objection(reason, "vm_name" if target != vm.node else where)
         return
-    if reason := why_unknown(state, vm.node):
+    if reason := unreachable_reason(state, vm.node):
         yield Objection(reason, "vm_name")
     if known_damage(vm) and replica_warnings.has_replica_on(vm, target):
         yield Objection(
@@ -207,23 +207,23 @@ def objections(
         )
     general = [
         objection._replace(field=where)
-        for objection in placement.objections(state, vm, target, going)
+        for objection in placement.placement_objections(state, vm, target, migrating_vms)
     ]
-    yield from (objection for objection in general if objection.grave)
+    yield from (objection for objection in general if objection.is_hard)
     target_node = state.nodes[target]
-    if way is MigrationWay.LIVE:
-        why = why_not_between(vm, state.nodes[vm.node], target_node, state.platforms)
+    if mode is MigrationWay.LIVE:
+        why = live_migration_blocker(vm, state.nodes[vm.node], target_node, state.platforms)
     else:
-        why = why_not_started(vm, target_node, state.platforms)
+        why = start_blocker(vm, target_node, state.platforms)
     if why:
         yield Objection(why, where)
-    for refusal in _networks(state, vm, target, way).refusals:
-        yield Objection(refusal.message, where, grave=not refusal.forcible)
+    for refusal in _network_verdict(state, vm, target, mode).refusals:
+        yield Objection(refusal.message, where, is_hard=not refusal.forcible)
     try:
         for _, sha256 in vm.images:
             image = state.image_by_content(sha256)
             if image is not None:
-                check_at_hand(state, image, target, where)
+                check_image_available(state, image, target, where)
     except BlixardError as error:
         yield Objection(error.message, where)
     needed = taken(vm).memory_mib
@@ -233,17 +233,17 @@ def objections(
             f"{target} has {target_node.memory_mib} MiB",
             where,
         )
-    if reason := why_clock_wrong(state, target):
-        yield Objection(reason, where, grave=False)
-    yield from (objection for objection in general if not objection.grave)
+    if reason := clock_skew_error(state, target):
+        yield Objection(reason, where, is_hard=False)
+    yield from (objection for objection in general if not objection.is_hard)
 
 
-def _networks(state: ClusterState, vm: VmRecord, target: str, way: MigrationWay) -> Verdict:
+def _network_verdict(state: ClusterState, vm: VmRecord, target: str, mode: MigrationWay) -> NetworkVerdict:
     """Check the effect of the migration on the VM's networks."""
-    return between(
+    return check_networks(
         vm,
         state.nodes[vm.node],
         state.nodes[target],
-        taken=taken_at(state, vm, target),
-        on=way is MigrationWay.LIVE,
+        used_addresses=conflicting_addresses(state, vm, target),
+        is_running=mode is MigrationWay.LIVE,
     )

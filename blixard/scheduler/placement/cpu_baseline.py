@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import GuestCpu
 
-_LOST_BY_UPDATES = frozenset({"hle", "rtm", "tsx-ctrl", "taa-no", "mpx"})
+_REMOVED_BY_UPDATES = frozenset({"hle", "rtm", "tsx-ctrl", "taa-no", "mpx"})
 """Features that updates have removed from hosts: TSX by microcode, MPX by Linux 5.6. A guest
 started with such a feature could not migrate to a host that is already updated.
 """
@@ -27,7 +27,7 @@ _NESTED_VIRTUALIZATION = frozenset(
 """Live migration can crash a guest that runs a hypervisor of its own, and libvirt does not check
 that the target has the same virtualization features."""
 
-TAKEN_AWAY = _LOST_BY_UPDATES | _NESTED_VIRTUALIZATION
+EXCLUDED_FEATURES = _REMOVED_BY_UPDATES | _NESTED_VIRTUALIZATION
 """Features that a new platform does not have, even if all hosts do."""
 
 _MACHINE = re.compile(r"pc-q35-([0-9]+)\.([0-9]+)")
@@ -54,10 +54,10 @@ def common_cpu(accelerator: str, hosts: Sequence[HostCpu]) -> GuestCpu | None:
     selects the right workarounds.
     """
     common = frozenset(hosts[0].features).intersection(*(host.features for host in hosts))
-    common -= TAKEN_AWAY
+    common -= EXCLUDED_FEATURES
     known = frozenset(hosts[0].models).intersection(*(host.models for host in hosts))
     described = [
-        _described([host for host in hosts if host.model == model], common)
+        _guest_cpu_for([host for host in hosts if host.model == model], common)
         for model in {host.model for host in hosts} & known
     ]
     if not described:
@@ -71,7 +71,7 @@ def common_cpu(accelerator: str, hosts: Sequence[HostCpu]) -> GuestCpu | None:
     )
 
 
-def _described(hosts: Sequence[HostCpu], wanted: frozenset[str]) -> GuestCpu:
+def _guest_cpu_for(hosts: Sequence[HostCpu], features: frozenset[str]) -> GuestCpu:
     """Describe the wanted features as additions to and removals from these hosts' model.
 
     A model's features are inferred from how each host differs from the model. A feature on which
@@ -83,6 +83,6 @@ def _described(hosts: Sequence[HostCpu], wanted: frozenset[str]) -> GuestCpu:
     return GuestCpu(
         vendor=hosts[0].vendor,
         model=hosts[0].model,
-        added=tuple(sorted(wanted - first.intersection(*others))),
-        missing=tuple(sorted(first.union(*others) - wanted)),
+        added=tuple(sorted(features - first.intersection(*others))),
+        missing=tuple(sorted(first.union(*others) - features)),
     )

@@ -15,82 +15,82 @@ from blixard.model.command import PLACEMENT_LEVEL
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.placement import NodeVerdict, PlacementSpec, Verdict
 from blixard.model.record import VmRecord
-from blixard.scheduler.placement.scores import described, ranked
+from blixard.scheduler.placement.scores import describe_rank, rank_nodes
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 from blixard.state.placement import affinity, capacity
-from blixard.state.placement.cordons import why_cordoned
+from blixard.state.placement.cordons import cordon_message
 
 T = TypeVar("T")
 
-_ANYWHERE = PlacementSpec()
-FORBIDDEN = "a policy forbids the VM on this node"
+_UNCONSTRAINED = PlacementSpec()
+FORBIDDEN_BY_POLICY = "a policy forbids the VM on this node"
 REFUSALS_SHOWN = 10
 """Number of nodes with reasons in an error message. A dry run lists more."""
-EXPLAINED = 100
+NODES_EXPLAINED_MAX = 100
 """Maximum number of nodes to explain: nobody reads more, and other requests have to wait."""
 
 
 class Objection(NamedTuple):
-    """A reason not to place a VM on a node. Force overrides it unless it is `grave`.
+    """A reason not to place a VM on a node. Force overrides it unless it is `is_hard`.
 
     `field` is the request field that the objection concerns.
     """
 
     reason: str
     field: str
-    grave: bool = True
+    is_hard: bool = True
 
 
-STAYS = "the VM stays on its current node until it is migrated"
+NOT_MIGRATED_NOTE = "the VM stays on its current node until it is migrated"
 """Warning suffix for a VM that violates its placement rules."""
-ROOM = "spec.memory_mib"
+CAPACITY_FIELD = "spec.memory_mib"
 """The field of an objection about insufficient capacity."""
 
 
 @dataclass(frozen=True)
-class Choice(Generic[T]):
-    """The result of `choose`.
+class NodeChoice(Generic[T]):
+    """The result of `choose_node`.
 
-    `node` is the best node that can take the VM, and `found` is the result of `judge` for it; ''
-    and None if no node can. `others` are further suitable nodes, best first, and `refusals` has the
+    `node` is the best node that can take the VM, and `result` is the result of `judge` for it; ''
+    and None if no node can. `alternatives` are further suitable nodes, best first, and `refusals` has the
     error of each unsuitable node. Both cover only the nodes that were evaluated.
     """
 
     node: str = ""
-    found: T | None = None
+    result: T | None = None
     refusals: Mapping[str, BlixardError] = field(default_factory=dict)
-    others: Sequence[str] = ()
+    alternatives: Sequence[str] = ()
 
 
-def choose(
+def choose_node(
     state: ClusterState,
     vm: VmRecord,
-    judge: Callable[[str], T],
+    check_node: Callable[[str], T],
     *,
-    asked: str = "",
-    barred: Collection[str] = (),
-    going: Collection[str] = (),
-    every: bool = False,
-) -> Choice[T]:
+    preferred_node: str = "",
+    excluded_nodes: Collection[str] = (),
+    migrating_vms: Collection[str] = (),
+    explain: bool = False,
+) -> NodeChoice[T]:
     """Choose a node for a new or existing VM; never the VM's current node.
 
-    :param judge: plans the VM on a node, and raises BlixardError if the node is unsuitable.
-    :param asked: the node that wins a tie.
-    :param barred: nodes that policies forbid to the caller, or a map from excluded node to reason.
-    :param going: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
-    :param every: also evaluate nodes after the best, up to `EXPLAINED` in total.
+    :param check_node: plans the VM on a node, and raises BlixardError if the node is unsuitable.
+    :param preferred_node: the node that wins a tie.
+    :param excluded_nodes: nodes that policies forbid to the caller, or a map from excluded node to reason.
+    :param migrating_vms: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
+    :param explain: also evaluate nodes after the best, up to `NODES_EXPLAINED_MAX` in total.
     :raises BlixardError: INVALID_ARGUMENT for errors that would apply on every node.
     """
     refusals: dict[str, BlixardError] = {}
     others: list[str] = []
-    best = Choice[T](refusals=refusals)
-    for node in ranked(state, vm, asked=asked, going=going):
+    best = NodeChoice[T](refusals=refusals)
+    for node in rank_nodes(state, vm, preferred_node=preferred_node, migrating_vms=migrating_vms):
         try:
-            if node in barred:
-                why = barred[node] if isinstance(barred, Mapping) else FORBIDDEN
+            if node in excluded_nodes:
+                why = excluded_nodes[node] if isinstance(excluded_nodes, Mapping) else FORBIDDEN_BY_POLICY
                 raise BlixardError(Code.PERMISSION_DENIED, why, field="on_node")
-            found = judge(node)
+            found = check_node(node)
         except BlixardError as error:
             if error.code is Code.INVALID_ARGUMENT:
                 raise
@@ -99,18 +99,18 @@ def choose(
         if best.node:
             others.append(node)
         else:
-            best = Choice(node, found, refusals, others)
-        if not every or len(refusals) + len(others) >= EXPLAINED:
+            best = NodeChoice(node, found, refusals, others)
+        if not explain or len(refusals) + len(others) >= NODES_EXPLAINED_MAX:
             break
     return best
 
 
-def verdicts(state: ClusterState, vm: VmRecord, choice: Choice[T]) -> tuple[NodeVerdict, ...]:
+def node_verdicts(state: ClusterState, vm: VmRecord, choice: NodeChoice[T]) -> tuple[NodeVerdict, ...]:
     """Return a verdict per node: first the chosen node, then suitable, then refused nodes."""
     found = [NodeVerdict(node=choice.node, verdict=Verdict.CHOSEN)]
-    found += [NodeVerdict(node=node) for node in choice.others]
+    found += [NodeVerdict(node=node) for node in choice.alternatives]
     return (
-        *(replace(verdict, reason=described(state, vm, verdict.node)) for verdict in found),
+        *(replace(verdict, reason=describe_rank(state, vm, verdict.node)) for verdict in found),
         *(
             NodeVerdict(node=node, verdict=Verdict.REFUSED, reason=error.message)
             for node, error in choice.refusals.items()
@@ -118,26 +118,26 @@ def verdicts(state: ClusterState, vm: VmRecord, choice: Choice[T]) -> tuple[Node
     )
 
 
-def objections(
-    state: ClusterState, vm: VmRecord, node: str, going: Collection[str] = ()
+def placement_objections(
+    state: ClusterState, vm: VmRecord, node: str, migrating_vms: Collection[str] = ()
 ) -> Iterator[Objection]:
     """Yield the objections to a node that apply to both new and migrating VMs.
 
     Insufficient capacity is grave only if the operator has configured capacity limits.
     """
-    for why in (why_cordoned(state, node), why_unknown(state, node)):
+    for why in (cordon_message(state, node), unreachable_reason(state, node)):
         if why:
             yield Objection(why, "on_node")
-    if why := why_not_labelled(state, vm, node):
-        yield Objection(why, "spec.placement.node_labels", grave=False)
-    if why := affinity.why_not_at(state, vm, node, going):
-        yield Objection(why, "spec.placement", grave=False)
-    if why := capacity.why_no_room(state, node, vm):
+    if why := missing_labels_error(state, vm, node):
+        yield Objection(why, "spec.placement.node_labels", is_hard=False)
+    if why := affinity.affinity_blocker(state, vm, node, migrating_vms):
+        yield Objection(why, "spec.placement", is_hard=False)
+    if why := capacity.capacity_blocker(state, node, vm):
         enforced = state.level >= PLACEMENT_LEVEL and state.placement_rules.enforced
-        yield Objection(why, ROOM, grave=enforced)
+        yield Objection(why, CAPACITY_FIELD, is_hard=enforced)
 
 
-def check_new(
+def check_new_vm(
     state: ClusterState, vm: VmRecord, node: str, *, clone: bool = False
 ) -> tuple[str, ...]:
     """Check a new VM against a node, and return the warnings.
@@ -146,8 +146,8 @@ def check_new(
     :raises BlixardError: if the node cannot take the VM.
     """
     warnings = []
-    for reason, about, grave in objections(state, vm, node):
-        if about == ROOM:
+    for reason, about, grave in placement_objections(state, vm, node):
+        if about == CAPACITY_FIELD:
             if grave:
                 raise BlixardError(
                     Code.RESOURCE_EXHAUSTED, reason, field=about, reason=Reason.NODE_FULL
@@ -155,11 +155,11 @@ def check_new(
         elif grave or not clone:
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=about)
         else:
-            warnings.append(f"{reason}: {STAYS}")
+            warnings.append(f"{reason}: {NOT_MIGRATED_NOTE}")
     return tuple(warnings)
 
 
-def why_not_labelled(state: ClusterState, vm: VmRecord, node: str) -> str:
+def missing_labels_error(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Describe the labels that the VM requires and the node lacks; '' if there are none."""
     labels = state.nodes[node].labels
     lacking = [
@@ -170,29 +170,29 @@ def why_not_labelled(state: ClusterState, vm: VmRecord, node: str) -> str:
     return f"node {node} lacks the label {', '.join(lacking)}" if lacking else ""
 
 
-def why_elsewhere(state: ClusterState, vm: VmRecord) -> str:
+def placement_violation(state: ClusterState, vm: VmRecord) -> str:
     """Describe the placement rule that a VM violates on its current node; '' if there is none.
 
     A violation does not trigger a migration.
     """
-    if vm.spec.placement == _ANYWHERE:
+    if vm.spec.placement == _UNCONSTRAINED:
         return ""
-    return why_not_labelled(state, vm, vm.node) or affinity.why_not_at(state, vm, vm.node)
+    return missing_labels_error(state, vm, vm.node) or affinity.affinity_blocker(state, vm, vm.node)
 
 
-def nowhere(
+def no_node_error(
     state: ClusterState,
     vm: VmRecord,
     refusals: Mapping[str, BlixardError],
     *,
     field: str,
-    going: Collection[str] = (),
+    migrating_vms: Collection[str] = (),
 ) -> BlixardError:
     """Combine the nodes' refusals into the error for a VM that no node can take.
 
     :param field: the field to report if the refusals name different fields.
     """
-    if why := affinity.why_nowhere(state, vm, going):
+    if why := affinity.no_allowed_node_reason(state, vm, migrating_vms):
         return BlixardError(Code.FAILED_PRECONDITION, why, field="spec.placement")
     errors = list(refusals.values())
     if len({(error.message, error.field) for error in errors}) == 1:

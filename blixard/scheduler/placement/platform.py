@@ -15,24 +15,24 @@ from blixard.model.record import NodeRecord, VmRecord
 from blixard.scheduler.placement import cpu_baseline
 from blixard.scheduler.placement.cpu_baseline import machine_version
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import why_not_yet
+from blixard.state.feature_levels import level_blocker
 
 FEATURES_SHOWN = 4
 
 
-def newest(state: ClusterState) -> Platform | None:
+def newest_common_platform(state: ClusterState) -> Platform | None:
     """Return the newest platform that all nodes support, with the number that it would get.
 
-    Returns None if the nodes have nothing in common or some have not reported (`unheard`).
+    Returns None if the nodes have nothing in common or some have not reported (`unreported_nodes`).
     """
     nodes = sorted(state.nodes.values(), key=lambda node: node.name)
-    if state.level < PLATFORM_LEVEL or not nodes or unheard(nodes):
+    if state.level < PLATFORM_LEVEL or not nodes or unreported_nodes(nodes):
         return None
     machine = cpu_baseline.common_machine(node.machines for node in nodes)
     kinds: dict[tuple[str, str], list[HostCpu]] = {}
     for node in nodes:
         if node.cpu:
-            kinds.setdefault(kind_of(node), []).append(node.cpu)
+            kinds.setdefault(cpu_kind(node), []).append(node.cpu)
     cpus = [cpu_baseline.common_cpu(kind[0], hosts) for kind, hosts in sorted(kinds.items())]
     if not machine or None in cpus:
         return None
@@ -46,11 +46,11 @@ def newest(state: ClusterState) -> Platform | None:
     )
 
 
-def why_none(state: ClusterState) -> str:
-    """Return the reason why `newest` finds no platform."""
-    if reason := why_not_yet(state, PLATFORM_LEVEL):
+def no_platform_reason(state: ClusterState) -> str:
+    """Return the reason why `newest_common_platform` finds no platform."""
+    if reason := level_blocker(state, PLATFORM_LEVEL):
         return reason
-    if silent := unheard(state.nodes.values()):
+    if silent := unreported_nodes(state.nodes.values()):
         return (
             "machine types and CPU features have not been reported yet by "
             f"{', '.join(sorted(silent))}"
@@ -58,7 +58,7 @@ def why_none(state: ClusterState) -> str:
     return "the nodes have no machine type or CPU model in common"
 
 
-def unheard(nodes: Iterable[NodeRecord]) -> list[str]:
+def unreported_nodes(nodes: Iterable[NodeRecord]) -> list[str]:
     """Return the nodes that have not reported their machine types and CPU yet.
 
     The reports arrive shortly after the last daemon has been upgraded.
@@ -66,34 +66,34 @@ def unheard(nodes: Iterable[NodeRecord]) -> list[str]:
     return [node.name for node in nodes if not node.offer]
 
 
-def same(platform: Platform, other: Platform) -> bool:
+def is_same_hardware(platform: Platform, other: Platform) -> bool:
     """Return whether two platforms present the same hardware to guests."""
     return replace(platform, number=other.number, created_at_ms=other.created_at_ms) == other
 
 
-def kind_of(node: NodeRecord) -> tuple[str, str]:
+def cpu_kind(node: NodeRecord) -> tuple[str, str]:
     """Return the kind of CPU that guests have on a node, as in `GuestCpu.kind`."""
     return node.accelerator, node.cpu.vendor if node.cpu else ""
 
 
-def cpu_at(platform: Platform | None, node: NodeRecord | None) -> GuestCpu | None:
+def guest_cpu_on(platform: Platform | None, node: NodeRecord | None) -> GuestCpu | None:
     """Return a platform's guest CPU on a node; None if guests get the host's own CPU."""
     if platform is None or node is None:
         return None
-    return next((cpu for cpu in platform.cpus if cpu.kind == kind_of(node)), None)
+    return next((cpu for cpu in platform.cpus if cpu.kind == cpu_kind(node)), None)
 
 
-def why_not_given(platform: Platform, node: NodeRecord) -> str:
+def platform_blocker(platform: Platform, node: NodeRecord) -> str:
     """Return why a node cannot provide a platform; '' if it can."""
     if platform.machine not in node.machines:
         return f"the node's QEMU does not support machine type {platform.machine}"
-    cpu = cpu_at(platform, node)
+    cpu = guest_cpu_on(platform, node)
     if cpu is None or not node.cpu:
-        return f"the platform has no CPU baseline for {' '.join(kind_of(node)).strip()}"
-    return _lacks(cpu, node.cpu)
+        return f"the platform has no CPU baseline for {' '.join(cpu_kind(node)).strip()}"
+    return _cpu_mismatch(cpu, node.cpu)
 
 
-def _lacks(cpu: GuestCpu, host: HostCpu) -> str:
+def _cpu_mismatch(cpu: GuestCpu, host: HostCpu) -> str:
     if cpu.model not in host.models:
         return f"the node's libvirt does not support CPU model {cpu.model}"
     if cpu.address_bits > host.address_bits:
@@ -110,29 +110,29 @@ def _lacks(cpu: GuestCpu, host: HostCpu) -> str:
     )
 
 
-def for_new_vm(state: ClusterState, node: NodeRecord) -> tuple[int | UnsetType, Platform | None]:
+def platform_for_new_vm(state: ClusterState, node: NodeRecord) -> tuple[int | UnsetType, Platform | None]:
     """Return a new VM's platform number, and the platform if it is the cluster's first.
 
     The number is UNSET on a node that cannot provide the platform, such as an older host that
     joined later. There the VM gets the host's own CPU, as all VMs did before platforms existed.
     """
     current = state.platform
-    wanted = newest(state) if current is None else current
-    if wanted is None or why_not_given(wanted, node):
+    wanted = newest_common_platform(state) if current is None else current
+    if wanted is None or platform_blocker(wanted, node):
         return UNSET, None
     return wanted.number, wanted if current is None else None
 
 
-def wished(state: ClusterState, record: VmRecord, wish: PlatformWish | None) -> int | UnsetType:
+def requested_platform(state: ClusterState, record: VmRecord, requested: PlatformWish | None) -> int | UnsetType:
     """Return the platform number that a VM is to get: 0 for none, UNSET for no change.
 
     :raises BlixardError: FAILED_PRECONDITION if the node or the cluster cannot provide it yet.
     """
-    if wish is None:
+    if requested is None:
         return UNSET
-    if reason := why_not_yet(state, PLATFORM_LEVEL):
+    if reason := level_blocker(state, PLATFORM_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="platform")
-    if wish is PlatformWish.HOST:
+    if requested is PlatformWish.HOST:
         return 0 if record.platform else UNSET
     current = state.platform
     if current is None:
@@ -144,7 +144,7 @@ def wished(state: ClusterState, record: VmRecord, wish: PlatformWish | None) -> 
         )
     if record.platform == current.number:
         return UNSET
-    if why := why_not_given(current, state.nodes[record.node]):
+    if why := platform_blocker(current, state.nodes[record.node]):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"node {record.node} does not support platform {current.number}: {why}",
@@ -153,7 +153,7 @@ def wished(state: ClusterState, record: VmRecord, wish: PlatformWish | None) -> 
     return current.number
 
 
-def why_not_started(record: VmRecord, target: NodeRecord, platforms: Mapping[int, Platform]) -> str:
+def start_blocker(record: VmRecord, target: NodeRecord, platforms: Mapping[int, Platform]) -> str:
     """Return why a stopped VM could not start on `target`; '' if it can.
 
     The CPU may differ on the target, because a booting guest detects its CPU.
@@ -173,7 +173,7 @@ def why_not_started(record: VmRecord, target: NodeRecord, platforms: Mapping[int
     )
 
 
-def why_not_between(
+def live_migration_blocker(
     record: VmRecord,
     source: NodeRecord,
     target: NodeRecord,
@@ -184,19 +184,19 @@ def why_not_between(
     The message starts with the field: ``machine``, ``cpu`` or ``accelerator``. The QEMU version is
     irrelevant, because a versioned machine type is identical in every QEMU that has it.
     """
-    if silent := unheard((source, target)):
+    if silent := unreported_nodes((source, target)):
         return f"cpu: node {silent[0]} has not reported its machine types and CPU features yet"
-    if why := why_not_started(record, target, platforms):
+    if why := start_blocker(record, target, platforms):
         return why
     if source.accelerator != target.accelerator:
         return (
             f"accelerator: node {source.name} uses {source.accelerator}, and node {target.name} "
             f"uses {target.accelerator}: use --offline"
         )
-    return _other_machine(record, source, target) or _other_cpu(record, source, target, platforms)
+    return _machine_blocker(record, source, target) or _cpu_blocker(record, source, target, platforms)
 
 
-def _other_machine(record: VmRecord, source: NodeRecord, target: NodeRecord) -> str:
+def _machine_blocker(record: VmRecord, source: NodeRecord, target: NodeRecord) -> str:
     """Check the machine types that the guest runs with now and would start with next.
 
     Without a platform, the type is whichever was newest on the node when the VM was defined.
@@ -212,7 +212,7 @@ def _other_machine(record: VmRecord, source: NodeRecord, target: NodeRecord) -> 
     )
 
 
-def _other_cpu(
+def _cpu_blocker(
     record: VmRecord,
     source: NodeRecord,
     target: NodeRecord,
@@ -221,21 +221,21 @@ def _other_cpu(
     """Check the CPU of the platform that the guest was started with."""
     assert source.cpu
     assert target.cpu
-    cpu = cpu_at(platforms.get(record.report.platform or 0), source)
-    if cpu is None or _lacks(cpu, source.cpu):  # the guest has the host's own CPU
-        if _seen(source.cpu) == _seen(target.cpu):
+    cpu = guest_cpu_on(platforms.get(record.report.platform or 0), source)
+    if cpu is None or _cpu_mismatch(cpu, source.cpu):  # the guest has the host's own CPU
+        if _guest_visible_cpu(source.cpu) == _guest_visible_cpu(target.cpu):
             return ""
         return (
             f"cpu: {record.name} uses its host's CPU, and {target.name} has a different CPU: use "
             f"--offline, or run blixard vm update {record.name} --platform current and restart "
             "the VM"
         )
-    if kind_of(source) != kind_of(target):
+    if cpu_kind(source) != cpu_kind(target):
         return (
             f"cpu: the CPU vendor is {source.cpu.vendor} on {source.name} and {target.cpu.vendor} "
             f"on {target.name}: use --offline"
         )
-    lacks = _lacks(cpu, target.cpu)
+    lacks = _cpu_mismatch(cpu, target.cpu)
     return (
         f"cpu: {target.name} cannot run {record.name}, because {lacks}: use --offline"
         if lacks
@@ -243,6 +243,6 @@ def _other_cpu(
     )
 
 
-def _seen(cpu: HostCpu) -> HostCpu:
+def _guest_visible_cpu(cpu: HostCpu) -> HostCpu:
     """Return the guest-visible properties of a host CPU, without libvirt's model description."""
     return replace(cpu, model="", added=(), missing=(), models=())

@@ -8,13 +8,13 @@ from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.operation import StepRecord
 from blixard.model.record import VmRecord
 from blixard.state.cluster import ClusterState
-from blixard.state.replication.last_copies import last_copies, replicated_on
+from blixard.state.replication.last_copies import vms_with_last_replica_on, vms_replicated_on
 
 NAMES_MAX = 10
 """A warning names this many VMs and counts the rest."""
 
 
-def named(names: Iterable[str]) -> str:
+def format_vm_names(names: Iterable[str]) -> str:
     """List VMs by name, up to `NAMES_MAX`, followed by the number of remaining VMs."""
     ordered = sorted(names)
     more = len(ordered) - NAMES_MAX
@@ -22,38 +22,38 @@ def named(names: Iterable[str]) -> str:
     return f"VM{'s' if len(ordered) > 1 else ''} {shown}"
 
 
-def on_cordon(state: ClusterState, node: str) -> Iterator[str]:
+def cordon_warnings(state: ClusterState, node: str) -> Iterator[str]:
     """Yield warnings about the replicas that stay on a cordoned or drained node."""
-    if vms := replicated_on(state, node):
+    if vms := vms_replicated_on(state, node):
         yield (
-            f"node {node} keeps its replicas of {named(vm.name for vm in vms)}. A failover to "
-            f"this node {_needs(state)} while the node is cordoned, and is impossible while its "
+            f"node {node} keeps its replicas of {format_vm_names(vm.name for vm in vms)}. A failover to "
+            f"this node {_failover_requirement(state)} while the node is cordoned, and is impossible while its "
             "host is down"
         )
-    if last := last_copies(state, node):
+    if last := vms_with_last_replica_on(state, node):
         yield (
-            f"node {node} may have the only remaining data of {named(last)}: do not erase its disks"
+            f"node {node} may have the only remaining data of {format_vm_names(last)}: do not erase its disks"
         )
 
 
-def on_removal(state: ClusterState, node: str) -> Iterator[str]:
+def removal_warnings(state: ClusterState, node: str) -> Iterator[str]:
     """Yield warnings about the VMs that lose a replica when a node leaves the cluster."""
-    if last := last_copies(state, node):
-        yield f"node {node} may have had the only remaining data of {named(last)}"
-    vms = [vm for vm in replicated_on(state, node) if vm.name not in last]
+    if last := vms_with_last_replica_on(state, node):
+        yield f"node {node} may have had the only remaining data of {format_vm_names(last)}"
+    vms = [vm for vm in vms_replicated_on(state, node) if vm.name not in last]
     if bare := [vm.name for vm in vms if _is_only_replica(vm, node)]:
         yield (
-            f"no replica of {named(bare)} remains until the disks have been replicated to another "
+            f"no replica of {format_vm_names(bare)} remains until the disks have been replicated to another "
             "node"
         )
     if others := [vm.name for vm in vms if not _is_only_replica(vm, node)]:
         yield (
-            f"the replicas of {named(others)} on node {node} are dropped; replicas on other nodes "
+            f"the replicas of {format_vm_names(others)} on node {node} are dropped; replicas on other nodes "
             "remain"
         )
 
 
-def on_migration(vm: VmRecord, target: str) -> Iterator[str]:
+def migration_warnings(vm: VmRecord, target: str) -> Iterator[str]:
     """Yield a warning if the migration target stores a replica of the same VM."""
     if has_replica_on(vm, target):
         left = "no replica" if _is_only_replica(vm, target) else "one replica fewer"
@@ -63,20 +63,20 @@ def on_migration(vm: VmRecord, target: str) -> Iterator[str]:
         )
 
 
-def on_plan(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
-    """Like `on_migration`, with one warning for all steps of a plan."""
+def plan_warnings(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
+    """Like `migration_warnings`, with one warning for all steps of a plan."""
     if names := [step.name for step in steps if has_replica_on(state.vms[step.vm], step.target)]:
         yield (
-            f"the migration target of {named(names)} stores the VM's replica. The migration drops "
+            f"the migration target of {format_vm_names(names)} stores the VM's replica. The migration drops "
             "that replica, and all disks are replicated again"
         )
 
 
-def cordoned_replicas(state: ClusterState, vm: VmRecord) -> Iterator[str]:
+def cordoned_replica_notes(state: ClusterState, vm: VmRecord) -> Iterator[str]:
     """Yield a status note for each replica that a failover without force would not use."""
     for replica in vm.kept_standbys:
         if replica.is_whole and replica.node != vm.node and replica.node in state.cordons:
-            yield f"node {replica.node} is cordoned: a failover to this node {_needs(state)}"
+            yield f"node {replica.node} is cordoned: a failover to this node {_failover_requirement(state)}"
 
 
 def has_replica_on(vm: VmRecord, node: str) -> bool:
@@ -89,7 +89,7 @@ def _is_only_replica(vm: VmRecord, node: str) -> bool:
     return not any(other.is_whole and other.node != node for other in vm.kept_standbys)
 
 
-def _needs(state: ClusterState) -> str:
+def _failover_requirement(state: ClusterState) -> str:
     return (
         "requires force" if state.level >= INTEGRITY_LEVEL else "requires 'blixard node uncordon'"
     )

@@ -17,128 +17,128 @@ from blixard.model.sizes import format_bytes, format_mib
 from blixard.model.taken import taken_of_host
 from blixard.scheduler.placement.replica_warnings import has_replica_on
 from blixard.state.cluster import ClusterState
-from blixard.state.images.sources import sources_of
+from blixard.state.images.sources import source_nodes_of
 from blixard.state.placement import affinity, capacity
 from blixard.state.scope import ScopedState
 
-FETCHED = 10
+IMAGE_FETCH_COST = 10
 """Cost of having to fetch an image, in percent of a node's memory."""
-FETCHED_GIB = 2
+IMAGE_FETCH_COST_PER_GIB = 2
 """Additional cost per GiB of that image."""
-A_VM = 10
+RESIDENT_VM_COST = 10
 """Cost of each resident VM under the spread strategy."""
 
-_REPLICA = 5_000
-"""Cost of dropping a replica by migrating to its node. Outweighs memory, but not `_WISH`."""
-_WISH = 10_000
+_REPLICA_DROP_COST = 5_000
+"""Cost of dropping a replica by migrating to its node. Outweighs memory, but not `_SOFT_AFFINITY_COST`."""
+_SOFT_AFFINITY_COST = 10_000
 """Cost of violating a soft affinity rule. Outweighs all memory costs."""
-_UNFIT = 10_000_000
+_HARD_CONSTRAINT_COST = 10_000_000
 """Cost of violating a hard constraint. Outweighs all soft affinity rules."""
-_ITSELF = 1_000_000_000
+_NOT_A_CANDIDATE = 1_000_000_000
 """Marks a node that is not a candidate. Exceeds all other costs."""
-_ANYWHERE = PlacementSpec()
+_UNCONSTRAINED = PlacementSpec()
 
 
-class _Nodes(NamedTuple):
-    """Per-node data, sorted by name as in :class:`blixard.state.indexes.node_usage.Fullness`.
+class _NodeTable(NamedTuple):
+    """Per-node data, sorted by name as in :class:`blixard.state.indexes.node_usage.MemoryUsageIndex`.
 
-    `most_percent` is the allowed memory use in percent of `memory_mib`. `silent` has the indexes of
+    `limit_percent` is the allowed memory use in percent of `memory_mib`. `unreachable` has the indexes of
     the unreachable nodes.
     """
 
     names: tuple[str, ...] = ()
     memory_mib: tuple[int, ...] = ()
-    most_percent: tuple[int, ...] = ()
-    silent: tuple[int, ...] = ()
+    limit_percent: tuple[int, ...] = ()
+    unreachable: tuple[int, ...] = ()
 
 
-class _Last:
-    """Caches the latest `_Nodes`, because most state changes do not affect the nodes."""
+class _NodeTableCache:
+    """Caches the latest `_NodeTable`, because most state changes do not affect the nodes."""
 
     def __init__(self) -> None:
-        self._of: tuple[object, object] = (None, None)
-        self._nodes = _Nodes()
+        self._key: tuple[object, object] = (None, None)
+        self._nodes = _NodeTable()
 
-    def nodes(self, state: ClusterState) -> _Nodes:
+    def nodes(self, state: ClusterState) -> _NodeTable:
         """Return the per-node data of a state."""
-        if self._of[0] is not state.nodes or self._of[1] is not state.placement_rules:
-            self._of = (state.nodes, state.placement_rules)
-            self._nodes = _found(state)
+        if self._key[0] is not state.nodes or self._key[1] is not state.placement_rules:
+            self._key = (state.nodes, state.placement_rules)
+            self._nodes = _build_node_table(state)
         return self._nodes
 
 
-def _found(state: ClusterState) -> _Nodes:
+def _build_node_table(state: ClusterState) -> _NodeTable:
     nodes = sorted(state.nodes.values(), key=lambda node: node.name)
     memory = tuple(node.memory_mib or 1 for node in nodes)
-    most = (capacity.most_of(state.placement_rules, node).memory_mib for node in nodes)
-    return _Nodes(
+    most = (capacity.guest_limits(state.placement_rules, node).memory_mib for node in nodes)
+    return _NodeTable(
         names=tuple(node.name for node in nodes),
         memory_mib=memory,
-        most_percent=tuple(100 * mib // of for mib, of in zip(most, memory, strict=True)),
-        silent=tuple(place for place, node in enumerate(nodes) if node.silent_since_ms),
+        limit_percent=tuple(100 * mib // of for mib, of in zip(most, memory, strict=True)),
+        unreachable=tuple(place for place, node in enumerate(nodes) if node.silent_since_ms),
     )
 
 
-_last = _Last()
+_node_table_cache = _NodeTableCache()
 
 
-def ranked(
-    state: ClusterState, vm: VmRecord, *, asked: str = "", going: Collection[str] = ()
+def rank_nodes(
+    state: ClusterState, vm: VmRecord, *, preferred_node: str = "", migrating_vms: Collection[str] = ()
 ) -> Iterator[str]:
     """Yield all nodes except the VM's own, best first and unsuitable nodes last.
 
-    See :func:`blixard.scheduler.placement.filters.choose`.
+    See :func:`blixard.scheduler.placement.filters.choose_node`.
     """
-    nodes, places = _last.nodes(state), state.fullness.places
-    weights = _weights(state, vm, nodes, going)
+    nodes, places = _node_table_cache.nodes(state), state.memory_usage.positions
+    weights = _node_scores(state, vm, nodes, migrating_vms)
     if vm.node in places:
-        weights[places[vm.node]] = _ITSELF
-    least = min(weights, default=_ITSELF)
-    if least == _ITSELF:
+        weights[places[vm.node]] = _NOT_A_CANDIDATE
+    least = min(weights, default=_NOT_A_CANDIDATE)
+    if least == _NOT_A_CANDIDATE:
         return
-    first = places.get(asked, -1)
+    first = places.get(preferred_node, -1)
     if first < 0 or weights[first] > least:
         first = weights.index(least)
     yield nodes.names[first]  # most callers need only the best node, so sort the rest lazily
-    weights[first] = _ITSELF
+    weights[first] = _NOT_A_CANDIDATE
     order = sorted(range(len(weights)), key=weights.__getitem__)
-    yield from (nodes.names[place] for place in order if weights[place] != _ITSELF)
+    yield from (nodes.names[place] for place in order if weights[place] != _NOT_A_CANDIDATE)
 
 
-def _weights(state: ClusterState, vm: VmRecord, nodes: _Nodes, going: Collection[str]) -> list[int]:
+def _node_scores(state: ClusterState, vm: VmRecord, nodes: _NodeTable, migrating_vms: Collection[str]) -> list[int]:
     """Return the score of each node; the lowest is the best."""
-    company = affinity.company(state, vm, going)
+    company = affinity.accompanying_vms(state, vm, migrating_vms)
     needed = 100 * sum(taken_of_host(member).memory_mib for member in (vm, *company))
     # Each node's memory use in percent if all its VMs were on.
     weights = [
         percent + needed // mib
-        for percent, mib in zip(state.fullness.percent, nodes.memory_mib, strict=True)
+        for percent, mib in zip(state.memory_usage.percent, nodes.memory_mib, strict=True)
     ]
-    last_resorts = list(_last_resorts(state, vm, nodes, weights)) if vm.has_copy else ()
+    last_resorts = list(_last_resort_nodes(state, vm, nodes, weights)) if vm.has_copy else ()
     strategy = state.placement_rules.strategy
     if strategy is not Strategy.MOST_FREE:
-        left = [most - full for most, full in zip(nodes.most_percent, weights, strict=True)]
+        left = [most - full for most, full in zip(nodes.limit_percent, weights, strict=True)]
         if strategy is Strategy.SPREAD:
-            vms = map(len, map(state.residents.get, nodes.names, repeat(())))
-            weights = [count * A_VM for count in vms]
+            vms = map(len, map(state.vms_by_node.get, nodes.names, repeat(())))
+            weights = [count * RESIDENT_VM_COST for count in vms]
         else:
             weights = list(left)
         for place, percent in enumerate(left):
             if percent < 0:
-                weights[place] = _UNFIT - percent
-    places = state.fullness.places
-    for name, more in (*_held(state, vm), *_against(state, vm, nodes, going)):
+                weights[place] = _HARD_CONSTRAINT_COST - percent
+    places = state.memory_usage.positions
+    for name, more in (*_image_locality_costs(state, vm), *_constraint_costs(state, vm, nodes, migrating_vms)):
         if name in places:
             weights[places[name]] += more
     for place in last_resorts:
-        weights[place] += _REPLICA
-    for place in nodes.silent:
-        weights[place] += _UNFIT
+        weights[place] += _REPLICA_DROP_COST
+    for place in nodes.unreachable:
+        weights[place] += _HARD_CONSTRAINT_COST
     return weights
 
 
-def _last_resorts(
-    state: ClusterState, vm: VmRecord, nodes: _Nodes, percents: Sequence[int]
+def _last_resort_nodes(
+    state: ClusterState, vm: VmRecord, nodes: _NodeTable, percents: Sequence[int]
 ) -> Iterator[int]:
     """Yield the indexes of nodes that store a replica of the VM or lack capacity for the VM.
 
@@ -147,60 +147,60 @@ def _last_resorts(
     :param percents: each node's memory use with this VM, if all its VMs were on.
     """
     for place, name in enumerate(nodes.names):
-        may_be_full = percents[place] >= nodes.most_percent[place]
-        if has_replica_on(vm, name) or (may_be_full and capacity.why_no_room(state, name, vm)):
+        may_be_full = percents[place] >= nodes.limit_percent[place]
+        if has_replica_on(vm, name) or (may_be_full and capacity.capacity_blocker(state, name, vm)):
             yield place
 
 
-def _held(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:
+def _image_locality_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:
     """Yield a negative cost for each node that already has one of the VM's images."""
     for sha256 in {sha256 for _, sha256 in vm.images}:
         if (image := state.image_by_content(sha256)) is not None:
-            costs = FETCHED + image.size_bytes * FETCHED_GIB // 2**30
-            yield from zip(sources_of(state, sha256), repeat(-costs))
+            costs = IMAGE_FETCH_COST + image.size_bytes * IMAGE_FETCH_COST_PER_GIB // 2**30
+            yield from zip(source_nodes_of(state, sha256), repeat(-costs))
 
 
-def _against(
-    state: ClusterState, vm: VmRecord, nodes: _Nodes, going: Collection[str]
+def _constraint_costs(
+    state: ClusterState, vm: VmRecord, nodes: _NodeTable, migrating_vms: Collection[str]
 ) -> Iterator[tuple[str, int]]:
     """Yield the costs from volumes, cordons, affinity rules and labels."""
     if not vm.node:  # volumes follow a migrating VM, but pin a new VM to their node
         found = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
-        yield from ((volume.node, -_UNFIT) for volume in found if volume is not None)
-    yield from zip(state.cordons, repeat(_UNFIT))
-    if vm.spec.placement == _ANYWHERE:
+        yield from ((volume.node, -_HARD_CONSTRAINT_COST) for volume in found if volume is not None)
+    yield from zip(state.cordons, repeat(_HARD_CONSTRAINT_COST))
+    if vm.spec.placement == _UNCONSTRAINED:
         return
-    for node, count in wishes(state, vm, going).items():
-        yield node, _WISH * count
-    off, only = affinity.bounds(state, vm, going)
-    yield from zip(off, repeat(_UNFIT))
+    for node, count in soft_affinity_counts(state, vm, migrating_vms).items():
+        yield node, _SOFT_AFFINITY_COST * count
+    off, only = affinity.allowed_nodes(state, vm, migrating_vms)
+    yield from zip(off, repeat(_HARD_CONSTRAINT_COST))
     if only is not None:
-        yield from ((name, _UNFIT) for name in nodes.names if name not in only)
+        yield from ((name, _HARD_CONSTRAINT_COST) for name in nodes.names if name not in only)
     if labels := vm.spec.placement.node_labels.items():
         lacking = (name for name in nodes.names if not labels <= state.nodes[name].labels.items())
-        yield from zip(lacking, repeat(_UNFIT))
+        yield from zip(lacking, repeat(_HARD_CONSTRAINT_COST))
 
 
-def wishes(state: ClusterState, vm: VmRecord, going: Collection[str] = ()) -> Mapping[str, int]:
+def soft_affinity_counts(state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()) -> Mapping[str, int]:
     """Return, per node, the number of soft anti-affinity groups minus soft affinity groups."""
     found: Counter[str] = Counter()
-    for tie in affinity.ties(state, vm, "prefer_apart"):
+    for tie in affinity.group_constraints(state, vm, "prefer_apart"):
         found.update(tie.others.keys())
-    for tie in affinity.ties(state, vm, "prefer_together", going):
+    for tie in affinity.group_constraints(state, vm, "prefer_together", migrating_vms):
         found.subtract(tie.others.keys())
     return found
 
 
-def described(state: ClusterState, vm: VmRecord, node: str) -> str:
+def describe_rank(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Describe the factors of a node's rank, as far as the caller is authorized to see them."""
     parts = []
     if not isinstance(state, ScopedState):
-        load = capacity.load(state, node)
+        load = capacity.node_capacity(state, node)
         free = format_mib(max(load.most_memory_mib - load.memory_mib, 0))
-        vms = len(state.residents.get(node, ()))
+        vms = len(state.vms_by_node.get(node, ()))
         parts = [f"{free} of memory free", f"{vms} VM{'' if vms == 1 else 's'}"]
     for sha256 in dict.fromkeys(sha256 for _, sha256 in vm.images):
         image = state.image_by_content(sha256)
-        if image is not None and node not in sources_of(state, sha256):
+        if image is not None and node not in source_nodes_of(state, sha256):
             parts.append(f"must first fetch image {image.key} ({format_bytes(image.size_bytes)})")
     return ", ".join(parts)

@@ -14,37 +14,37 @@ from blixard.model.record import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
 from blixard.model.vm_recovery import RecoverVm, VmRecovery
-from blixard.scheduler.migration.networks import between, taken_at
+from blixard.scheduler.migration.networks import check_networks, conflicting_addresses
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement.filters import Objection
-from blixard.scheduler.placement.platform import why_not_started
+from blixard.scheduler.placement.platform import start_blocker
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import (
-    as_recovered,
+    record_after_failover,
     has_shut_itself_down,
-    newest,
-    power_there,
-    why_not_recovered,
+    newest_replicas,
+    power_after_failover,
+    failover_blocker,
 )
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 from blixard.state.placement import capacity
-from blixard.state.placement.cordons import why_cordoned
+from blixard.state.placement.cordons import cordon_message
 
-_STARTED_UNSEEN = (
+_STOPPED_GUEST_NOTE = (
     "the guest was stopped when node {node} was last reachable, and the replica has all writes up "
     "to that time. Later writes are lost only if the guest has since been started on that node, "
     "for example with 'vm start --alone'"
 )
 
 
-class Planned(NamedTuple):
+class FailoverPlan(NamedTuple):
     """The failover command, and the summary for the caller."""
 
     body: RecoverVm
-    told: VmRecovery
+    summary: VmRecovery
 
 
-def plan_recovery(
+def plan_failover(
     state: ClusterState,
     vm: VmRecord,
     *,
@@ -52,7 +52,7 @@ def plan_recovery(
     host_is_off: bool,
     force: bool,
     stays_off: bool | None = None,
-) -> Planned:
+) -> FailoverPlan:
     """Plan the failover of a VM whose host is off or has lost the VM's disk.
 
     :param node: the node whose replica to use; '' for the newest. An older replica is used only if
@@ -61,23 +61,23 @@ def plan_recovery(
         caller that stops the guest for the failover must determine this first.
     :raises BlixardError: if the failover is impossible; the error names the field.
     """
-    if reason := why_not_recovered(state, vm, host_is_off=host_is_off):
+    if reason := failover_blocker(state, vm, host_is_off=host_is_off):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
     if stays_off is None:
         stays_off = has_shut_itself_down(state, vm)
     stays_off = stays_off and state.level >= INTEGRITY_LEVEL
-    copies = _copies(state, vm, node, host_is_off=host_is_off)
+    copies = _candidate_replicas(state, vm, node, host_is_off=host_is_off)
     candidates = []
     for copy in (replica for replica in copies if replica.taken_at_ms == copies[0].taken_at_ms):
-        new = as_recovered(state, vm, copy, power_there(vm, stays_off=stays_off))
+        new = record_after_failover(state, vm, copy, power_after_failover(vm, stays_off=stays_off))
         candidates.append((copy, new, list(_objections(state, vm, new))))
     refusals = []
     # Among replicas of the same age, force overrides an objection only if each node has one.
     for copy, new, against in sorted(candidates, key=lambda candidate: bool(candidate[2])):
         if refused := next(
-            (objection for objection in against if objection.grave or not force), None
+            (objection for objection in against if objection.is_hard or not force), None
         ):
-            refusals.append(refused.reason + ("" if refused.grave else "; force overrides that"))
+            refusals.append(refused.reason + ("" if refused.is_hard else "; force overrides that"))
             continue
         body = RecoverVm(
             uuid=vm.uuid,
@@ -88,17 +88,17 @@ def plan_recovery(
             stays_off=stays_off or UNSET,
         )
         overridden = (f"overridden: {objection.reason}" for objection in against)
-        notes = (*_notes(state, vm, new, copy), *overridden)
+        notes = (*_failover_notes(state, vm, new, copy), *overridden)
         current = bool(copy.at_rest) and copy.at_rest == vm.rest
         if current and host_is_off:
-            notes = (*notes, _STARTED_UNSEEN.format(node=vm.node))
+            notes = (*notes, _STOPPED_GUEST_NOTE.format(node=vm.node))
         off_since = current and not host_is_off
-        return Planned(body, replace(told(new), notes=notes, off_since=off_since))
+        return FailoverPlan(body, replace(failover_summary(new), notes=notes, off_since=off_since))
     older = ", ".join(replica.node for replica in copies[len(refusals) :])
     why = "; ".join(refusals) + (
         f". Other replicas, which you can select by node name, are on {older}" if older else ""
     )
-    forceable = any(not any(o.grave for o in against) for _, _, against in candidates)
+    forceable = any(not any(o.is_hard for o in against) for _, _, against in candidates)
     raise BlixardError(
         Code.FAILED_PRECONDITION,
         why,
@@ -107,7 +107,7 @@ def plan_recovery(
     )
 
 
-def told(vm: VmRecord) -> VmRecovery:
+def failover_summary(vm: VmRecord) -> VmRecovery:
     """Return the summary of the failover that brought a VM to its current node."""
     assert vm.recovery, "the VM has failed over"
     return VmRecovery(
@@ -120,11 +120,11 @@ def told(vm: VmRecord) -> VmRecovery:
     )
 
 
-def _copies(
+def _candidate_replicas(
     state: ClusterState, vm: VmRecord, node: str, *, host_is_off: bool
 ) -> list[StandbyRecord]:
     """Return the candidate replicas, best first. :raises BlixardError: if there are none."""
-    whole = newest(state, vm)
+    whole = newest_replicas(state, vm)
     if node and node not in state.nodes:
         why = f"there is no node {node} (nodes: {', '.join(sorted(state.nodes))})"
         raise BlixardError(Code.NOT_FOUND, why, field="node")
@@ -142,36 +142,36 @@ def _copies(
     raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")
 
 
-def _objections(state: ClusterState, vm: VmRecord, new: VmRecord) -> Iterator[Objection]:
-    """Yield objections to the node of `new`. Disk space is not checked: the replica is there."""
-    target = state.nodes[new.node]
-    general = placement.objections(state, new, new.node)
-    cordoned = why_cordoned(state, new.node)
+def _objections(state: ClusterState, vm: VmRecord, new_vm: VmRecord) -> Iterator[Objection]:
+    """Yield objections to the node of `new_vm`. Disk space is not checked: the replica is there."""
+    target = state.nodes[new_vm.node]
+    general = placement.placement_objections(state, new_vm, new_vm.node)
+    cordoned = cordon_message(state, new_vm.node)
     for objection in general:
         if objection.reason == cordoned and state.level >= INTEGRITY_LEVEL:
             # The replica's node may be the only place where the VM can still run.
-            yield Objection(f"node {new.node} is cordoned", "node", grave=False)
-        elif objection.field != placement.ROOM:
+            yield Objection(f"node {new_vm.node} is cordoned", "node", is_hard=False)
+        elif objection.field != placement.CAPACITY_FIELD:
             yield objection
-    if why := why_not_started(new, target, state.platforms):
+    if why := start_blocker(new_vm, target, state.platforms):
         yield Objection(why, "node")
-    for refusal in between(new, state.nodes[vm.node], target, on=False).refusals:
+    for refusal in check_networks(new_vm, state.nodes[vm.node], target, is_running=False).refusals:
         yield Objection(refusal.message, "node")
-    if new.spec.most_memory_mib > target.memory_mib:
-        needs = f"VM {vm.name} needs {new.spec.most_memory_mib} MiB of memory"
+    if new_vm.spec.most_memory_mib > target.memory_mib:
+        needs = f"VM {vm.name} needs {new_vm.spec.most_memory_mib} MiB of memory"
         yield Objection(f"{needs}, and node {target.name} has {target.memory_mib} MiB", "node")
-    if why := capacity.why_no_memory(state, new.node, new):
-        yield Objection(why, "node", grave=state.placement_rules.enforced)
+    if why := capacity.compute_blocker(state, new_vm.node, new_vm):
+        yield Objection(why, "node", is_hard=state.placement_rules.enforced)
 
 
-def _notes(state: ClusterState, vm: VmRecord, new: VmRecord, copy: StandbyRecord) -> Iterator[str]:
+def _failover_notes(state: ClusterState, vm: VmRecord, new_vm: VmRecord, replica: StandbyRecord) -> Iterator[str]:
     """Yield notes on the differences and losses that the VM has on its new node."""
-    for other in newest(state, vm):
-        if other.taken_at_ms > copy.taken_at_ms:
-            silent = ", which is unreachable" if why_unknown(state, other.node) else ""
+    for other in newest_replicas(state, vm):
+        if other.taken_at_ms > replica.taken_at_ms:
+            silent = ", which is unreachable" if unreachable_reason(state, other.node) else ""
             yield f"a newer replica is on {other.node}{silent}"
     for disk in vm.spec.disks:
-        if disk not in new.spec.disks:
+        if disk not in new_vm.spec.disks:
             yield (
                 f"volume {disk.volume} is not in the replica: the volume is detached and stays on "
                 f"{vm.node}"
@@ -179,12 +179,12 @@ def _notes(state: ClusterState, vm: VmRecord, new: VmRecord, copy: StandbyRecord
     if vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         yield f"replicas do not include snapshots: the VM loses {names}"
-    for was, now in ((vm.spec.cdrom, new.spec.cdrom), (vm.spec.drivers, new.spec.drivers)):
+    for was, now in ((vm.spec.cdrom, new_vm.spec.cdrom), (vm.spec.drivers, new_vm.spec.drivers)):
         if was != now:
             yield f"no other node has the CD-ROM image {was}: the disc is ejected"
     if vm.moving:
         yield f"the VM's migration ends (operation {vm.moving})"
-    taken = taken_at(state, new, new.node)
-    yield from between(
-        new, state.nodes[vm.node], state.nodes[new.node], taken=taken, on=False
+    taken = conflicting_addresses(state, new_vm, new_vm.node)
+    yield from check_networks(
+        new_vm, state.nodes[vm.node], state.nodes[new_vm.node], used_addresses=taken, is_running=False
     ).notes

@@ -16,16 +16,16 @@ from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
 from blixard.model.standby import FULL
 from blixard.model.volume import MIB
-from blixard.scheduler.placement.filters import why_not_labelled
-from blixard.scheduler.placement.platform import why_not_started
-from blixard.scheduler.vm.disks import check_at_hand
+from blixard.scheduler.placement.filters import missing_labels_error
+from blixard.scheduler.placement.platform import start_blocker
+from blixard.scheduler.vm.disks import check_image_available
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import silent_since, why_unknown
+from blixard.state.liveness import unreachable_since, unreachable_reason
 from blixard.state.placement import capacity
 
-SILENT_MS = 600_000
+REPLACE_UNREACHABLE_MS = 600_000
 """A replica node that is unreachable for this long is replaced. A reboot takes less time."""
-_PLACE = ("region", "zone")
+_FAILURE_DOMAIN_LABELS = ("region", "zone")
 """The node labels that define a failure domain."""
 _REASONS_SHOWN = 3
 
@@ -33,18 +33,18 @@ _REASONS_SHOWN = 3
 class _Rank(NamedTuple):
     """Sort key of a candidate replica node; the lowest is the best."""
 
-    unfit: bool
-    in_its_zone: bool
-    in_a_holders_zone: bool
-    not_whole: bool
+    unsuitable: bool
+    in_vm_zone: bool
+    in_replica_zone: bool
+    incomplete: bool
     new: bool
     cordoned: bool
-    no_memory: bool
-    holds: int
-    drawn: bytes
+    lacks_memory: bool
+    replica_count: int
+    tiebreak: bytes
 
 
-def holders(state: ClusterState, vm: VmRecord, *, size_bytes: int, now_ms: int) -> tuple[str, ...]:
+def choose_replica_nodes(state: ClusterState, vm: VmRecord, *, size_bytes: int, now_ms: int) -> tuple[str, ...]:
     """Return the nodes that should have a replica: the chosen nodes, then nodes being replaced.
 
     A node being replaced keeps its replica until the chosen nodes have enough complete replicas.
@@ -52,7 +52,7 @@ def holders(state: ClusterState, vm: VmRecord, *, size_bytes: int, now_ms: int) 
     :param size_bytes: the space that a new replica would take.
     """
     wanted = vm.spec.protect.copies
-    chosen = _kept(state, vm, now_ms) or _chosen(state, vm, size_bytes, now_ms)
+    chosen = _unchanged_replica_nodes(state, vm, now_ms) or _best_replica_nodes(state, vm, size_bytes, now_ms)
     whole = [
         replica.node for replica in vm.kept_standbys if replica.is_whole and replica.node != vm.node
     ]
@@ -60,18 +60,18 @@ def holders(state: ClusterState, vm: VmRecord, *, size_bytes: int, now_ms: int) 
     return (*chosen, *[node for node in whole if node not in chosen][:lacking])
 
 
-def remark(state: ClusterState, vm: VmRecord) -> str:
+def replica_placement_warning(state: ClusterState, vm: VmRecord) -> str:
     """Describe how the placement of a VM's replicas falls short; '' if it does not."""
     nodes = [replica.node for replica in vm.kept_standbys]
     if len(nodes) < vm.spec.protect.copies:
         others = (node for node in sorted(state.nodes) if node != vm.node and node not in nodes)
-        reasons = _reasons(state, vm, others)
+        reasons = _rejection_reasons(state, vm, others)
         if reasons is None:
             return ""  # the VM's node is about to choose a replica node
         more = "no other node" if not nodes else "no additional node"
         return f"{more} can store a replica" + (f": {'; '.join(reasons)}" if reasons else "")
-    here = _place(state, vm.node)
-    near = [node for node in nodes if _place(state, node) == here]
+    here = _failure_domain(state, vm.node)
+    near = [node for node in nodes if _failure_domain(state, node) == here]
     if not near:
         return ""
     if not any(here) and _has_one_zone(state):
@@ -79,76 +79,76 @@ def remark(state: ClusterState, vm: VmRecord) -> str:
     return f"{', '.join(near)} is in the same zone as {vm.node}, so one outage can affect both"
 
 
-def _reasons(state: ClusterState, vm: VmRecord, nodes: Iterator[str]) -> list[str] | None:
+def _rejection_reasons(state: ClusterState, vm: VmRecord, nodes: Iterator[str]) -> list[str] | None:
     """Return why the first few `nodes` cannot store a replica; None if one of them can."""
     found = []
     for node, _ in zip(nodes, range(_REASONS_SHOWN), strict=False):
         size = max((replica.size_bytes for replica in vm.kept_standbys), default=0)
-        if not (why := _why_not(state, vm, node, size, state.clock_ms)):
+        if not (why := _replica_node_blocker(state, vm, node, size, state.clock_ms)):
             return None
         found.append(why)
     return found
 
 
-def _kept(state: ClusterState, vm: VmRecord, now_ms: int) -> list[str]:
+def _unchanged_replica_nodes(state: ClusterState, vm: VmRecord, now_ms: int) -> list[str]:
     """Return the current replica nodes if no other node needs to be considered, else []."""
     nodes = [replica.node for replica in vm.kept_standbys]
-    places = {_place(state, node) for node in (vm.node, *nodes)}
+    places = {_failure_domain(state, node) for node in (vm.node, *nodes)}
     if len(nodes) != vm.spec.protect.copies:
         return []
     if len(places) <= len(nodes) and not _has_one_zone(state):
         return []
-    return [] if any(_why_not(state, vm, node, 0, now_ms) for node in nodes) else nodes
+    return [] if any(_replica_node_blocker(state, vm, node, 0, now_ms) for node in nodes) else nodes
 
 
-def _chosen(state: ClusterState, vm: VmRecord, size_bytes: int, now_ms: int) -> list[str]:
+def _best_replica_nodes(state: ClusterState, vm: VmRecord, size_bytes: int, now_ms: int) -> list[str]:
     if not vm.spec.protect.copies:
         return []
-    here, ranks = _place(state, vm.node), {}
+    here, ranks = _failure_domain(state, vm.node), {}
     for node in state.nodes:
         replica = vm.standby_on(node)
-        unfit = node == vm.node or bool(_why_not(state, vm, node, size_bytes, now_ms))
+        unfit = node == vm.node or bool(_replica_node_blocker(state, vm, node, size_bytes, now_ms))
         if unfit and (replica is None or node == vm.node):
             continue
         ranks[node] = _Rank(
-            unfit=unfit,
-            in_its_zone=_place(state, node) == here,
-            in_a_holders_zone=False,
-            not_whole=replica is None or not replica.is_whole,
+            unsuitable=unfit,
+            in_vm_zone=_failure_domain(state, node) == here,
+            in_replica_zone=False,
+            incomplete=replica is None or not replica.is_whole,
             new=replica is None,
             cordoned=node in state.cordons,
-            no_memory=replica is None and bool(capacity.why_no_room(state, node, vm, on=True)),
-            holds=len(state.holdings.get(node, ())),
-            drawn=hashlib.sha256(f"{vm.uuid}/{node}".encode()).digest(),
+            lacks_memory=replica is None and bool(capacity.capacity_blocker(state, node, vm, on=True)),
+            replica_count=len(state.replicas_by_node.get(node, ())),
+            tiebreak=hashlib.sha256(f"{vm.uuid}/{node}".encode()).digest(),
         )
     chosen: list[str] = []
     while ranks and len(chosen) < vm.spec.protect.copies:
         chosen.append(min(ranks, key=ranks.__getitem__))
-        taken = _place(state, chosen[-1])
+        taken = _failure_domain(state, chosen[-1])
         ranks = {
-            node: rank._replace(in_a_holders_zone=True) if _place(state, node) == taken else rank
+            node: rank._replace(in_replica_zone=True) if _failure_domain(state, node) == taken else rank
             for node, rank in ranks.items()
             if node != chosen[-1]
         }
     return chosen
 
 
-def _why_not(state: ClusterState, vm: VmRecord, node: str, size_bytes: int, now_ms: int) -> str:
+def _replica_node_blocker(state: ClusterState, vm: VmRecord, node: str, size_bytes: int, now_ms: int) -> str:
     """Return why a node is unsuitable for a replica. Current replica nodes get more leeway."""
-    replica, since = vm.standby_on(node), silent_since(state, node)
-    if since and (replica is None or now_ms - since >= SILENT_MS):
-        return why_unknown(state, node)
-    if why := _why_not_run(state, vm, node):
+    replica, since = vm.standby_on(node), unreachable_since(state, node)
+    if since and (replica is None or now_ms - since >= REPLACE_UNREACHABLE_MS):
+        return unreachable_reason(state, node)
+    if why := _start_blocker(state, vm, node):
         return why
     if replica is not None and not replica.error.startswith(FULL):
         return ""  # a nearly full disk is acceptable while changes still arrive
     needed = replica.size_bytes if replica else size_bytes
-    return _why_no_replica_disk(state, node, needed) or capacity.why_no_disk(
-        state, node, vm, brings=needed
+    return _replica_disk_blocker(state, node, needed) or capacity.disk_space_blocker(
+        state, node, vm, extra_bytes=needed
     )
 
 
-def _why_no_replica_disk(state: ClusterState, node: str, needed_bytes: int) -> str:
+def _replica_disk_blocker(state: ClusterState, node: str, needed_bytes: int) -> str:
     """Return why a replica does not fit, if the node has a separate file system for replicas."""
     room = state.rooms.get(node)
     if room is None or room.replica_disk is UNSET:
@@ -160,7 +160,7 @@ def _why_no_replica_disk(state: ClusterState, node: str, needed_bytes: int) -> s
     return f"the replica disk of node {node} has only {free_mib} MiB available"
 
 
-def _why_not_run(state: ClusterState, vm: VmRecord, node: str) -> str:
+def _start_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Return why the VM could never start on the node; '' if it could."""
     record = state.nodes[node]
     if vm.spec.most_memory_mib > record.memory_mib:
@@ -174,16 +174,16 @@ def _why_not_run(state: ClusterState, vm: VmRecord, node: str) -> str:
     try:
         for key, _ in vm.images:
             if (image := state.images.get(key)) is not None:
-                check_at_hand(state, image, node, "")
+                check_image_available(state, image, node, "")
     except BlixardError as error:
         return error.message
-    return why_not_labelled(state, vm, node) or why_not_started(vm, record, state.platforms)
+    return missing_labels_error(state, vm, node) or start_blocker(vm, record, state.platforms)
 
 
 def _has_one_zone(state: ClusterState) -> bool:
-    return len({_place(state, node) for node in state.nodes}) == 1
+    return len({_failure_domain(state, node) for node in state.nodes}) == 1
 
 
-def _place(state: ClusterState, node: str) -> tuple[str, ...]:
+def _failure_domain(state: ClusterState, node: str) -> tuple[str, ...]:
     labels = state.nodes[node].labels if node in state.nodes else {}
-    return tuple(labels.get(key, "") for key in _PLACE)
+    return tuple(labels.get(key, "") for key in _FAILURE_DOMAIN_LABELS)

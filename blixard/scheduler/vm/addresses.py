@@ -13,11 +13,11 @@ from blixard.model.record import NodeRecord, VmRecord
 from blixard.model.subnet import guests, in_turn, is_guests
 from blixard.model.vm import NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import why_not_yet
-from blixard.state.vm.addresses import is_free_at, others
+from blixard.state.feature_levels import level_blocker
+from blixard.state.vm.addresses import is_free_on, other_vms_with_address
 
 
-def complete(
+def assign_addresses(
     state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
 ) -> tuple[NicSpec, ...]:
     """Return the requested interfaces, which already have MACs, with addresses assigned.
@@ -38,51 +38,51 @@ def complete(
         address = nic.address or UNSET
         if address is not UNSET:
             if address not in had.values():
-                _check(state, node, uuid, address, f"spec.nics[{place}].address")
+                _check_address(state, node, uuid, address, f"spec.nics[{place}].address")
         elif nic.network == NAT_NETWORK:
             if nic.mac in had and had[nic.mac] not in given:
                 address = had[nic.mac]
             else:
-                address = drawn(state, node, uuid, nic.mac, taken)
+                address = pick_free_address(state, node, uuid, nic.mac, taken)
             taken |= {address}
         found.append(replace(nic, address=address))
     return tuple(found)
 
 
-def drawn(
+def pick_free_address(
     state: ClusterState,
     node: NodeRecord,
     uuid: str,
     mac: str,
-    taken: Set[str | UnsetType],
+    used_addresses: Set[str | UnsetType],
     *,
-    nodes_own: bool = False,
+    allow_used_elsewhere: bool = False,
 ) -> str | UnsetType:
     """Return a free address for an interface on nat, or UNSET if there is none.
 
     The address is derived from the MAC, which is derived from the VM's name, so a dry run shows the
     address that the real request gets.
 
-    :param taken: addresses to exclude.
-    :param nodes_own: accept an address that is free on the node even if it is used elsewhere.
+    :param used_addresses: addresses to exclude.
+    :param allow_used_elsewhere: accept an address that is free on the node even if it is used elsewhere.
     """
     if state.level < ADDRESSES_LEVEL or not node.nat_subnet:
         return UNSET
-    taken = taken | _leased(state, node.name, uuid)
+    used_addresses = used_addresses | _leased_addresses(state, node.name, uuid)
     spare: str | UnsetType = UNSET
     for address in in_turn(node.nat_subnet, mac):
-        if address in taken:
+        if address in used_addresses:
             continue
-        if not any(others(state, address, uuid)):
+        if not any(other_vms_with_address(state, address, uuid)):
             return address
-        if spare is UNSET and is_free_at(state, address, uuid, node.name):
-            if nodes_own:
+        if spare is UNSET and is_free_on(state, address, uuid, node.name):
+            if allow_used_elsewhere:
                 return address
             spare = address
     return spare
 
 
-def _leased(state: ClusterState, node: str, uuid: str) -> set[str]:
+def _leased_addresses(state: ClusterState, node: str, uuid: str) -> set[str]:
     """Return the addresses that the node's DHCP server chose for other guests, which keep them."""
     return {
         address
@@ -93,9 +93,9 @@ def _leased(state: ClusterState, node: str, uuid: str) -> set[str]:
     }
 
 
-def _check(state: ClusterState, node: NodeRecord, uuid: str, address: str, field: str) -> None:
+def _check_address(state: ClusterState, node: NodeRecord, uuid: str, address: str, field: str) -> None:
     """Raise BlixardError unless the VM can have this address."""
-    if reason := why_not_yet(state, ADDRESSES_LEVEL):
+    if reason := level_blocker(state, ADDRESSES_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
     if not node.nat_subnet:
         raise BlixardError(
@@ -112,8 +112,8 @@ def _check(state: ClusterState, node: NodeRecord, uuid: str, address: str, field
             f"address from {first} to {last}",
             field=field,
         )
-    if any(others(state, address, uuid)) or address in _leased(state, node.name, uuid):
-        other = state.vm_of_address(address)
+    if any(other_vms_with_address(state, address, uuid)) or address in _leased_addresses(state, node.name, uuid):
+        other = state.vm_by_address(address)
         whose = (
             f"in use by VM {other.name}" if other is not None and other.name else "already in use"
         )

@@ -13,44 +13,44 @@ from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import hardware, nics
-from blixard.scheduler.vm.update import Declared, Plan, Wish
+from blixard.scheduler.vm.update import DeclaredVm, VmPlan, DesiredVm
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import why_not_yet
-from blixard.state.liveness import why_unknown
-from blixard.state.vm.clones import OFF, why_not_as, why_not_copied
-from blixard.state.vm.permits import busy_reason, why_busy
-from blixard.state.vm.snapshots import find
+from blixard.state.feature_levels import level_blocker
+from blixard.state.liveness import unreachable_reason
+from blixard.state.vm.clones import OFF_STATES, cloning_blocker, plain_copy_blocker
+from blixard.state.vm.permits import busy_reason, busy_message
+from blixard.state.vm.snapshots import find_snapshot
 
 
-def create(state: ClusterState, wish: Wish) -> Plan:
+def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     """Plan a VM with its own identity that inherits every field that the request does not set.
 
     :raises BlixardError: if the source cannot be cloned or the request cannot be met.
     """
-    source = state.vm(wish.clone_of)
+    source = state.vm(desired.clone_of)
     if source is None:
-        message = f"there is no VM {wish.clone_of} to clone"
+        message = f"there is no VM {desired.clone_of} to clone"
         raise BlixardError(Code.NOT_FOUND, message, field="clone_of")
-    disks, copies = _disks(state, source, wish)
-    cloning = _cloning(state, source, wish, copies)
-    if reason := why_unknown(state, source.node):
+    disks, copies = _clone_disks(state, source, desired)
+    cloning = _plan_disk_copy(state, source, desired, copies)
+    if reason := unreachable_reason(state, source.node):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
-    hardware.check_clone(source, wish.given)
-    inherits = "user_data" not in wish.given
+    hardware.check_clone(source, desired.given)
+    inherits = "user_data" not in desired.given
     filled = replace(
-        wish,
-        spec=replace(_inherited(source, wish), disks=disks),
+        desired,
+        spec=replace(_inherit_spec(source, desired), disks=disks),
         given=frozenset(field.name for field in FIELDS),
-        user_data=source.user_data_fingerprint if inherits else wish.user_data,
-        tenant=wish.tenant or source.owner,
+        user_data=source.user_data_fingerprint if inherits else desired.user_data,
+        tenant=desired.tenant or source.owner,
     )
-    outline = new_vm.outlined(state, filled)
-    made = new_vm.create(state, filled, outline, source.node)  # disks are copied on the same node
+    outline = new_vm.draft_record(state, filled)
+    made = new_vm.plan_create(state, filled, outline, source.node)  # disks are copied on the same node
     assert isinstance(made.body, c.CreateVm)
     vm = made.body.vm
     text = vm.spec.network_config
-    if "network_config" not in wish.given:
-        text = nics.fitted(text, source.spec.nics, vm.spec.nics)
+    if "network_config" not in desired.given:
+        text = nics.replace_macs(text, source.spec.nics, vm.spec.nics)
     vm = replace(
         vm,
         spec=replace(vm.spec, image=source.spec.image, network_config=text),
@@ -62,50 +62,50 @@ def create(state: ClusterState, wish: Wish) -> Plan:
         # Encrypted for the source VM only: the proposer re-encrypts it for the clone.
         sealed_user_data=source.sealed_user_data if inherits else UNSET,
     )
-    return Plan(
+    return VmPlan(
         body=replace(made.body, vm=vm),
-        after=Declared(vm.spec, vm.power, filled.user_data),
+        after=DeclaredVm(vm.spec, vm.power, filled.user_data),
         actions=(
             "clone",
             *(f"copy volume {old} to {new}" for new, old in copies.items()),
             *made.actions[1:],
         ),
-        warnings=(*made.warnings, *_unquiet(source, wish)),
+        warnings=(*made.warnings, *_crash_consistency_warnings(source, desired)),
     )
 
 
-def _cloning(
-    state: ClusterState, source: VmRecord, wish: Wish, copies: dict[str, str]
+def _plan_disk_copy(
+    state: ClusterState, source: VmRecord, desired: DesiredVm, copies: dict[str, str]
 ) -> Cloning | UnsetType:
     """Return how to copy the disks; UNSET if the single-file copy of older versions suffices."""
     if source.moving is not UNSET:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            why_busy(state, source),
+            busy_message(state, source),
             field="clone_of",
             reason=busy_reason(source),
         )
-    not_plain = why_not_copied(source)
-    if not not_plain and not wish.from_snapshot:
+    not_plain = plain_copy_blocker(source)
+    if not not_plain and not desired.from_snapshot:
         return UNSET
-    if not_yet := why_not_yet(state, c.CLONING_LEVEL):
+    if not_yet := level_blocker(state, c.CLONING_LEVEL):
         reason = (
             f"{not_plain}; this limit applies because {not_yet}"
-            if not wish.from_snapshot
+            if not desired.from_snapshot
             else not_yet
         )
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
-    if wish.from_snapshot and find(source, wish.from_snapshot) is None:
+    if desired.from_snapshot and find_snapshot(source, desired.from_snapshot) is None:
         names = ", ".join(snapshot.name for snapshot in source.kept_snapshots) or "none"
-        message = f"VM {source.name} has no snapshot {wish.from_snapshot} (snapshots: {names})"
+        message = f"VM {source.name} has no snapshot {desired.from_snapshot} (snapshots: {names})"
         raise BlixardError(Code.NOT_FOUND, message, field="from_snapshot")
-    cloning = Cloning(snapshot=wish.from_snapshot, volumes=copies)
-    if reason := why_not_as(state, source, cloning):
+    cloning = Cloning(snapshot=desired.from_snapshot, volumes=copies)
+    if reason := cloning_blocker(state, source, cloning):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
     return cloning
 
 
-def copy_name(volume: str, source: str, clone: str) -> str:
+def cloned_volume_name(volume: str, source: str, clone: str) -> str:
     """Return the name of a volume's copy: ``data-web2``, or ``web2-data`` for ``web1-data``.
 
     Guests distinguish volumes by the start of their names, so no prefix is added.
@@ -115,21 +115,21 @@ def copy_name(volume: str, source: str, clone: str) -> str:
     return f"{volume.removesuffix(f'-{source}')}-{clone}"
 
 
-def _disks(
-    state: ClusterState, source: VmRecord, wish: Wish
+def _clone_disks(
+    state: ClusterState, source: VmRecord, desired: DesiredVm
 ) -> tuple[tuple[DiskSpec, ...], dict[str, str]]:
     """Return the clone's disks, and a map from each copied volume to its source volume.
 
     If the request lists disks, a new volume with the name of a copy becomes that copy.
     """
     originals = {
-        copy_name(disk.volume, source.name, wish.spec.name): disk for disk in source.spec.disks
+        cloned_volume_name(disk.volume, source.name, desired.spec.name): disk for disk in source.spec.disks
     }
-    if "disks" in wish.given:
-        disks = wish.spec.disks
+    if "disks" in desired.given:
+        disks = desired.spec.disks
     else:
         disks = tuple(replace(disk, volume=name) for name, disk in originals.items())
-        _check_names(state, source, disks)
+        _check_volume_names(state, source, disks)
     found, copies = [], {}
     for place, disk in enumerate(disks):
         original = originals.get(disk.volume)
@@ -147,7 +147,7 @@ def _disks(
     return tuple(found), copies
 
 
-def _check_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, ...]) -> None:
+def _check_volume_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, ...]) -> None:
     if len(disks) < len(source.spec.disks):
         message = (
             f"the copies of two volumes of VM {source.name} would have the same name: list the "
@@ -170,11 +170,11 @@ def _check_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, .
             )
 
 
-def _unquiet(source: VmRecord, wish: Wish) -> tuple[str, ...]:
+def _crash_consistency_warnings(source: VmRecord, desired: DesiredVm) -> tuple[str, ...]:
     """Return a warning if the clone's disks will only be crash-consistent."""
-    if snapshot := find(source, wish.from_snapshot):
+    if snapshot := find_snapshot(source, desired.from_snapshot):
         why = f"snapshot {snapshot.name} was taken of a running guest" if snapshot.memory else ""
-    elif source.state in OFF:
+    elif source.state in OFF_STATES:
         why = ""
     elif source.state is VmState.PAUSED:
         why = f"VM {source.name} is paused"
@@ -183,36 +183,36 @@ def _unquiet(source: VmRecord, wish: Wish) -> tuple[str, ...]:
     return (f"{why}: the clone's disks are only crash-consistent",) if why else ()
 
 
-def _inherited(source: VmRecord, wish: Wish) -> VmSpec:
+def _inherit_spec(source: VmRecord, desired: DesiredVm) -> VmSpec:
     """Return the clone's complete spec, with unset fields taken from the source."""
-    _check_image(source, wish)
+    _check_image(source, desired)
     spec = source.spec
-    for name in wish.given:
-        value = getattr(wish.spec, name)
+    for name in desired.given:
+        value = getattr(desired.spec, name)
         default = BY_NAME[name].default
         spec = replace(spec, **{name: default if default is not None and not value else value})
-    if "nics" not in wish.given:
+    if "nics" not in desired.given:
         # Assign new addresses: two NICs with the same address would conflict.
-        spec = replace(spec, nics=nics.anew(spec.nics))
+        spec = replace(spec, nics=nics.fresh_nics(spec.nics))
     return replace(
         spec,
-        name=wish.spec.name,
+        name=desired.spec.name,
         # Refer to the image by hash: its former name may now belong to another image.
         image=f"sha256:{source.image_sha256}",
-        cdrom=spec.cdrom if "cdrom" in wish.given else _disc(source),
-        hostname=spec.hostname if "hostname" in wish.given else "",
+        cdrom=spec.cdrom if "cdrom" in desired.given else _cdrom_reference(source),
+        hostname=spec.hostname if "hostname" in desired.given else "",
         disk_mib=spec.disk_mib or source.spec.disk_mib,
     )
 
 
-def _disc(source: VmRecord) -> str:
+def _cdrom_reference(source: VmRecord) -> str:
     return "" if source.cdrom_sha256 is UNSET else f"sha256:{source.cdrom_sha256}"
 
 
-def _check_image(source: VmRecord, wish: Wish) -> None:
-    wanted = wish.spec.image
+def _check_image(source: VmRecord, desired: DesiredVm) -> None:
+    wanted = desired.spec.image
     have = {source.spec.image, source.image, source.image.partition(":")[0]}
-    if "image" in wish.given and wanted not in {*have, f"sha256:{source.image_sha256}"}:
+    if "image" in desired.given and wanted not in {*have, f"sha256:{source.image_sha256}"}:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"a clone cannot have a different image: it copies the disk of {source.name}, which "

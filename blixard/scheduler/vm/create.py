@@ -17,31 +17,31 @@ from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.vm import addresses, hardware, nics, spec_checks
-from blixard.scheduler.vm.disks import check_at_hand, find_image, media
-from blixard.scheduler.vm.update import Declared, Plan, Wish
+from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
+from blixard.scheduler.vm.update import DeclaredVm, VmPlan, DesiredVm
 from blixard.state.cluster import ClusterState
 
-SECTOR = 512
+SECTOR_BYTES = 512
 
 
-def outlined(state: ClusterState, wish: Wish) -> VmRecord:
+def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
     """Return the node-independent record of a new VM, with its tenant but no node.
 
     :raises BlixardError: for errors that would apply on every node.
     """
-    if wish.state is DesiredState.PAUSED:
+    if desired.state is DesiredState.PAUSED:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {wish.spec.name} does not exist yet: only a running VM can be paused",
+            f"VM {desired.spec.name} does not exist yet: only a running VM can be paused",
             field="state",
         )
-    image = find_image(state, wish.spec.image, "spec.image", wish.tenant)
-    spec = _complete(state, wish, image)
-    spec_checks.check_known_to_all(state, spec)
-    spec_checks.check_limits(spec, wish.given)
-    hardware.check(spec)
+    image = find_image(state, desired.spec.image, "spec.image", desired.tenant)
+    spec = _with_defaults(state, desired, image)
+    spec_checks.check_feature_level(state, spec)
+    spec_checks.check_limits(spec, desired.given)
+    hardware.check_devices(spec)
     power = Power.STOPPED
-    if wish.state in {DesiredState.STARTED, DesiredState.RESTARTED}:
+    if desired.state in {DesiredState.STARTED, DesiredState.RESTARTED}:
         power = Power.RUNNING
     return VmRecord(
         name=spec.name,
@@ -54,72 +54,72 @@ def outlined(state: ClusterState, wish: Wish) -> VmRecord:
         disk_bytes=_disk_bytes(spec, image),
         power=power,
         power_generation=int(power is Power.RUNNING),
-        tenant=stored(wish.tenant),
+        tenant=stored(desired.tenant),
     )
 
 
-def create(state: ClusterState, wish: Wish, outline: VmRecord, node_name: str) -> Plan:
+def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_name: str) -> VmPlan:
     """Plan a new VM on the given node. :raises BlixardError: if the node cannot take it."""
-    warnings = placement.check_new(state, outline, node_name, clone=bool(wish.clone_of))
-    image = state.images[outline.image]
-    check_at_hand(state, image, node_name, "spec.image")
-    tied = media(state, outline.spec, None, node=node_name, tenant=wish.tenant)
+    warnings = placement.check_new_vm(state, draft, node_name, clone=bool(desired.clone_of))
+    image = state.images[draft.image]
+    check_image_available(state, image, node_name, "spec.image")
+    tied = resolve_media(state, draft.spec, None, node=node_name, tenant=desired.tenant)
     spec = tied.spec
     node = state.nodes[node_name]
-    spec_checks.check_fits(node, spec)
-    nics.check(state, node, None, spec.nics)
-    spec = replace(spec, nics=addresses.complete(state, node, None, spec.nics))
-    number, first = platform.for_new_vm(state, node)
+    spec_checks.check_memory_fits(node, spec)
+    nics.check_nics(state, node, None, spec.nics)
+    spec = replace(spec, nics=addresses.assign_addresses(state, node, None, spec.nics))
+    number, first = platform.platform_for_new_vm(state, node)
     record = replace(
-        outline,
+        draft,
         spec=spec,
         node=node_name,
         cdrom_sha256=tied.cdrom_sha256 or UNSET,
         drivers_sha256=tied.drivers_sha256,
         platform=number,
-        home=_home(state, wish),
+        home=_home_node(state, desired),
         tenant=UNSET,  # the proposer sets the tenant
     )
-    body = c.CreateVm(vm=record, volumes=tied.fresh, platform=UNSET if first is None else first)
-    return Plan(
+    body = c.CreateVm(vm=record, volumes=tied.new_volumes, platform=UNSET if first is None else first)
+    return VmPlan(
         body=body,
-        after=Declared(spec, outline.power, wish.user_data),
-        actions=("create", "start") if outline.power is Power.RUNNING else ("create",),
+        after=DeclaredVm(spec, draft.power, desired.user_data),
+        actions=("create", "start") if draft.power is Power.RUNNING else ("create",),
         warnings=warnings,
     )
 
 
-def _home(state: ClusterState, wish: Wish) -> str | UnsetType:
-    known = state.level >= c.PLACEMENT_LEVEL and wish.home != ANY_NODE
-    return wish.home or UNSET if known else UNSET
+def _home_node(state: ClusterState, desired: DesiredVm) -> str | UnsetType:
+    known = state.level >= c.PLACEMENT_LEVEL and desired.home != ANY_NODE
+    return desired.home or UNSET if known else UNSET
 
 
-def _complete(state: ClusterState, wish: Wish, image: ImageRecord) -> VmSpec:
+def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) -> VmSpec:
     """Return the requested spec with all defaults filled in."""
     filled = {
         field.name: field.default
         for field in FIELDS
-        if field.name not in wish.given and field.default is not None
+        if field.name not in desired.given and field.default is not None
     }
-    spec = hardware.preset(replace(wish.spec, **filled), wish.given)
-    disks = spec.disks if "disks" in wish.given else ()
-    wanted = spec.nics or (() if "nics" in wish.given else (NicSpec(),))
+    spec = hardware.apply_preset(replace(desired.spec, **filled), desired.given)
+    disks = spec.disks if "disks" in desired.given else ()
+    wanted = spec.nics or (() if "nics" in desired.given else (NicSpec(),))
     return replace(
         spec,
         image=image.key,
         hostname=spec.hostname or spec.name,
         disk_mib=-(-_disk_bytes(spec, image) // MIB),
-        nics=nics.complete(state, spec.name, wanted, ()),
+        nics=nics.assign_macs(state, spec.name, wanted, ()),
         disks=disks,
-        placement=spec.placement.in_order() if "placement" in wish.given else PlacementSpec(),
-        protect=spec.protect.complete() if "protect" in wish.given else Protect(),
+        placement=spec.placement.in_order() if "placement" in desired.given else PlacementSpec(),
+        protect=spec.protect.complete() if "protect" in desired.given else Protect(),
     )
 
 
 def _disk_bytes(spec: VmSpec, image: ImageRecord) -> int:
     """Return the root disk's size; an image that ends in mid-sector is rounded up."""
     if not spec.disk_mib:
-        return -(-image.virtual_size_bytes // SECTOR) * SECTOR
+        return -(-image.virtual_size_bytes // SECTOR_BYTES) * SECTOR_BYTES
     if spec.disk_mib * MIB < image.virtual_size_bytes:
         raise invalid(
             "spec.disk_mib",

@@ -16,16 +16,16 @@ from blixard.model.tenant import SHARED
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
-from blixard.state.images.sources import sources_of_image
+from blixard.state.images.sources import source_nodes_of_record
 from blixard.state.vm.disk_damage import known_damage
 
 
 @dataclass(frozen=True)
-class Media:
+class ResolvedMedia:
     """A spec with its disks and CD-ROMs resolved, the volumes to create, and the ISO hashes."""
 
     spec: VmSpec
-    fresh: tuple[VolumeRecord, ...]
+    new_volumes: tuple[VolumeRecord, ...]
     cdrom_sha256: str
     drivers_sha256: str | UnsetType = UNSET
 
@@ -40,9 +40,9 @@ class VolumePlan:
     actions: tuple[str, ...] = ()
 
 
-def media(
+def resolve_media(
     state: ClusterState, spec: VmSpec, record: VmRecord | None, *, node: str, tenant: str
-) -> Media:
+) -> ResolvedMedia:
     """Resolve the disks and CD-ROMs of a spec for a VM on `node`.
 
     :param record: the existing VM, or None for a new VM.
@@ -51,7 +51,7 @@ def media(
     """
     if record is not None:
         _check_replica_kept(record, spec)
-    holders = state.volume_holders() if spec.disks else {}
+    holders = state.vms_by_volume() if spec.disks else {}
     disks, fresh = [], []
     for position, disk in enumerate(spec.disks):
         field = f"spec.disks[{position}]"
@@ -63,26 +63,26 @@ def media(
                     f"there is no volume {disk.volume}: set size_mib to create it",
                     field=f"{field}.volume",
                 )
-            volume = _new(disk.volume, disk.size_mib, node)
+            volume = _new_volume(disk.volume, disk.size_mib, node)
             fresh.append(volume)
         else:
             holder = holders.get(disk.volume)
-            _check_free(volume, None if holder is record else holder, node, f"{field}.volume")
-        disks.append(_sized(disk, volume, f"{field}.size_mib"))
+            _check_attachable(volume, None if holder is record else holder, node, f"{field}.volume")
+        disks.append(_with_volume_size(disk, volume, f"{field}.size_mib"))
     spec = replace(spec, disks=tuple(disks))
-    spec, cdrom = _disc(state, spec, record, node, tenant, "cdrom")
-    spec, drivers = _disc(state, spec, record, node, tenant, "drivers")
-    return Media(spec, tuple(fresh), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
+    spec, cdrom = _resolve_disc(state, spec, record, node, tenant, "cdrom")
+    spec, drivers = _resolve_disc(state, spec, record, node, tenant, "drivers")
+    return ResolvedMedia(spec, tuple(fresh), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
 
 
-def _new(name: str, size_mib: int, node: str) -> VolumeRecord:
+def _new_volume(name: str, size_mib: int, node: str) -> VolumeRecord:
     """Return the record of a volume to create. The proposer generates the UUID."""
     return VolumeRecord(name=name, uuid="", node=node, size_mib=size_mib)
 
 
-def same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool:
+def is_same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool:
     """Return whether `reference` names the image that is in `drive`, a field of the spec."""
-    disc, content = _in_drive(record, drive)
+    disc, content = _image_in_drive(record, drive)
     if not content or not reference:
         return not reference and not disc
     name, version, sha256 = validate.image_reference(reference, f"spec.{drive}")
@@ -92,7 +92,7 @@ def same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool:
     return name == have and version in {"", have_version}
 
 
-def _in_drive(record: VmRecord, drive: str) -> tuple[str, str]:
+def _image_in_drive(record: VmRecord, drive: str) -> tuple[str, str]:
     """Return the name and version of the drive's image, and its hash; both '' if it is empty."""
     return getattr(record.spec, drive), getattr(record, f"{drive}_sha256") or ""
 
@@ -111,13 +111,13 @@ def plan_volume(
     """
     volume = state.volumes.get(name)
     if absent:
-        return _absent(volume)
+        return _plan_volume_deletion(volume)
     if volume is None:
         if not size_mib:
             raise invalid("size_mib", f"missing: required because volume {name} does not exist yet")
-        fresh = _new(name, size_mib, node)
+        fresh = _new_volume(name, size_mib, node)
         return VolumePlan(c.CreateVolume(volume=fresh), None, fresh, ("create",))
-    _check_kept(volume, "name")
+    _check_not_deleting(volume, "name")
     if size_mib in {0, volume.size_mib}:
         return VolumePlan(None, volume, volume)
     _check_growth(volume, size_mib, "size_mib")
@@ -125,7 +125,7 @@ def plan_volume(
     return VolumePlan(body, volume, replace(volume, size_mib=size_mib), ("grow",))
 
 
-def _absent(volume: VolumeRecord | None) -> VolumePlan:
+def _plan_volume_deletion(volume: VolumeRecord | None) -> VolumePlan:
     if volume is None or volume.deleting:
         return VolumePlan(None)
     body = c.DeleteVolume(name=volume.name, expect_revision=volume.revision)
@@ -148,24 +148,24 @@ def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
             )
 
 
-def _check_free(volume: VolumeRecord, holder: VmRecord | None, node: str, field: str) -> None:
-    _check_kept(volume, field)
+def _check_attachable(volume: VolumeRecord, attached_vm: VmRecord | None, node: str, field: str) -> None:
+    _check_not_deleting(volume, field)
     if volume.node != node:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"volume {volume.name} is on node {volume.node}, but the VM is on node {node}",
             field=field,
         )
-    if holder is not None:
+    if attached_vm is not None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"volume {volume.name} is attached to VM {holder.name}, or that guest has not "
+            f"volume {volume.name} is attached to VM {attached_vm.name}, or that guest has not "
             "released it yet: detach the volume first",
             field=field,
         )
 
 
-def _check_kept(volume: VolumeRecord, field: str) -> None:
+def _check_not_deleting(volume: VolumeRecord, field: str) -> None:
     if volume.deleting:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -185,22 +185,22 @@ def _check_growth(volume: VolumeRecord, size_mib: int, field: str) -> None:
         )
 
 
-def _sized(disk: DiskSpec, volume: VolumeRecord, field: str) -> DiskSpec:
+def _with_volume_size(disk: DiskSpec, volume: VolumeRecord, field: str) -> DiskSpec:
     """Return the disk with the size that its volume will have."""
     if disk.size_mib:
         _check_growth(volume, disk.size_mib, field)
     return replace(disk, size_mib=disk.size_mib or volume.size_mib)
 
 
-def _disc(
+def _resolve_disc(
     state: ClusterState, spec: VmSpec, record: VmRecord | None, node: str, tenant: str, drive: str
 ) -> tuple[VmSpec, str]:
     """Return the spec with the drive's image resolved to name and version, and its hash."""
     reference, field = getattr(spec, drive), f"spec.{drive}"
     if not reference:
         return spec, ""
-    if record is not None and same_disc(record, reference, drive):
-        disc, content = _in_drive(record, drive)
+    if record is not None and is_same_disc(record, reference, drive):
+        disc, content = _image_in_drive(record, drive)
         return replace(spec, **{drive: disc}), content
     image = find_image(state, reference, field, tenant)
     if image.format is not ImageFormat.RAW:
@@ -210,15 +210,15 @@ def _disc(
             "(an ISO file)",
             field=field,
         )
-    check_at_hand(state, image, node, field)
+    check_image_available(state, image, node, field)
     return replace(spec, **{drive: image.key}), image.sha256
 
 
-def why_not_fetched(state: ClusterState, image: ImageRecord, node: str) -> str:
+def fetch_blocker(state: ClusterState, image: ImageRecord, node: str) -> str:
     """Return a sentence fragment on why a node cannot fetch an image; '' if it can."""
     sources = {
         source
-        for source in sources_of_image(state, image)
+        for source in source_nodes_of_record(state, image)
         if source != node and source in state.nodes
     }
     if state.level < c.PLACING_LEVEL or not sources:
@@ -230,11 +230,11 @@ def why_not_fetched(state: ClusterState, image: ImageRecord, node: str) -> str:
     return ""
 
 
-def check_at_hand(state: ClusterState, image: ImageRecord, node: str, field: str) -> None:
+def check_image_available(state: ClusterState, image: ImageRecord, node: str, field: str) -> None:
     """Check that a node has or can fetch an image. :raises BlixardError: FAILED_PRECONDITION."""
-    if node in image.sources or node in sources_of_image(state, image):  # the first is cheaper
+    if node in image.sources or node in source_nodes_of_record(state, image):  # the first is cheaper
         return
-    if not (reason := why_not_fetched(state, image, node)):
+    if not (reason := fetch_blocker(state, image, node)):
         return
     if node in image.damaged_on:
         raise BlixardError(
@@ -251,7 +251,7 @@ def check_at_hand(state: ClusterState, image: ImageRecord, node: str, field: str
     )
 
 
-def check_unmoved(state: ClusterState, record: VmRecord, reference: str) -> None:
+def check_image_unchanged(state: ClusterState, record: VmRecord, reference: str) -> None:
     """Check that the VM's image name still has its original content.
 
     Before feature level 8, a name could be bound to other content while VMs used it.

@@ -30,7 +30,7 @@ PRESETS: Mapping[GuestOs, Mapping[str, object]] = {
 """Per guest OS, the values that replace the defaults, which suit Linux."""
 
 
-def preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
+def apply_preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
     """Return a new VM's spec with the guest OS preset applied to fields that were not given."""
     values = {name: value for name, value in PRESETS.get(spec.os, {}).items() if name not in given}
     if "firmware" not in given and spec.secure_boot:
@@ -40,7 +40,7 @@ def preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
     return replace(spec, **values) if values else spec
 
 
-def check(spec: VmSpec) -> None:
+def check_devices(spec: VmSpec) -> None:
     """Check that the devices are compatible. :raises BlixardError: INVALID_ARGUMENT."""
     if spec.secure_boot and spec.firmware is not Firmware.UEFI:
         raise invalid(
@@ -55,28 +55,28 @@ def check(spec: VmSpec) -> None:
             )
 
 
-def check_change(record: VmRecord, spec: VmSpec, *, runs_on: bool) -> None:
+def check_change(record: VmRecord, spec: VmSpec, *, keeps_running: bool) -> None:
     """Check that an existing VM can change to the hardware of `spec`.
 
-    :param runs_on: whether the guest is on and stays on.
+    :param keeps_running: whether the guest is on and stays on.
     :raises BlixardError: FAILED_PRECONDITION.
     """
     had = record.spec
     if had.tpm and not spec.tpm:
-        raise _refused(
+        raise _precondition_error(
             "tpm",
             f"the keys in the TPM of {record.name} would be lost: to get a VM without a TPM, "
             "clone this VM with tpm off",
         )
     if spec.tpm and not had.tpm and record.kept_snapshots:
-        raise _refused(
+        raise _precondition_error(
             "tpm",
             f"VM {record.name} has snapshots, which would contain no TPM state: delete the "
             "snapshots first",
         )
     plugged = {disk.volume for disk in had.disks} != {disk.volume for disk in spec.disks}
-    if plugged and runs_on and had.disk_bus is spec.disk_bus is DiskBus.SATA:
-        raise _refused(
+    if plugged and keeps_running and had.disk_bus is spec.disk_bus is DiskBus.SATA:
+        raise _precondition_error(
             "disks",
             "SATA disks cannot be attached or detached while the guest is running: stop "
             f"{record.name} first",
@@ -89,12 +89,12 @@ def check_clone(source: VmRecord, given: frozenset[str]) -> None:
     :raises BlixardError: FAILED_PRECONDITION.
     """
     if source.spec.tpm and "tpm" not in given:
-        raise _refused(
+        raise _precondition_error(
             "tpm",
             f"a clone does not inherit the keys in the TPM of {source.name}, so BitLocker will "
             "ask for its recovery key: set tpm on for a new, empty TPM, or off for no TPM",
         )
 
 
-def _refused(field: str, why: str) -> BlixardError:
-    return BlixardError(Code.FAILED_PRECONDITION, why, field=f"spec.{field}")
+def _precondition_error(field: str, reason: str) -> BlixardError:
+    return BlixardError(Code.FAILED_PRECONDITION, reason, field=f"spec.{field}")

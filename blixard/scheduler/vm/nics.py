@@ -17,12 +17,12 @@ from blixard.model.forward import completed
 from blixard.model.record import NodeRecord, VmRecord
 from blixard.model.vm import NicSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import why_not_yet
+from blixard.state.feature_levels import level_blocker
 from blixard.state.vm import forwards
 
 
-def complete(
-    state: ClusterState, name: str, wanted: Sequence[NicSpec], have: Sequence[NicSpec]
+def assign_macs(
+    state: ClusterState, name: str, requested: Sequence[NicSpec], current: Sequence[NicSpec]
 ) -> tuple[NicSpec, ...]:
     """Return the requested interfaces of a VM, each with a MAC.
 
@@ -31,40 +31,40 @@ def complete(
     network in the list moves the interface. A generated MAC is derived from the VM's name, so a dry
     run shows the real MAC, and a VM that is deleted and recreated gets the same MAC.
 
-    :param have: the current interfaces; empty for a new VM.
+    :param current: the current interfaces; empty for a new VM.
     """
-    taken = {nic.mac for nic in wanted} | {nic.mac for nic in have}
-    given = {nic.mac for nic in wanted}
+    taken = {nic.mac for nic in requested} | {nic.mac for nic in current}
+    given = {nic.mac for nic in requested}
     drawn = _free_macs(state, name, taken)
     found = []
-    for place, nic in enumerate(wanted):
-        kept = have[place].mac if place < len(have) else ""
+    for place, nic in enumerate(requested):
+        kept = current[place].mac if place < len(current) else ""
         mac = nic.mac or (kept if kept not in given else "") or next(drawn)
         found.append(replace(nic, mac=mac, forwards=completed(nic.forwards or ()) or UNSET))
     return tuple(found)
 
 
-def anew(had: Sequence[NicSpec]) -> tuple[NicSpec, ...]:
+def fresh_nics(old_nics: Sequence[NicSpec]) -> tuple[NicSpec, ...]:
     """Return new interfaces on the same networks, without MACs, addresses or forwards."""
-    return tuple(NicSpec(network=nic.network) for nic in had)
+    return tuple(NicSpec(network=nic.network) for nic in old_nics)
 
 
-def fitted(text: str, had: Sequence[NicSpec], have: Sequence[NicSpec]) -> str:
+def replace_macs(text: str, old_nics: Sequence[NicSpec], new_nics: Sequence[NicSpec]) -> str:
     """Return a network-config with each old MAC replaced by the new MAC at the same position."""
-    pairs = zip(had, have, strict=False)
+    pairs = zip(old_nics, new_nics, strict=False)
     return with_macs(text, {old.mac: new.mac for old, new in pairs if old.mac != new.mac})
 
 
-def _free_macs(state: ClusterState, name: str, taken: Set[str]) -> Iterator[str]:
+def _free_macs(state: ClusterState, name: str, used_macs: Set[str]) -> Iterator[str]:
     """Yield unused MACs in QEMU's locally administered range."""
     for attempt in count():
         digest = hashlib.sha256(f"{state.cluster_id}/{name}/{attempt}".encode()).digest()
         mac = f"52:54:00:{digest[:3].hex(':')}"
-        if mac not in taken and mac not in state.macs:
+        if mac not in used_macs and mac not in state.macs:
             yield mac
 
 
-def check(
+def check_nics(
     state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
 ) -> None:
     """Check that the node has each network and that no other VM has a MAC or forwarded port.
@@ -87,7 +87,7 @@ def check(
                 f"(networks: {', '.join(node.all_networks)})",
                 field=f"spec.nics[{place}].network",
             )
-        other = state.vm_of_mac(nic.mac)
+        other = state.vm_by_mac(nic.mac)
         if other is not None and (record is None or other.uuid != record.uuid):
             whose = f"in use by VM {other.name}" if other.name else "taken"
             raise BlixardError(
@@ -97,13 +97,13 @@ def check(
             )
 
 
-def _check_forwards(state: ClusterState, have: Sequence[NicSpec], nics: Sequence[NicSpec]) -> None:
-    if forwards.ports(nics) and (reason := why_not_yet(state, FORWARDS_LEVEL)):
+def _check_forwards(state: ClusterState, current: Sequence[NicSpec], nics: Sequence[NicSpec]) -> None:
+    if forwards.forwarded_ports(nics) and (reason := level_blocker(state, FORWARDS_LEVEL)):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.nics")
-    if (found := forwards.taken(state, have, nics)) is None:
+    if (found := forwards.find_port_conflict(state, current, nics)) is None:
         return
     port, other = found
-    place = next(at for at, nic in enumerate(nics) if port in forwards.ports([nic]))
+    place = next(at for at, nic in enumerate(nics) if port in forwards.forwarded_ports([nic]))
     whom = f"VM {other.name}" if state.vm(other.name) else "another VM"  # not another tenant's name
     raise BlixardError(
         Code.ALREADY_EXISTS,

@@ -9,10 +9,10 @@ from blixard.model.record import NodeRecord
 from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import why_not_yet
+from blixard.state.feature_levels import level_blocker
 
 _EMPTY = VmSpec()
-_SINCE = {
+_FIELD_LEVELS = {
     "autostart": c.AUTOSTART_LEVEL,
     "autostart_order": c.AUTOSTART_LEVEL,
     "autostart_delay_seconds": c.AUTOSTART_LEVEL,
@@ -24,7 +24,7 @@ _SINCE = {
 """Fields that members from before a feature level cannot read."""
 
 
-def check_fits(node: NodeRecord, spec: VmSpec) -> None:
+def check_memory_fits(node: NodeRecord, spec: VmSpec) -> None:
     """Check that a node has enough memory for the VM's maximum memory."""
     if spec.most_memory_mib > node.memory_mib:
         raise BlixardError(
@@ -35,11 +35,11 @@ def check_fits(node: NodeRecord, spec: VmSpec) -> None:
         )
 
 
-def check_known_to_all(state: ClusterState, spec: VmSpec) -> None:
+def check_feature_level(state: ClusterState, spec: VmSpec) -> None:
     """Check that the cluster's feature level supports every field that the spec sets."""
-    for name, level in _SINCE.items():
+    for name, level in _FIELD_LEVELS.items():
         is_set = getattr(spec, name) != getattr(_EMPTY, name)
-        if is_set and (reason := why_not_yet(state, level)):
+        if is_set and (reason := level_blocker(state, level)):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=f"spec.{name}")
 
 

@@ -10,43 +10,43 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
-from blixard.scheduler.vm.disks import Media
+from blixard.scheduler.vm.disks import ResolvedMedia
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import why_not_yet
+from blixard.state.feature_levels import level_blocker
 from blixard.state.vm import tenant_transfer
 
 
-class Handover(NamedTuple):
+class TenantTransfer(NamedTuple):
     """The actions and warnings of a tenant transfer, as text."""
 
     actions: tuple[str, ...]
     warnings: tuple[str, ...]
 
 
-def handed_over(state: ClusterState, record: VmRecord, new: Media, tenant: str) -> Handover:
+def describe_transfer(state: ClusterState, record: VmRecord, new_media: ResolvedMedia, tenant: str) -> TenantTransfer:
     """Describe which volumes and images move with the VM and which stay.
 
-    :param new: the VM's spec after the transfer.
+    :param new_media: the VM's spec after the transfer.
     :raises BlixardError: if the VM cannot be transferred to that tenant now.
     """
-    if reason := why_not_yet(state, c.TEAMS_LEVEL):
+    if reason := level_blocker(state, c.TEAMS_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="new_tenant")
     held = {disk.volume for disk in record.spec.disks}
     held |= set(() if record.detaching is UNSET else record.detaching)
-    left = tuple(sorted(held - {disk.volume for disk in new.spec.disks}))
-    disc = new.cdrom_sha256 or UNSET
-    vm = replace(record, spec=new.spec, cdrom_sha256=disc, detaching=left or UNSET)
-    vm = replace(vm, drivers_sha256=new.drivers_sha256)
-    if reason := tenant_transfer.why_not(state, vm):
+    left = tuple(sorted(held - {disk.volume for disk in new_media.spec.disks}))
+    disc = new_media.cdrom_sha256 or UNSET
+    vm = replace(record, spec=new_media.spec, cdrom_sha256=disc, detaching=left or UNSET)
+    vm = replace(vm, drivers_sha256=new_media.drivers_sha256)
+    if reason := tenant_transfer.transfer_blocker(state, vm):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="new_tenant")
-    things = [f"volume {disk.volume}" for disk in new.spec.disks]
-    things += [f"image {image.key}" for image in tenant_transfer.images_with(state, vm)]
+    things = [f"volume {disk.volume}" for disk in new_media.spec.disks]
+    things += [f"image {image.key}" for image in tenant_transfer.transferred_images(state, vm)]
     along = f" with {', '.join(things)}" if things else ""
-    return Handover(
+    return TenantTransfer(
         (f"move to tenant {tenant}{along}",),
         tuple(
             f"image {image.key} stays with tenant {image.owner}, whose other VMs need it: until "
             f"the image is shared, tenant {tenant} cannot see it and cannot clone VM {record.name}"
-            for image in tenant_transfer.images_left(state, vm, tenant)
+            for image in tenant_transfer.images_left_behind(state, vm, tenant)
         ),
     )

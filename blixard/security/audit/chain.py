@@ -31,12 +31,12 @@ class Head(Value, frozen=True):
     index: int = 0
 
 
-class Broken(Exception):
+class BrokenChain(Exception):
     """A record fails verification. The message names the record and the problem."""
 
 
 @dataclass
-class Link:
+class ChainCursor:
     """The current end of a chain that is being written or read."""
 
     sequence: int = 0
@@ -57,7 +57,7 @@ class Link:
         self.index = max(self.index, event.index)
         return f"{self.hash} ".encode() + data + b"\n"
 
-    def follow(self, line: bytes) -> AuditEvent:
+    def verify_next(self, line: bytes) -> AuditEvent:
         """Verify the next line (given without its newline) and return its record.
 
         :raises Broken: if the record does not continue the chain.
@@ -65,9 +65,9 @@ class Link:
         event = decode(line)
         wanted = self.sequence + 1
         if event.sequence != wanted:
-            raise Broken(f"found record {event.sequence} where record {wanted} was expected")
+            raise BrokenChain(f"found record {event.sequence} where record {wanted} was expected")
         if event.previous != self.hash:
-            raise Broken(f"record {wanted} does not contain the hash of the previous record")
+            raise BrokenChain(f"record {wanted} does not contain the hash of the previous record")
         self.sequence, self.hash = event.sequence, event.hash
         self.index = max(self.index, event.index)
         return event
@@ -80,8 +80,8 @@ def decode(line: bytes) -> AuditEvent:
     """
     stated, _, data = line.partition(b" ")
     if hashlib.sha256(data).hexdigest().encode() != stated:
-        raise Broken("the line does not match its hash: it was edited")
+        raise BrokenChain("the line does not match its hash: it was edited")
     try:
         return replace(_decoder.decode(data), hash=stated.decode())
     except msgspec.DecodeError as error:
-        raise Broken(f"the line is not an audit record: {error}") from error
+        raise BrokenChain(f"the line is not an audit record: {error}") from error

@@ -18,11 +18,11 @@ from blixard.fileio.sync import sync_directory
 from blixard.model.audit import AuditChain, AuditEvent
 from blixard.model.errors import BlixardError, Code
 from blixard.security import keyfiles
-from blixard.security.audit.chain import Broken, Head, Link, decode
-from blixard.security.audit.retention import Start, first_of, prune, read_start
+from blixard.security.audit.chain import BrokenChain, Head, ChainCursor, decode
+from blixard.security.audit.retention import ChainStart, first_sequence, prune, read_start
 
 ROTATE_BYTES = 16 * 1024 * 1024
-_PRIVATE = 0o600
+_PRIVATE_MODE = 0o600
 
 
 class ChainFiles:
@@ -45,14 +45,14 @@ class ChainFiles:
         self._directory = directory
         self._name = name
         self._rotate_bytes = rotate_bytes
-        self._link = Link()
+        self._cursor = ChainCursor()
         self._size = 0
         self._path: Path | None = None
 
     @property
     def index(self) -> int:
         """The log index up to which the chain is complete."""
-        return self._link.index
+        return self._cursor.index
 
     def open(self) -> None:
         """Find the end of the chain, and truncate a partial line left by a crash.
@@ -61,25 +61,25 @@ class ChainFiles:
         :raises OSError: if files cannot be read or written.
         """
         head = read_head(self._directory, self._name)
-        paths = paths_of(self._directory, self._name)
+        paths = chain_paths(self._directory, self._name)
         if head is None:
             if paths:
-                raise self._damaged(f"{self._name}.head is missing")
+                raise self._damage_error(f"{self._name}.head is missing")
             head = Head()
-            self._publish(head)
+            self._write_head(head)
         start = read_start(self._directory, self._name)
-        link = Link(start.sequence, start.hash, head.index)
+        link = ChainCursor(start.sequence, start.hash, head.index)
         for path in reversed(paths):
-            if (line := _last_line(path)) is not None:
+            if (line := _recover_last_line(path)) is not None:
                 try:
                     event = decode(line)
-                except Broken as error:
-                    raise self._damaged(f"{path.name}, last line: {error}") from error
-                link = Link(event.sequence, event.hash, max(head.index, event.index))
+                except BrokenChain as error:
+                    raise self._damage_error(f"{path.name}, last line: {error}") from error
+                link = ChainCursor(event.sequence, event.hash, max(head.index, event.index))
                 break
         if link.sequence < head.sequence:
-            raise self._damaged(f"the chain ends at record {link.sequence} of {head.sequence}")
-        self._link = link
+            raise self._damage_error(f"the chain ends at record {link.sequence} of {head.sequence}")
+        self._cursor = link
         self._path = paths[-1] if paths else None
         self._size = 0 if self._path is None else self._path.stat().st_size
 
@@ -88,7 +88,7 @@ class ChainFiles:
 
         :raises OSError: if the write fails. Nothing was appended in that case.
         """
-        link = Link(self._link.sequence, self._link.hash, self._link.index)
+        link = ChainCursor(self._cursor.sequence, self._cursor.hash, self._cursor.index)
         first, rotated = link.sequence + 1, False
         data = b"".join(link.extend(event) for event in events)
         if data:
@@ -98,15 +98,15 @@ class ChainFiles:
                 self._size = 0
             self._write(self._path, data)
         link.index = max(link.index, index)
-        self._publish(Head(sequence=link.sequence, hash=link.hash, index=link.index))
+        self._write_head(Head(sequence=link.sequence, hash=link.hash, index=link.index))
         self._size += len(data)
-        self._link = link
+        self._cursor = link
         if data and rotated and self._keep_bytes is not None:
-            paths = paths_of(self._directory, self._name)
+            paths = chain_paths(self._directory, self._name)
             prune(self._directory, self._name, paths, self._keep_bytes)
 
     def _write(self, path: Path, data: bytes) -> None:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, _PRIVATE)
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, _PRIVATE_MODE)
         try:
             # Discard any bytes that a failed write left after the end of the chain.
             os.ftruncate(descriptor, self._size)
@@ -120,13 +120,13 @@ class ChainFiles:
         if not self._size:
             sync_directory(self._directory)
 
-    def _publish(self, head: Head) -> None:
+    def _write_head(self, head: Head) -> None:
         keyfiles.write(_head_path(self._directory, self._name), msgspec.json.encode(head))
 
-    def _damaged(self, what: str) -> BlixardError:
+    def _damage_error(self, problem: str) -> BlixardError:
         return BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{self._directory}: the audit chain {self._name} is broken: {what}. Keep a copy and "
+            f"{self._directory}: the audit chain {self._name} is broken: {problem}. Keep a copy and "
             "investigate the cause. Then restore the directory from a backup, or move it away to "
             "start a new chain, which records the gap",
         )
@@ -139,14 +139,14 @@ def read(directory: Path, name: str, archives: Sequence[Path] = ()) -> Iterator[
     :raises Broken: if verification fails, including when files are missing that the start file does
         not account for.
     """
-    start = Start() if archives else read_start(directory, name)
-    link = Link(start.sequence, start.hash)
-    for path in paths_of(directory, name, *archives):
-        for number, line in enumerate(_lines(path), 1):
+    start = ChainStart() if archives else read_start(directory, name)
+    link = ChainCursor(start.sequence, start.hash)
+    for path in chain_paths(directory, name, *archives):
+        for number, line in enumerate(_read_lines(path), 1):
             try:
-                yield link.follow(line)
-            except Broken as error:
-                raise Broken(f"{path.name}, line {number}: {error}") from error
+                yield link.verify_next(line)
+            except BrokenChain as error:
+                raise BrokenChain(f"{path.name}, line {number}: {error}") from error
 
 
 def read_from(directory: Path, name: str, index: int) -> Iterator[AuditEvent]:
@@ -154,28 +154,28 @@ def read_from(directory: Path, name: str, index: int) -> Iterator[AuditEvent]:
 
     :raises Broken: if a record that is read fails verification. Earlier records are not verified.
     """
-    paths = paths_of(directory, name)
-    later = bisect_left(paths, True, key=lambda path: _reached(path, 0, index))
+    paths = chain_paths(directory, name)
+    later = bisect_left(paths, True, key=lambda path: _has_reached_index(path, 0, index))
     link = None
     for path in paths[max(later - 1, 0) :]:
         offset = 0 if link else _offset_of(path, index)
-        for line in _lines(path, offset):
+        for line in _read_lines(path, offset):
             if link is None:
                 first = decode(line)
-                link = Link(first.sequence - 1, first.previous)
+                link = ChainCursor(first.sequence - 1, first.previous)
             # A record with a lower index may have been appended after the search.
-            if (event := link.follow(line)).index >= index:
+            if (event := link.verify_next(line)).index >= index:
                 yield event
 
 
 def _offset_of(path: Path, index: int) -> int:
     offsets = range(path.stat().st_size)
-    return bisect_left(offsets, True, key=lambda offset: _reached(path, offset, index))
+    return bisect_left(offsets, True, key=lambda offset: _has_reached_index(path, offset, index))
 
 
-def _reached(path: Path, offset: int, index: int) -> bool:
+def _has_reached_index(path: Path, offset: int, index: int) -> bool:
     """Return whether all records from `offset` on have a log index of at least `index`."""
-    line = next(_lines(path, offset), None)
+    line = next(_read_lines(path, offset), None)
     return line is None or decode(line).index >= index
 
 
@@ -184,7 +184,7 @@ def verify(directory: Path, name: str, archives: Sequence[Path] = ()) -> AuditCh
 
     :raises OSError: if files cannot be read.
     """
-    start = Start() if archives else read_start(directory, name)
+    start = ChainStart() if archives else read_start(directory, name)
     last, problem = AuditEvent(sequence=start.sequence, hash=start.hash), ""
     # Read the head first: records appended during verification may go beyond the head.
     head = read_head(directory, name)
@@ -194,7 +194,7 @@ def verify(directory: Path, name: str, archives: Sequence[Path] = ()) -> AuditCh
             last = event
             if head is not None and event.sequence == head.sequence:
                 at_head = event.hash
-    except Broken as error:
+    except BrokenChain as error:
         problem = str(error)
     else:
         if head is None:
@@ -229,20 +229,20 @@ def read_head(directory: Path, name: str) -> Head | None:
         raise BlixardError(Code.FAILED_PRECONDITION, f"{path} is damaged: {error}") from error
 
 
-def paths_of(directory: Path, name: str, *archives: Path) -> list[Path]:
+def chain_paths(directory: Path, name: str, *archives: Path) -> list[Path]:
     """Return a chain's files in order, without duplicates or files before the chain's start."""
-    start = Start() if archives else read_start(directory, name)
+    start = ChainStart() if archives else read_start(directory, name)
     found: dict[str, Path] = {}
     for place in (*archives, directory):  # the directory's own copy may be longer
         found |= {path.name: path for path in place.glob(f"{name}-{'[0-9]' * 20}.jsonl")}
-    return [found[key] for key in sorted(found) if first_of(found[key]) > start.sequence]
+    return [found[key] for key in sorted(found) if first_sequence(found[key]) > start.sequence]
 
 
 def _head_path(directory: Path, name: str) -> Path:
     return directory / f"{name}.head"
 
 
-def _lines(path: Path, offset: int = 0) -> Iterator[bytes]:
+def _read_lines(path: Path, offset: int = 0) -> Iterator[bytes]:
     """Yield the complete lines that begin at or after `offset`."""
     with path.open("rb") as file:
         if offset:
@@ -254,7 +254,7 @@ def _lines(path: Path, offset: int = 0) -> Iterator[bytes]:
                 yield line[:-1]
 
 
-def _last_line(path: Path) -> bytes | None:
+def _recover_last_line(path: Path) -> bytes | None:
     """Return the last complete line. Truncate anything after that line and sync the file."""
     with path.open("r+b") as file:
         data = file.read()

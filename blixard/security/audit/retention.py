@@ -16,33 +16,33 @@ from blixard.fileio.sync import sync_directory
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.security import keyfiles
-from blixard.security.audit.chain import GENESIS, Broken, Link
+from blixard.security.audit.chain import GENESIS, BrokenChain, ChainCursor
 
 _log = structlog.get_logger(__name__)
 
 
-class Start(Value, frozen=True):
+class ChainStart(Value, frozen=True):
     """The last removed record. A `sequence` of 0 means that nothing was removed."""
 
     sequence: int = 0
     hash: str = GENESIS
 
 
-def read_start(directory: Path, name: str) -> Start:
+def read_start(directory: Path, name: str) -> ChainStart:
     """Return the point at which the retained part of a chain begins.
 
     :raises BlixardError: FAILED_PRECONDITION if the start file is damaged.
     """
-    path = _path(directory, name)
+    path = _start_path(directory, name)
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Start)
+        return msgspec.json.decode(path.read_bytes(), type=ChainStart)
     except FileNotFoundError:
-        return Start()
+        return ChainStart()
     except msgspec.DecodeError as error:
         raise BlixardError(Code.FAILED_PRECONDITION, f"{path} is damaged: {error}") from error
 
 
-def first_of(path: Path) -> int:
+def first_sequence(path: Path) -> int:
     """Return the sequence number of a chain file's first record, taken from the file name."""
     return int(path.stem.rpartition("-")[2])
 
@@ -57,7 +57,7 @@ def prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) ->
     """
     try:
         _prune(directory, name, paths, keep_bytes)
-    except (OSError, BlixardError, Broken) as error:
+    except (OSError, BlixardError, BrokenChain) as error:
         _log.error("failed to remove the oldest audit records of %s: %s", name, error)
 
 
@@ -70,12 +70,12 @@ def _prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) -
     if not gone:
         return
     old = read_start(directory, name)
-    link = Link(old.sequence, old.hash)
+    link = ChainCursor(old.sequence, old.hash)
     for path in paths[:gone]:
-        _follow(link, path)
-    start = Start(sequence=link.sequence, hash=link.hash)
+        _verify_file(link, path)
+    start = ChainStart(sequence=link.sequence, hash=link.hash)
     # Write the start file first, so that files left over after a crash are ignored.
-    keyfiles.write(_path(directory, name), msgspec.json.encode(start))
+    keyfiles.write(_start_path(directory, name), msgspec.json.encode(start))
     for path in paths[:gone]:
         path.unlink(missing_ok=True)
     sync_directory(directory)
@@ -87,15 +87,15 @@ def _prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) -
     )
 
 
-def _follow(link: Link, path: Path) -> None:
+def _verify_file(cursor: ChainCursor, path: Path) -> None:
     """Verify a file before its removal. A file that was edited is evidence and must be kept."""
     with path.open("rb") as file:
         for number, line in enumerate(file, 1):
             try:
-                link.follow(line.removesuffix(b"\n"))
-            except Broken as error:
-                raise Broken(f"{path.name}, line {number}: {error}") from error
+                cursor.verify_next(line.removesuffix(b"\n"))
+            except BrokenChain as error:
+                raise BrokenChain(f"{path.name}, line {number}: {error}") from error
 
 
-def _path(directory: Path, name: str) -> Path:
+def _start_path(directory: Path, name: str) -> Path:
     return directory / f"{name}.start"

@@ -2,7 +2,7 @@
 
 Committed changes are written lazily, because the consensus log already holds them. After a crash,
 the entries missing from the chain are applied again and recorded then. Entries must be in the chain
-only before a snapshot removes them from the log, which `Trail.complete` ensures. Denied calls are
+only before a snapshot removes them from the log, which `AuditTrail.flush_through` ensures. Denied calls are
 not in the consensus log. They are buffered until the next flush, and identical denials are merged
 into one record.
 """
@@ -20,14 +20,14 @@ from blixard.fileio.sync import sync_directory
 from blixard.model.audit import CHANGES, DENIED, AuditChain, AuditEvent
 from blixard.security import keyfiles
 from blixard.security.audit import files
-from blixard.security.audit.attempts import Attempts
+from blixard.security.audit.attempts import DeniedReadLimiter
 from blixard.security.audit.files import ROTATE_BYTES, ChainFiles
 
-NAMES = (CHANGES, DENIED)
+CHAIN_NAMES = (CHANGES, DENIED)
 _Key = tuple[str, ...]
 
 
-class Trail:
+class AuditTrail:
     """A node's audit log. Records are added on the event loop. Blocking methods are marked.
 
     :param keep_bytes: size limit per chain, beyond which the oldest files are removed. None keeps
@@ -42,14 +42,14 @@ class Trail:
         self.on_pending: Callable[[], None] = lambda: None
         self._changes, self._denied = (
             ChainFiles(directory, name, rotate_bytes=rotate_bytes, keep_bytes=keep_bytes)
-            for name in NAMES
+            for name in CHAIN_NAMES
         )
         self._pending: list[AuditEvent] = []
-        self._refused: dict[_Key, AuditEvent] = {}
-        self._attempts = Attempts()
+        self._pending_denials: dict[_Key, AuditEvent] = {}
+        self._denied_reads = DeniedReadLimiter()
         self._index = 0
-        self._flushing = threading.Lock()
-        self._handing = threading.Lock()
+        self._flush_lock = threading.Lock()
+        self._buffer_lock = threading.Lock()
 
     def open(self) -> None:
         """Find the ends of the chains. Blocking.
@@ -59,7 +59,7 @@ class Trail:
         """
         self.directory.mkdir(mode=0o700, exist_ok=True)
         sync_directory(self.directory.parent)
-        keyfiles.sweep(self.directory)
+        keyfiles.remove_temporary_files(self.directory)
         for chain in (self._changes, self._denied):
             chain.open()
         self._index = self._changes.index
@@ -69,35 +69,35 @@ class Trail:
         """The log index up to which changes have been added."""
         return self._index
 
-    def changed(self, index: int, event: AuditEvent | None) -> None:
+    def record_change(self, index: int, event: AuditEvent | None) -> None:
         """Record that log entry `index` was applied. `event` is None if it needs no record."""
-        with self._handing:
+        with self._buffer_lock:
             self._index = index
             if event is None:
                 return
             self._pending.append(replace(event, chain=CHANGES, index=index))
         self.on_pending()
 
-    def denied(self, event: AuditEvent) -> None:
+    def record_denial(self, event: AuditEvent) -> None:
         """Record a call that was denied before it could change the state."""
-        with self._handing:
-            _merge(self._refused, replace(event, chain=DENIED))
+        with self._buffer_lock:
+            _merge(self._pending_denials, replace(event, chain=DENIED))
         self.on_pending()
 
-    def looked(self, event: AuditEvent) -> None:
+    def record_denied_read(self, event: AuditEvent) -> None:
         """Record a denied read. Such records are rate-limited, because there can be very many."""
-        with self._handing:
-            taken = self._attempts.take(event)
+        with self._buffer_lock:
+            taken = self._denied_reads.add(event)
             for attempt in taken:
-                _merge(self._refused, replace(attempt, chain=DENIED))
+                _merge(self._pending_denials, replace(attempt, chain=DENIED))
         if taken:
             self.on_pending()
 
     def flush_all(self) -> None:
         """Flush all records, including the denied reads that were only counted so far."""
-        with self._handing:
-            for event in self._attempts.counted():
-                _merge(self._refused, replace(event, chain=DENIED))
+        with self._buffer_lock:
+            for event in self._denied_reads.drain_counts():
+                _merge(self._pending_denials, replace(event, chain=DENIED))
         self.flush()
 
     def flush(self) -> None:
@@ -105,14 +105,14 @@ class Trail:
 
         :raises OSError: if writing fails. Unwritten records are kept for the next flush.
         """
-        with self._flushing:
-            with self._handing:
+        with self._flush_lock:
+            with self._buffer_lock:
                 pending, index = list(self._pending), self._index
-                refused, self._refused = self._refused, {}
+                refused, self._pending_denials = self._pending_denials, {}
             try:
                 if pending or index > self._changes.index:
                     self._changes.append(pending, index)
-                    with self._handing:
+                    with self._buffer_lock:
                         del self._pending[: len(pending)]
                 if refused:
                     by_time = sorted(refused.values(), key=lambda event: event.at_ms)
@@ -120,12 +120,12 @@ class Trail:
                     refused = {}
             finally:
                 if refused:
-                    with self._handing:
-                        for event in self._refused.values():
+                    with self._buffer_lock:
+                        for event in self._pending_denials.values():
                             _merge(refused, event)
-                        self._refused = refused
+                        self._pending_denials = refused
 
-    def complete(self, index: int) -> None:
+    def flush_through(self, index: int) -> None:
         """Complete the chain up to `index` before a snapshot compacts the log. Blocking.
 
         All applied entries up to `index` have been added already. The last entries may be internal
@@ -133,7 +133,7 @@ class Trail:
 
         :raises OSError: if writing fails. The log must not be compacted in that case.
         """
-        with self._handing:
+        with self._buffer_lock:
             self._index = max(self._index, index)
         self.flush()
         assert self._changes.index >= index, "a snapshot covers only applied entries"
@@ -144,7 +144,7 @@ class Trail:
         :raises Broken: if a record fails verification.
         :raises OSError: if files cannot be read.
         """
-        chains = [files.read(self.directory, name) for name in NAMES]
+        chains = [files.read(self.directory, name) for name in CHAIN_NAMES]
         return merge(*chains, key=lambda event: event.at_ms)
 
     def changes_from(self, index: int) -> Iterator[AuditEvent]:
@@ -156,7 +156,7 @@ class Trail:
         :raises OSError: on I/O errors.
         """
         self.flush()
-        return tuple(files.verify(self.directory, name) for name in NAMES)
+        return tuple(files.verify(self.directory, name) for name in CHAIN_NAMES)
 
 
 def _merge(into: dict[_Key, AuditEvent], event: AuditEvent) -> None:

@@ -18,7 +18,7 @@ from blixard.security import policy
 from blixard.security.principal import Principal
 from blixard.state.cluster import ClusterState
 
-METHODS = frozenset(
+DELEGATED_METHODS = frozenset(
     {
         *("TokenService/CreateToken", "TokenService/ListTokens", "TokenService/RevokeToken"),
         "AuditService/ListAuditEvents",
@@ -27,14 +27,14 @@ METHODS = frozenset(
 """The delegated methods. Others with the same permissions, such as ListEnrolments, are not."""
 
 
-def as_judged(principal: Principal, method: str) -> Principal:
+def effective_principal(principal: Principal, method: str) -> Principal:
     """Return the principal, with `delegated` cleared unless the method can be delegated."""
-    if not principal.delegated or method in METHODS:
+    if not principal.delegated or method in DELEGATED_METHODS:
         return principal
     return replace(principal, delegated=False)
 
 
-def known(token: TokenRecord, tenants: Collection[str]) -> bool:
+def is_visible(token: TokenRecord, tenants: Collection[str]) -> bool:
     """Return whether a token is visible to a caller scoped to `tenants` (empty: all).
 
     A scoped caller sees only tokens whose tenants are a subset of its own.
@@ -42,78 +42,78 @@ def known(token: TokenRecord, tenants: Collection[str]) -> bool:
     return not tenants or (token.tenants is not UNSET and set(token.tenants) <= set(tenants))
 
 
-def check_role(maker: Principal, role: Role) -> None:
+def check_role(creator: Principal, role: Role) -> None:
     """Raise PERMISSION_DENIED if a scoped caller manages a role with more rights than its own."""
-    if maker.tenants and (maker.role is None or not policy.reaches(maker.role, role)):
+    if creator.tenants and (creator.role is None or not policy.includes_role(creator.role, role)):
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{maker.describe()} cannot create or revoke a token with role {role.value}, which "
+            f"{creator.describe()} cannot create or revoke a token with role {role.value}, which "
             "has more permissions than its own role",
             field="role",
         )
 
 
-def made(state: ClusterState, maker: Principal, new: TokenRecord, now_ms: int) -> TokenRecord:
+def scope_new_token(state: ClusterState, creator: Principal, new_token: TokenRecord, now_ms: int) -> TokenRecord:
     """Return the new token, with its tenants and expiry defaulting to those of its creator.
 
     :raises BlixardError: if the token would have more access than its creator, or outlive it.
     """
-    if not maker.tenants:
-        return new
-    check_role(maker, new.role)
-    tenants = maker.tenants if new.tenants is UNSET else new.tenants
-    if new.tenants is UNSET and len(tenants) > 1:
+    if not creator.tenants:
+        return new_token
+    check_role(creator, new_token.role)
+    tenants = creator.tenants if new_token.tenants is UNSET else new_token.tenants
+    if new_token.tenants is UNSET and len(tenants) > 1:
         raise invalid("tenants", f"missing: one or more of {', '.join(tenants)}")
-    if others := sorted(set(tenants) - set(maker.tenants)):
+    if others := sorted(set(tenants) - set(creator.tenants)):
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{maker.describe()} may act only for {', '.join(maker.tenants)}, not for "
+            f"{creator.describe()} may act only for {', '.join(creator.tenants)}, not for "
             f"{', '.join(others)}",
             field="tenants",
         )
-    if new.delegated is True:
+    if new_token.delegated is True:
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{maker.describe()} cannot create delegated tokens: that requires an admin token "
+            f"{creator.describe()} cannot create delegated tokens: that requires an admin token "
             "that is not limited to tenants",
             field="delegated",
         )
-    if _in_policies(state, new.name):
+    if _is_named_in_policies(state, new_token.name):
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"the cluster's policies refer to {new.name}: choose another name",
+            f"the cluster's policies refer to {new_token.name}: choose another name",
             field="name",
         )
-    end_ms = _end_ms(state, maker, now_ms)
-    if end_ms and new.expires_at_ms > end_ms:
+    end_ms = _creator_expiry_ms(state, creator, now_ms)
+    if end_ms and new_token.expires_at_ms > end_ms:
         end = datetime.fromtimestamp(end_ms / 1000, UTC)
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{maker.describe()} expires on {end:%Y-%m-%d %H:%M} UTC, and cannot create a token "
+            f"{creator.describe()} expires on {end:%Y-%m-%d %H:%M} UTC, and cannot create a token "
             "that expires later",
             field="ttl_seconds",
         )
-    return replace(new, tenants=tenants, expires_at_ms=new.expires_at_ms or end_ms)
+    return replace(new_token, tenants=tenants, expires_at_ms=new_token.expires_at_ms or end_ms)
 
 
-def told(state: ClusterState, maker: Principal, new: TokenRecord, refusal: Outcome) -> Outcome:
+def name_conflict_outcome(state: ClusterState, creator: Principal, new_token: TokenRecord, refusal: Outcome) -> Outcome:
     """Return the error for a name in use, hiding the existing token if the caller cannot see it."""
-    seen = (token for token in state.tokens.values() if known(token, maker.tenants))
-    if any(token.name == new.name for token in seen):
+    seen = (token for token in state.tokens.values() if is_visible(token, creator.tenants))
+    if any(token.name == new_token.name for token in seen):
         return refusal
     why = (
-        f"the name {new.name} is already in use: token names are unique across the cluster, so "
+        f"the name {new_token.name} is already in use: token names are unique across the cluster, so "
         "choose another name"
     )
     return replace(refusal, message=why)
 
 
-def _in_policies(state: ClusterState, name: str) -> bool:
+def _is_named_in_policies(state: ClusterState, name: str) -> bool:
     """Return whether a policy mentions the name, and so could grant rights to the new token."""
     return any(f'{name}"' in record.text for record in state.policies.values())
 
 
-def _end_ms(state: ClusterState, maker: Principal, now_ms: int) -> int:
+def _creator_expiry_ms(state: ClusterState, creator: Principal, now_ms: int) -> int:
     """Return when the creator's own token expires, or 0 if it never does.
 
     The token is found by name, which is unique among valid tokens, because forwarded calls do not
@@ -121,6 +121,6 @@ def _end_ms(state: ClusterState, maker: Principal, now_ms: int) -> int:
     """
     for token in state.tokens.values():
         valid = not token.revoked and (not token.expires_at_ms or now_ms < token.expires_at_ms)
-        if token.name == maker.name and valid:
+        if token.name == creator.name and valid:
             return token.expires_at_ms
-    raise BlixardError(Code.UNAUTHENTICATED, f"{maker.describe()} has expired or was revoked")
+    raise BlixardError(Code.UNAUTHENTICATED, f"{creator.describe()} has expired or was revoked")

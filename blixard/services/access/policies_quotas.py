@@ -14,70 +14,70 @@ from blixard.model.governing import BackupAmounts, Policy, PolicyRecord, QuotaRe
 from blixard.reconcile.backup import quota as backup_quota
 from blixard.schema.methods import METHODS
 from blixard.security import cedar
-from blixard.services.base.context import Decision, Request
+from blixard.services.base.context import Decision, CallContext
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import why_not_yet
+from blixard.state.feature_levels import level_blocker
 
-_METHODS = {method.key: method.permission for method in METHODS}
+_METHOD_PERMISSIONS = {method.key: method.permission for method in METHODS}
 
 
 class PolicyService:
     """Manages the Cedar policies that authorize calls."""
 
     async def list_policies(
-        self, ctx: Request, request: r.ListPoliciesRequest
+        self, ctx: CallContext, request: r.ListPoliciesRequest
     ) -> r.ListPoliciesReply:
         """List the built-in policies, followed by the operator's policies sorted by name."""
         built_in = (
             Policy(name=name, text=text, built_in=True) for name, text in cedar.DEFAULT_SET.items()
         )
-        own = sorted(ctx.core.state.policies.values(), key=lambda record: record.name)
-        return r.ListPoliciesReply(policies=(*built_in, *map(_policy, own)))
+        own = sorted(ctx.node_ctx.state.policies.values(), key=lambda record: record.name)
+        return r.ListPoliciesReply(policies=(*built_in, *map(_policy_view, own)))
 
-    async def set_policy(self, ctx: Request, request: r.SetPolicyRequest) -> r.PolicyReply:
+    async def set_policy(self, ctx: CallContext, request: r.SetPolicyRequest) -> r.PolicyReply:
         """Validate and store a policy. Storing the same text again changes nothing."""
-        await in_thread(lambda: cedar.check(request.text, _METHODS))
-        level = await in_thread(lambda: cedar.level_of(request.text, _METHODS))
+        await in_thread(lambda: cedar.check(request.text, _METHOD_PERMISSIONS))
+        level = await in_thread(lambda: cedar.required_level(request.text, _METHOD_PERMISSIONS))
         record = PolicyRecord(name=request.name, text=request.text)
 
         def decide(state: ClusterState) -> Decision:
-            if reason := why_not_yet(state, level):
+            if reason := level_blocker(state, level):
                 raise BlixardError(Code.FAILED_PRECONDITION, reason, field="text")
             old = state.policies.get(request.name)
             same = old is not None and old.text == request.text
             return Decision(body=None if same else c.PutPolicy(policy=record))
 
         outcome = await ctx.commit(decide)
-        kept = ctx.core.state.policies.get(request.name)
-        shown = None if kept is None else _policy(kept)
+        kept = ctx.node_ctx.state.policies.get(request.name)
+        shown = None if kept is None else _policy_view(kept)
         return r.PolicyReply(
             changed=outcome is not None,
             policy=shown,
-            warnings=await _warnings(ctx, request.text),
+            warnings=await _policy_warnings(ctx, request.text),
         )
 
-    async def delete_policy(self, ctx: Request, request: r.DeletePolicyRequest) -> r.PolicyReply:
+    async def delete_policy(self, ctx: CallContext, request: r.DeletePolicyRequest) -> r.PolicyReply:
         """Delete a policy. Without any policies, only the built-in rules apply."""
         await ctx.commit(lambda _: Decision(body=c.DropPolicy(name=request.name)))
         return r.PolicyReply(changed=True)
 
-    async def check_policy(self, ctx: Request, request: r.CheckPolicyRequest) -> r.CheckPolicyReply:
+    async def check_policy(self, ctx: CallContext, request: r.CheckPolicyRequest) -> r.CheckPolicyReply:
         """Validate a policy text without storing it."""
-        count = await in_thread(lambda: cedar.check(request.text, _METHODS))
-        return r.CheckPolicyReply(policies=count, warnings=await _warnings(ctx, request.text))
+        count = await in_thread(lambda: cedar.check(request.text, _METHOD_PERMISSIONS))
+        return r.CheckPolicyReply(policies=count, warnings=await _policy_warnings(ctx, request.text))
 
 
 class QuotaService:
     """Manages the quotas of tenants and reports their usage."""
 
     async def set_tenant_quota(
-        self, ctx: Request, request: r.SetTenantQuotaRequest
+        self, ctx: CallContext, request: r.SetTenantQuotaRequest
     ) -> r.TenantQuotaReply:
         """Replace a tenant's limits."""
 
         def decide(state: ClusterState) -> Decision:
-            if request.tenant == quotas.EVERY:
+            if request.tenant == quotas.DEFAULT_QUOTA_TENANT:
                 ctx.check_level(c.DEFAULT_QUOTA_LEVEL)
             quota = QuotaRecord(tenant=request.tenant, limits=request.limits)
             backup_limits = request.backup_limits or quotas.backup_limits(state, request.tenant)
@@ -88,11 +88,11 @@ class QuotaService:
             return Decision(body=None if same else c.PutQuota(quota=quota))
 
         outcome = await ctx.commit(decide)
-        shown = _quota(ctx.core.state, request.tenant)
+        shown = _quota_view(ctx.node_ctx.state, request.tenant)
         return r.TenantQuotaReply(changed=outcome is not None, quota=shown)
 
     async def get_tenant_quota(
-        self, ctx: Request, request: r.GetTenantQuotaRequest
+        self, ctx: CallContext, request: r.GetTenantQuotaRequest
     ) -> r.TenantQuotaReply:
         """Return a tenant's limits and usage. Fails with NOT_FOUND outside the caller's scope."""
         own = ctx.call.principal.tenants
@@ -100,38 +100,38 @@ class QuotaService:
             raise BlixardError(
                 Code.NOT_FOUND, f"there is no tenant {request.tenant}", field="tenant"
             )
-        (quota,) = await _with_backup_usage(ctx, [request.tenant])
+        (quota,) = await _quotas_with_backup_usage(ctx, [request.tenant])
         return r.TenantQuotaReply(quota=quota)
 
     async def list_tenant_quotas(
-        self, ctx: Request, request: r.ListTenantQuotasRequest
+        self, ctx: CallContext, request: r.ListTenantQuotasRequest
     ) -> r.ListTenantQuotasReply:
         """List the quotas of the caller's tenants, or of all tenants with a quota or a resource."""
-        state, own = ctx.core.state, ctx.call.principal.tenants
-        every = {quotas.EVERY} & set(state.quotas)
-        names = own or quotas.tenants(state) | every
-        return r.ListTenantQuotasReply(quotas=await _with_backup_usage(ctx, sorted(names)))
+        state, own = ctx.node_ctx.state, ctx.call.principal.tenants
+        every = {quotas.DEFAULT_QUOTA_TENANT} & set(state.quotas)
+        names = own or quotas.known_tenants(state) | every
+        return r.ListTenantQuotasReply(quotas=await _quotas_with_backup_usage(ctx, sorted(names)))
 
     async def remove_tenant_quota(
-        self, ctx: Request, request: r.RemoveTenantQuotaRequest
+        self, ctx: CallContext, request: r.RemoveTenantQuotaRequest
     ) -> r.TenantQuotaReply:
         """Remove a tenant's own quota. The default quota, if any, then applies."""
         await ctx.commit(lambda _: Decision(body=c.DropQuota(tenant=request.tenant)))
-        return r.TenantQuotaReply(changed=True, quota=_quota(ctx.core.state, request.tenant))
+        return r.TenantQuotaReply(changed=True, quota=_quota_view(ctx.node_ctx.state, request.tenant))
 
 
-async def _warnings(ctx: Request, text: str) -> tuple[str, ...]:
-    callers = {token.name for token in ctx.core.state.tokens.values() if not token.revoked}
+async def _policy_warnings(ctx: CallContext, text: str) -> tuple[str, ...]:
+    callers = {token.name for token in ctx.node_ctx.state.tokens.values() if not token.revoked}
     return await in_thread(lambda: cedar.warnings(text, callers))
 
 
-def _policy(record: PolicyRecord) -> Policy:
+def _policy_view(record: PolicyRecord) -> Policy:
     return Policy(name=record.name, text=record.text, changed_at_ms=record.changed_at_ms)
 
 
-def _quota(state: ClusterState, tenant: str) -> TenantQuota:
+def _quota_view(state: ClusterState, tenant: str) -> TenantQuota:
     limits = quotas.limits(state, tenant, state.level)
-    used = quotas.used(state, tenant, state.level)
+    used = quotas.tenant_usage(state, tenant, state.level)
     return TenantQuota(
         tenant=tenant,
         limits=limits,
@@ -141,7 +141,7 @@ def _quota(state: ClusterState, tenant: str) -> TenantQuota:
     )
 
 
-async def _with_backup_usage(ctx: Request, tenants: Sequence[str]) -> tuple[TenantQuota, ...]:
-    used = await backup_quota.usage(ctx.core.backup_ports, tenants)
-    state = ctx.core.state
-    return tuple(replace(_quota(state, name), backup_used=used.get(name)) for name in tenants)
+async def _quotas_with_backup_usage(ctx: CallContext, tenants: Sequence[str]) -> tuple[TenantQuota, ...]:
+    used = await backup_quota.backup_usage(ctx.node_ctx.backup_ports, tenants)
+    state = ctx.node_ctx.state
+    return tuple(replace(_quota_view(state, name), backup_used=used.get(name)) for name in tenants)

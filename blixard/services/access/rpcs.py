@@ -9,14 +9,14 @@ from blixard.model.cluster import Role
 from blixard.model.errors import invalid
 from blixard.model.rule import Rule
 from blixard.model.validate import TOKEN_ID, VM_NAME, line
-from blixard.security.policy import DELEGABLE, allowed
+from blixard.security.policy import DELEGABLE, has_permission
 from blixard.services.access.policies_quotas import PolicyService, QuotaService
 from blixard.services.access.tokens import TokenService
 from blixard.services.base.rpc import Rpc
 from blixard.services.validation import policies as policy_checks
 from blixard.services.validation.fields import (
     ANY_TENANT,
-    DAY,
+    DAY_SECONDS,
     NAME,
     SECRET,
     TENANT,
@@ -24,12 +24,12 @@ from blixard.services.validation.fields import (
     seconds,
 )
 
-TOKEN_SECONDS_MAX = 10 * 365 * DAY
+TOKEN_SECONDS_MAX = 10 * 365 * DAY_SECONDS
 TOKEN_TENANTS_MAX = 32
 TOKEN_NAME_MAX = 128
 
 
-def _tenants(value: tuple[str, ...], field: str) -> None:
+def _check_tenants(value: tuple[str, ...], field: str) -> None:
     if len(value) > TOKEN_TENANTS_MAX:
         raise invalid(field, f"too many tenants ({len(value)}): the maximum is {TOKEN_TENANTS_MAX}")
     for tenant in value:
@@ -37,7 +37,7 @@ def _tenants(value: tuple[str, ...], field: str) -> None:
 
 
 _QUOTA = {
-    "tenant": required("the tenant that the quota applies to", policy_checks.quota_of(ANY_TENANT))
+    "tenant": required("the tenant that the quota applies to", policy_checks.tenant_or_default(ANY_TENANT))
 }
 _POLICY_TEXT = {"text": policy_checks.POLICY_TEXT}
 
@@ -51,7 +51,7 @@ def _check_create_token(request: r.CreateTokenRequest) -> None:
             "applies only to a token with tenants: a token without tenants already covers the "
             "entire cluster",
         )
-    may = [role for role in Role if any(allowed(role, right) for right in DELEGABLE)]
+    may = [role for role in Role if any(has_permission(role, right) for right in DELEGABLE)]
     if request.role not in may:
         names = " or ".join(role.value for role in may)
         raise invalid(
@@ -77,7 +77,7 @@ RPCS = (
             "role": required("admin, operator, viewer, auditor or metrics"),
             "ttl_seconds": seconds(TOKEN_SECONDS_MAX),
             "tenants": Rule(
-                _tenants,
+                _check_tenants,
                 {"maxItems": TOKEN_TENANTS_MAX, "items": {"type": "string", **TENANT.keywords}},
             ),
         },

@@ -14,11 +14,11 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import TokenRecord
-from blixard.reconcile.outcomes import accepted
+from blixard.reconcile.outcomes import raise_if_refused
 from blixard.security.caller_certificate import key_sha256
 from blixard.security.certificate_request import read_request
 from blixard.services.access import delegation
-from blixard.services.base.context import Decision, Request
+from blixard.services.base.context import Decision, CallContext
 from blixard.services.views import records as views
 from blixard.state.access.tokens import check_name
 from blixard.state.cluster import ClusterState
@@ -28,15 +28,15 @@ from blixard.state.outcome import Refused
 class TokenService:
     """The token handlers. `blixard.services.access.delegation` restricts tenant-scoped callers."""
 
-    async def create_token(self, ctx: Request, request: r.CreateTokenRequest) -> r.TokenReply:
+    async def create_token(self, ctx: CallContext, request: r.CreateTokenRequest) -> r.TokenReply:
         """Create a token, and issue a client certificate if the request includes a CSR."""
-        now_ms = ctx.core.now_ms()
+        now_ms = ctx.node_ctx.now_ms()
         requested = None
         if request.certificate_request:
             requested = read_request(request.certificate_request.encode())
             if key_sha256(requested.key) != request.secret_sha256:
                 raise invalid("secret_sha256", "does not match the key in the certificate request")
-            if ctx.core.state.level < c.TENANTS_LEVEL:
+            if ctx.node_ctx.state.level < c.TENANTS_LEVEL:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
                     "some nodes do not support client certificates: install this version on every "
@@ -56,49 +56,49 @@ class TokenService:
         )
 
         def decide(state: ClusterState) -> Decision:
-            new = delegation.made(state, ctx.call.principal, record, now_ms)
+            new = delegation.scope_new_token(state, ctx.call.principal, record, now_ms)
             try:  # checked here too, because `apply` does not check at older feature levels
                 check_name(state.tokens.values(), new.name, now_ms)
             except Refused as refused:
-                accepted(delegation.told(state, ctx.call.principal, new, refused.outcome))
+                raise_if_refused(delegation.name_conflict_outcome(state, ctx.call.principal, new, refused.outcome))
             return Decision(body=c.CreateToken(token=new))
 
         await ctx.commit(decide)
-        reply = _token(ctx, request.id)
+        reply = _token_reply(ctx, request.id)
         if requested is None:
             return reply
-        core, kept = ctx.core, ctx.core.state.tokens[request.id]
+        node_ctx, kept = ctx.node_ctx, ctx.node_ctx.state.tokens[request.id]
         issue = partial(
-            core.cluster_ports.issuer.issue_to_caller,
+            node_ctx.cluster_ports.issuer.issue_to_caller,
             requested,
             kept,
-            cluster_id=core.state.cluster_id,
-            now=datetime.fromtimestamp(core.now_ms() / 1000, UTC),
+            cluster_id=node_ctx.state.cluster_id,
+            now=datetime.fromtimestamp(node_ctx.now_ms() / 1000, UTC),
         )
         return replace(reply, certificate=(await in_thread(issue)).decode())
 
-    async def list_tokens(self, ctx: Request, request: r.ListTokensRequest) -> r.ListTokensReply:
+    async def list_tokens(self, ctx: CallContext, request: r.ListTokensRequest) -> r.ListTokensReply:
         """List the tokens that the caller may see, oldest first."""
         tenants = ctx.call.principal.tenants
         records = sorted(
-            (token for token in ctx.core.state.tokens.values() if delegation.known(token, tenants)),
+            (token for token in ctx.node_ctx.state.tokens.values() if delegation.is_visible(token, tenants)),
             key=lambda t: (t.created_at_ms, t.id),
         )
         return r.ListTokensReply(tokens=tuple(views.token(record) for record in records))
 
-    async def revoke_token(self, ctx: Request, request: r.RevokeTokenRequest) -> r.TokenReply:
+    async def revoke_token(self, ctx: CallContext, request: r.RevokeTokenRequest) -> r.TokenReply:
         """Revoke a token."""
 
         def decide(state: ClusterState) -> Decision:
             record = state.tokens.get(request.id)
-            if record is None or not delegation.known(record, ctx.call.principal.tenants):
+            if record is None or not delegation.is_visible(record, ctx.call.principal.tenants):
                 raise BlixardError(Code.NOT_FOUND, f"there is no token {request.id}", field="id")
             delegation.check_role(ctx.call.principal, record.role)
             return Decision(body=None if record.revoked else c.RevokeToken(id=request.id))
 
         await ctx.commit(decide)
-        return _token(ctx, request.id)
+        return _token_reply(ctx, request.id)
 
 
-def _token(ctx: Request, token_id: str) -> r.TokenReply:
-    return r.TokenReply(token=views.token(ctx.core.state.tokens[token_id]))
+def _token_reply(ctx: CallContext, token_id: str) -> r.TokenReply:
+    return r.TokenReply(token=views.token(ctx.node_ctx.state.tokens[token_id]))

@@ -14,50 +14,50 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.services.audit.search import matches
 
-UNREAD = "unread"
+UNREAD_METHOD = "unread"
 """The method name of the placeholder event for a node that did not respond."""
 
-ANSWER_SECONDS = 30.0
+EVENT_TIMEOUT_SECONDS = 30.0
 """How long to wait for another node's next event. Finding it may require reading gigabytes."""
 
-Items = AsyncGenerator[Value, None]
+ReplyStream = AsyncGenerator[Value, None]
 
 
-async def gathered(
+async def merge_events(
     request: r.ListAuditEventsRequest,
-    own: Items,
-    others: Mapping[str, Items],
-    silent: Iterable[str],
+    local: ReplyStream,
+    remote: Mapping[str, ReplyStream],
+    unreachable: Iterable[str],
     now_ms: int,
-) -> Items:
+) -> ReplyStream:
     """Yield local events and remote denials in time order, then a placeholder per failed node.
 
-    :param silent: the nodes that are already known to be unreachable.
+    :param unreachable: the nodes that are already known to be unreachable.
     """
 
-    def missing(node: str, code: Code) -> AuditEvent:
-        return AuditEvent(at_ms=now_ms, method=UNREAD, resource=f"node/{node}", code=code.value)
+    def placeholder_event(node: str, code: Code) -> AuditEvent:
+        return AuditEvent(at_ms=now_ms, method=UNREAD_METHOD, resource=f"node/{node}", code=code.value)
 
-    unread = [missing(node, Code.UNAVAILABLE) for node in silent]
+    unread = [placeholder_event(node, Code.UNAVAILABLE) for node in unreachable]
 
-    async def theirs(node: str, items: Items) -> AuditEvent | None:
+    async def next_remote_event(node: str, items: ReplyStream) -> AuditEvent | None:
         try:
             while True:
-                async with asyncio.timeout(ANSWER_SECONDS):
-                    event = await _next(items)
+                async with asyncio.timeout(EVENT_TIMEOUT_SECONDS):
+                    event = await _next_event(items)
                 # Older versions apply only two filters and also send changes, so filter here.
                 if event is None or (event.chain == DENIED and matches(event, request)):
                     return event
         except (BlixardError, TimeoutError) as error:
             code = error.code if isinstance(error, BlixardError) else Code.UNAVAILABLE
-            unread.append(missing(node, code))
+            unread.append(placeholder_event(node, code))
             return None
 
     async with AsyncExitStack() as stack:
-        for items in (own, *others.values()):
+        for items in (local, *remote.values()):
             await stack.enter_async_context(aclosing(items))
-        steps: list[Callable[[], Awaitable[AuditEvent | None]]] = [partial(_next, own)]
-        steps += [partial(theirs, node, items) for node, items in others.items()]
+        steps: list[Callable[[], Awaitable[AuditEvent | None]]] = [partial(_next_event, local)]
+        steps += [partial(next_remote_event, node, items) for node, items in remote.items()]
         # Read the local log first, so that no remote read is left running if that fails.
         first = [await steps[0](), *await asyncio.gather(*(step() for step in steps[1:]))]
         heap = [(event.at_ms, number, event) for number, event in enumerate(first) if event]
@@ -71,7 +71,7 @@ async def gathered(
         yield r.ListAuditEventsReply(event=event)
 
 
-async def _next(items: Items) -> AuditEvent | None:
+async def _next_event(items: ReplyStream) -> AuditEvent | None:
     item = await anext(items, None)
     assert item is None or isinstance(item, r.ListAuditEventsReply)
     return None if item is None else item.event

@@ -36,7 +36,7 @@ RPCS = (
         _audit.list_audit_events,
         {
             **IMAGE_OWNER,
-            "method": _one_of(search.METHODS_KNOWN),
+            "method": _one_of(search.KNOWN_METHODS),
             "result": _one_of(search.RESULTS),
             "from_index": SIZE,
         },

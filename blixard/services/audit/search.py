@@ -16,7 +16,7 @@ from blixard.schema.methods import METHODS
 REFUSED = "refused"
 """The result filter that matches every result except ``ok``."""
 
-METHODS_KNOWN = frozenset(
+KNOWN_METHODS = frozenset(
     {
         *(name for method in METHODS for name in (method.key, method.name)),
         *(str(body.__struct_config__.tag) for body in get_args(c.Body)),
@@ -26,27 +26,27 @@ METHODS_KNOWN = frozenset(
 """The valid values of the method filter. Events caused by daemons use the command's name."""
 RESULTS = frozenset({"ok", REFUSED, "unknown", *(code.value for code in Code)})
 
-_VM = "vm/"
-_NAME = "name="
-_TENANT = "tenant="
+_VM_PREFIX = "vm/"
+_NAME_PREFIX = "name="
+_TENANT_PREFIX = "tenant="
 
 
 def matches(event: AuditEvent, request: r.ListAuditEventsRequest) -> bool:
-    """Return whether an event passes every filter except `vm`, which `OneVm` applies."""
+    """Return whether an event passes every filter except `vm`, which `VmEventFilter` applies."""
     until, principal, method = request.until_ms, request.principal, request.method
     return (
         event.at_ms >= request.since_ms
         and (not until or event.at_ms < until)
-        and (not principal or principal in _names(event.principal))
+        and (not principal or principal in _principal_names(event.principal))
         and (not method or method in {event.method, event.method.rpartition("/")[2]})
-        and (request.tenant in {"", event.tenant} or _TENANT + request.tenant in event.fields)
+        and (request.tenant in {"", event.tenant} or _TENANT_PREFIX + request.tenant in event.fields)
         and (
             request.result in {"", event.code} or (request.result == REFUSED and event.code != "ok")
         )
     )
 
 
-def shown(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | None:
+def scope_event(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | None:
     """Return an event as a caller scoped to `tenants` (empty: all) sees it, or None if hidden.
 
     An event is visible if it concerns a resource of these tenants, a token limited to them, or a VM
@@ -54,54 +54,54 @@ def shown(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | None:
     """
     if not tenants:
         return event
-    named = {field.removeprefix(_TENANT) for field in event.fields if field.startswith(_TENANT)}
+    named = {field.removeprefix(_TENANT_PREFIX) for field in event.fields if field.startswith(_TENANT_PREFIX)}
     if event.tenant not in tenants and not (named and named <= set(tenants)):
         return None
-    known = {_TENANT + name for name in tenants}
-    fields = (f if f in known or not f.startswith(_TENANT) else "tenant" for f in event.fields)
+    known = {_TENANT_PREFIX + name for name in tenants}
+    fields = (f if f in known or not f.startswith(_TENANT_PREFIX) else "tenant" for f in event.fields)
     tenant = event.tenant if event.tenant in tenants else ""
     return replace(event, tenant=tenant, fields=tuple(fields))
 
 
-def _names(principal: str) -> set[str]:
+def _principal_names(principal: str) -> set[str]:
     """Return the names that match a principal: ``token:ci (operator)``, ``token:ci``, ``ci``."""
     known = principal.rpartition(" (")[0] or principal
     return {principal, known, known.partition(":")[2]}
 
 
-def renames(events: Iterable[AuditEvent]) -> list[tuple[str, str]]:
+def find_renames(events: Iterable[AuditEvent]) -> list[tuple[str, str]]:
     """Return the old and the new name for each rename of a VM."""
     return [
-        (event.resource.removeprefix(_VM), new) for event in events if (new := _new_name(event))
+        (event.resource.removeprefix(_VM_PREFIX), new) for event in events if (new := _new_name(event))
     ]
 
 
-class OneVm:
-    """Selects the events of a VM across renames. Call `has` for every event, in order.
+class VmEventFilter:
+    """Selects the events of a VM across renames. Call `matches` for every event, in order.
 
-    :param known: all renames in the log.
+    :param known_renames: all renames in the log.
     """
 
-    def __init__(self, name: str, known: Sequence[tuple[str, str]]) -> None:
-        self._asked = name
-        self._now = {name}
-        for old, new in reversed(known):
-            if new in self._now:
-                self._now = {old, name, *(self._now - {new})}
+    def __init__(self, name: str, known_renames: Sequence[tuple[str, str]]) -> None:
+        self._requested_name = name
+        self._current_names = {name}
+        for old, new in reversed(known_renames):
+            if new in self._current_names:
+                self._current_names = {old, name, *(self._current_names - {new})}
 
-    def has(self, event: AuditEvent) -> bool:
+    def matches(self, event: AuditEvent) -> bool:
         """Return whether the next event concerns the VM."""
-        name = event.resource.removeprefix(_VM)
-        if name == event.resource or name not in self._now:
+        name = event.resource.removeprefix(_VM_PREFIX)
+        if name == event.resource or name not in self._current_names:
             return False
         if new := _new_name(event):
-            self._now = {new, self._asked, *(self._now - {name})}
+            self._current_names = {new, self._requested_name, *(self._current_names - {name})}
         return True
 
 
 def _new_name(event: AuditEvent) -> str:
     """Return the new name if the event renamed a VM, otherwise ''."""
-    if event.code != "ok" or not event.resource.startswith(_VM):
+    if event.code != "ok" or not event.resource.startswith(_VM_PREFIX):
         return ""
-    named = (field.removeprefix(_NAME) for field in event.fields if field.startswith(_NAME))
+    named = (field.removeprefix(_NAME_PREFIX) for field in event.fields if field.startswith(_NAME_PREFIX))
     return next(named, "")

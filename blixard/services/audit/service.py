@@ -18,20 +18,20 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import ImageRecord, VmRecord
 from blixard.model.tenant import SHARED
 from blixard.model.volume import VolumeRecord
-from blixard.schema.methods import BY_KEY, Effect, Where
-from blixard.security.audit.chain import Broken
-from blixard.security.audit.trail import Trail
-from blixard.services.audit.search import OneVm, matches, renames, shown
+from blixard.schema.methods import BY_KEY, Effect, Routing
+from blixard.security.audit.chain import BrokenChain
+from blixard.security.audit.trail import AuditTrail
+from blixard.services.audit.search import VmEventFilter, matches, find_renames, scope_event
 from blixard.services.base.call import Call
-from blixard.services.base.context import Request
-from blixard.services.base.node_context import Core
-from blixard.services.base.resources import THING, key_of, named, resolved
+from blixard.services.base.context import CallContext
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.resources import SUBJECT_FIELD, record_name, named_records, audit_resource
 from blixard.state.cluster import ClusterState
 
 T = TypeVar("T")
 
-_BATCH = 256
-_NAMES = {
+_BATCH_SIZE = 256
+_SERVICE_RESOURCE_KINDS = {
     "VmService": "vm",
     "VolumeService": "volume",
     "VmImageService": "image",
@@ -42,56 +42,56 @@ _NAMES = {
     "QuotaService": "quota",
     "BackupScheduleService": "schedule",
 }
-_KINDS = {VmRecord: "vm", VolumeRecord: "volume", ImageRecord: "image"}
-_SAFE = re.compile(r"[A-Za-z0-9._:-]{1,200}")
-NOBODY = "unauthenticated"
+_RECORD_RESOURCE_KINDS = {VmRecord: "vm", VolumeRecord: "volume", ImageRecord: "image"}
+_SAFE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,200}")
+UNAUTHENTICATED_PRINCIPAL = "unauthenticated"
 
 
 class AuditService:
     """Reads the audit log of this node."""
 
     async def list_audit_events(
-        self, ctx: Request, request: r.ListAuditEventsRequest
+        self, ctx: CallContext, request: r.ListAuditEventsRequest
     ) -> AsyncIterator[r.ListAuditEventsReply]:
         """Stream the audit events that match every filter, in time order.
 
         For a forwarded call, send only this node's denials: every node records the changes itself.
         """
-        audit, tenants = ctx.core.audit, ctx.call.principal.tenants
-        await in_thread(lambda: _reading(audit.flush_all))
-        seen = partial(_seen, audit, tenants, request.from_index)
+        audit, tenants = ctx.node_ctx.audit, ctx.call.principal.tenants
+        await in_thread(lambda: _read_audit_log(audit.flush_all))
+        seen = partial(_visible_events, audit, tenants, request.from_index)
         vm = None
         if request.vm:
-            known = await in_thread(lambda: _reading(lambda: renames(seen())))
-            vm = OneVm(request.vm, known)
+            known = await in_thread(lambda: _read_audit_log(lambda: find_renames(seen())))
+            vm = VmEventFilter(request.vm, known)
         events = seen()
-        while batch := await in_thread(lambda: _reading(lambda: _batch(events))):
+        while batch := await in_thread(lambda: _read_audit_log(lambda: _next_batch(events))):
             for event in batch:
-                if vm is not None and not vm.has(event):
+                if vm is not None and not vm.matches(event):
                     continue
-                if matches(event, request) and (not ctx.call.asked or event.chain == DENIED):
+                if matches(event, request) and (not ctx.call.entry_node or event.chain == DENIED):
                     yield r.ListAuditEventsReply(event=event)
 
-    async def verify_audit(self, ctx: Request, request: r.VerifyAuditRequest) -> r.VerifyAuditReply:
+    async def verify_audit(self, ctx: CallContext, request: r.VerifyAuditRequest) -> r.VerifyAuditReply:
         """Verify both hash chains and report the first broken record of each."""
-        chains = await in_thread(lambda: _reading(ctx.core.audit.verify))
+        chains = await in_thread(lambda: _read_audit_log(ctx.node_ctx.audit.verify))
         return r.VerifyAuditReply(whole=not any(chain.problem for chain in chains), chains=chains)
 
 
-def _seen(audit: Trail, tenants: tuple[str, ...], from_index: int) -> Iterator[AuditEvent]:
+def _visible_events(audit: AuditTrail, tenants: tuple[str, ...], from_index: int) -> Iterator[AuditEvent]:
     """Return the events that the caller may see. Blocking."""
     events = audit.changes_from(from_index) if from_index else audit.read()
-    return (visible for event in events if (visible := shown(event, tenants)) is not None)
+    return (visible for event in events if (visible := scope_event(event, tenants)) is not None)
 
 
-def _batch(events: Iterator[AuditEvent]) -> list[AuditEvent]:
-    return list(islice(events, _BATCH))
+def _next_batch(events: Iterator[AuditEvent]) -> list[AuditEvent]:
+    return list(islice(events, _BATCH_SIZE))
 
 
-def _reading(step: Callable[[], T]) -> T:
+def _read_audit_log(step: Callable[[], T]) -> T:
     try:
         return step()
-    except Broken as error:
+    except BrokenChain as error:
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"the audit log is corrupt: {error}; see VerifyAudit"
         ) from error
@@ -101,77 +101,77 @@ def _reading(step: Callable[[], T]) -> T:
         ) from error
 
 
-def record_denied(core: Core, call: Call, error: BlixardError) -> None:
+def record_denied(node_ctx: NodeContext, call: Call, error: BlixardError) -> None:
     """Record a denied call in the audit log.
 
     A denied change is always recorded. A denied read is recorded if it names another tenant, if it
     concerns backups, or if it concerns an existing resource in a cluster with policies.
     """
-    found = resolved(call, core.state)
-    resource = _resource(call) if found is None else f"{found.kind}/{found.name}"
+    found = audit_resource(call, node_ctx.state)
+    resource = _resource_name(call) if found is None else f"{found.kind}/{found.name}"
     tenant = "" if found is None else found.tenant
     if call.method.effect is not Effect.READ:
-        core.audit.denied(_denied(core, call, resource, tenant, error.code))
-    elif wanted := _other_tenant(call):
-        core.audit.looked(_denied(core, call, _resource(call), wanted, error.code))
-    elif call.backups or (found is not None and core.state.policies):
-        core.audit.looked(_denied(core, call, resource, tenant, error.code))
+        node_ctx.audit.record_denial(_denial_event(node_ctx, call, resource, tenant, error.code))
+    elif wanted := _out_of_scope_tenant(call):
+        node_ctx.audit.record_denied_read(_denial_event(node_ctx, call, _resource_name(call), wanted, error.code))
+    elif call.backups or (found is not None and node_ctx.state.policies):
+        node_ctx.audit.record_denied_read(_denial_event(node_ctx, call, resource, tenant, error.code))
 
 
-def record_alone(core: Core, call: Call, vm: VmRecord) -> None:
+def record_start_without_quorum(node_ctx: NodeContext, call: Call, vm: VmRecord) -> None:
     """Record locally that a VM starts without quorum. The replicated log is updated later."""
-    event = _denied(core, call, f"vm/{vm.name}", vm.owner, Code.UNAVAILABLE)
-    core.audit.denied(replace(event, fields=("started alone",), code="ok"))
+    event = _denial_event(node_ctx, call, f"vm/{vm.name}", vm.owner, Code.UNAVAILABLE)
+    node_ctx.audit.record_denial(replace(event, fields=("started alone",), code="ok"))
 
 
-def record_hidden(core: Core, call: Call, seen: ClusterState) -> None:
+def record_cross_tenant_access(node_ctx: NodeContext, call: Call, visible_state: ClusterState) -> None:
     """Record attempts to access other tenants' resources, which the caller sees as not found.
 
-    :param seen: the state, scoped to the caller's tenants.
+    :param visible_state: the state, scoped to the caller's tenants.
     """
-    if not call.principal.tenants or (call.asked and call.method.where is Where.EVERY):
+    if not call.principal.tenants or (call.entry_node and call.method.where is Routing.EVERY):
         return
     reads = call.method.effect is Effect.READ
-    note = core.audit.looked if reads else core.audit.denied
-    if reads and (wanted := _other_tenant(call)):
-        note(_denied(core, call, _resource(call), wanted, Code.PERMISSION_DENIED))
-    if reads and THING in named(call, seen):
+    note = node_ctx.audit.record_denied_read if reads else node_ctx.audit.record_denial
+    if reads and (wanted := _out_of_scope_tenant(call)):
+        note(_denial_event(node_ctx, call, _resource_name(call), wanted, Code.PERMISSION_DENIED))
+    if reads and SUBJECT_FIELD in named_records(call, visible_state):
         return
     visible = {*call.principal.tenants, SHARED}
     others = {
         where: found
-        for where, found in named(call, core.state).items()
+        for where, found in named_records(call, node_ctx.state).items()
         if found.owner not in visible
     }
     # An image name without a version may also resolve to an image that the caller can see.
-    known = named(call, seen) if others else {}
+    known = named_records(call, visible_state) if others else {}
     for part, record in others.items():
         if part not in known:
-            about = f"{_KINDS[type(record)]}/{key_of(record)}"
-            note(_denied(core, call, about, record.owner, Code.PERMISSION_DENIED))
+            about = f"{_RECORD_RESOURCE_KINDS[type(record)]}/{record_name(record)}"
+            note(_denial_event(node_ctx, call, about, record.owner, Code.PERMISSION_DENIED))
 
 
-def _other_tenant(call: Call) -> str:
+def _out_of_scope_tenant(call: Call) -> str:
     """Return the tenant that a call names if it is outside the caller's scope, otherwise ''."""
     asked, own = str(getattr(call.request, "tenant", "")), call.principal.tenants
-    return asked if own and asked not in {"", SHARED, *own} and _SAFE.fullmatch(asked) else ""
+    return asked if own and asked not in {"", SHARED, *own} and _SAFE_NAME.fullmatch(asked) else ""
 
 
-def _denied(core: Core, call: Call, resource: str, tenant: str, code: Code) -> AuditEvent:
+def _denial_event(node_ctx: NodeContext, call: Call, resource: str, tenant: str, code: Code) -> AuditEvent:
     return AuditEvent(
-        at_ms=core.now_ms(),
+        at_ms=node_ctx.now_ms(),
         principal=call.principal.describe(),
         caller=call.caller if validate.is_caller(call.caller) else "",
         method=call.method.key,
         resource=resource,
         code=code.value,
-        node=core.node,
+        node=node_ctx.node,
         tenant=tenant,
         address=call.address,
     )
 
 
-def record_unauthenticated(core: Core, wire: str, key: str, code: str) -> None:
+def record_unauthenticated(node_ctx: NodeContext, transport: str, key: str, code: str) -> None:
     """Record a finished call if it failed authentication and its method would change something.
 
     No data from such a caller is written to the log.
@@ -179,24 +179,24 @@ def record_unauthenticated(core: Core, wire: str, key: str, code: str) -> None:
     method = BY_KEY.get(key)
     if code != Code.UNAUTHENTICATED.value or method is None or method.effect is Effect.READ:
         return
-    core.audit.denied(
+    node_ctx.audit.record_denial(
         AuditEvent(
-            at_ms=core.now_ms(),
-            principal=f"{NOBODY} ({wire})",
+            at_ms=node_ctx.now_ms(),
+            principal=f"{UNAUTHENTICATED_PRINCIPAL} ({transport})",
             method=key,
             code=code,
-            node=core.node,
+            node=node_ctx.node,
         )
     )
 
 
-def _resource(call: Call) -> str:
+def _resource_name(call: Call) -> str:
     """Return the call's resource, including its unvalidated name only if that is safe to log."""
-    kind = _NAMES.get(call.method.service, "")
+    kind = _SERVICE_RESOURCE_KINDS.get(call.method.service, "")
     spec = getattr(call.request, "spec", call.request)
     fields = ("tenant",) if kind == "quota" else ("name", "vm_name", "id")
     named = (getattr(spec, field, "") for field in fields)
     name = str(next(filter(None, named), ""))
     if kind == "image":
         name = f"{name}:{getattr(spec, 'version', '')}"
-    return f"{kind}/{name}" if kind and _SAFE.fullmatch(name) else kind
+    return f"{kind}/{name}" if kind and _SAFE_NAME.fullmatch(name) else kind

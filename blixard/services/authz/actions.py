@@ -2,7 +2,7 @@
 
 Policies refer to methods, but ApplyVm can delete a VM just as DeleteVm does. A change is therefore
 authorized by the content of its command, whichever method was called. Every command that more than
-one method can produce needs an entry in `_ROWS`. This module does no I/O.
+one method can produce needs an entry in `_ACTION_BUILDERS`. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ from blixard.model.vm import Power, PowerAction, VmSpec
 from blixard.model.vm_backup import relabelled
 from blixard.model.vm_fields import differing
 from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
-from blixard.scheduler.vm.update import seen_power
+from blixard.scheduler.vm.update import effective_power
 from blixard.schema.methods import METHODS
 from blixard.security.policy import CLUSTER, Resource
 from blixard.services.base.call import Call
-from blixard.services.base.resources import current_vm, of, of_backup
+from blixard.services.base.resources import current_vm, resource_of, backup_resource
 from blixard.state.backup import restores
-from blixard.state.backup.schedules import covered
+from blixard.state.backup.schedules import covered_vms
 from blixard.state.cluster import ClusterState
-from blixard.state.vm.tenant_transfer import images_with
+from blixard.state.vm.tenant_transfer import transferred_images
 
-SEE_IMAGE = "VmImageService/GetVmImage"
+GET_IMAGE = "VmImageService/GetVmImage"
 """The method that a caller must be allowed in order to create a VM from an image or read it."""
-UPLOAD = "VmImageService/UploadVmImage"
+UPLOAD_IMAGE = "VmImageService/UploadVmImage"
 TAKE_BACKUP, DELETE_BACKUPS = "VmService/BackupVm", "VmService/DeleteVmBackups"
-NEW_VM = "VmService/CreateVm"
+CREATE_VM = "VmService/CreateVm"
 """Forbidding this method also forbids creating a VM by cloning, importing or adopting."""
 
-STANDS_FOR = {method.key: method.equivalents for method in METHODS if method.equivalents}
+EQUIVALENT_METHODS = {method.key: method.equivalents for method in METHODS if method.equivalents}
 """Maps each declarative method to its imperative equivalents."""
 
 
@@ -50,145 +50,145 @@ class Action(NamedTuple):
     """One effect of a command, expressed as a method on a resource.
 
     An `implied` action accompanies another permitted action, as starting a VM accompanies creating
-    it, and is denied only if a policy forbids it. A `needed` action requires its own permit, even
+    it, and is denied only if a policy forbids it. A `required` action requires its own permit, even
     if the called method is permitted.
     """
 
     method: str
     resource: Resource
     implied: bool = False
-    needed: bool = False
+    required: bool = False
 
 
-def actions(state: ClusterState, body: c.Body, called: str) -> tuple[Action, ...]:
-    """Return the actions of a command; empty if only the method `called` can produce it.
+def command_actions(state: ClusterState, body: c.Body, called_method: str) -> tuple[Action, ...]:
+    """Return the actions of a command; empty if only the method `called_method` can produce it.
 
     :param state: the state before the command, scoped to the caller's tenants.
     """
-    row = _ROWS.get(type(body))
-    return () if row is None else tuple(row(state, body, called))
+    row = _ACTION_BUILDERS.get(type(body))
+    return () if row is None else tuple(row(state, body, called_method))
 
 
-def of_image(state: ClusterState, key: str, tenant: str) -> Resource:
+def image_resource(state: ClusterState, key: str, tenant: str) -> Resource:
     """Return an image's policy resource, attributed to `tenant` if it is deleted or hidden."""
     image = state.images.get(key)
-    return Resource(kind="image", name=key, tenant=tenant) if image is None else of(image)
+    return Resource(kind="image", name=key, tenant=tenant) if image is None else resource_of(image)
 
 
-def _create_vm(state: ClusterState, body: c.CreateVm, called: str) -> Iterator[Action]:
-    way = NEW_VM
+def _create_vm_actions(state: ClusterState, body: c.CreateVm, called: str) -> Iterator[Action]:
+    way = CREATE_VM
     if body.vm.clone_of is not UNSET:
         way = "VmService/CloneVm"
-        yield Action(way, of(state.vms[body.vm.clone_of]))
+        yield Action(way, resource_of(state.vms[body.vm.clone_of]))
         for name in () if body.vm.cloning is UNSET else body.vm.cloning.volumes.values():
-            yield Action(way, of(state.volumes[name]))
-    yield Action(called, of(body.vm), implied=True)
-    yield from _new_vm(state, body.vm, way)
+            yield Action(way, resource_of(state.volumes[name]))
+    yield Action(called, resource_of(body.vm), implied=True)
+    yield from _new_vm_actions(state, body.vm, way)
 
 
-def _import_vm(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[Action]:
-    yield from _new_vm(state, body.vm, called)
-    if (old := restores.replaced(state, body)) is not None:  # the old VM's data is lost
-        yield Action(called, of(old), needed=True)
+def _import_vm_actions(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[Action]:
+    yield from _new_vm_actions(state, body.vm, called)
+    if (old := restores.replaced_vm(state, body)) is not None:  # the old VM's data is lost
+        yield Action(called, resource_of(old), required=True)
         if old.node != body.vm.node:
-            yield from (Action("VmService/RecoverVm", of(vm), needed=True) for vm in (old, body.vm))
+            yield from (Action("VmService/RecoverVm", resource_of(vm), required=True) for vm in (old, body.vm))
         yield from (
-            Action(f"VmService/{way}Vm", of(old), implied=True) for way in ("Update", "Delete")
+            Action(f"VmService/{way}Vm", resource_of(old), implied=True) for way in ("Update", "Delete")
         )
         for volume in filter(None, (state.volumes.get(restored.name) for restored in body.volumes)):
-            yield Action("VolumeService/DeleteVolume", of(volume), implied=True)
+            yield Action("VolumeService/DeleteVolume", resource_of(volume), implied=True)
     if body.image.key not in state.images:
         ways = {"VmService/AdoptVm": "VmImageService/ShareVmImage"}
-        yield Action(ways.get(called, UPLOAD), of(body.image), implied=True)
+        yield Action(ways.get(called, UPLOAD_IMAGE), resource_of(body.image), implied=True)
 
 
-def _new_vm(state: ClusterState, vm: VmRecord, way: str) -> Iterator[Action]:
-    yield Action(way, of(vm))
-    if way != NEW_VM:  # every way of creating a VM also counts as CreateVm
-        yield Action(NEW_VM, of(vm), implied=True)
+def _new_vm_actions(state: ClusterState, vm: VmRecord, method: str) -> Iterator[Action]:
+    yield Action(method, resource_of(vm))
+    if method != CREATE_VM:  # every way of creating a VM also counts as CreateVm
+        yield Action(CREATE_VM, resource_of(vm), implied=True)
     if vm.power is Power.RUNNING:
-        yield Action("VmService/StartVm", of(vm), implied=True)
+        yield Action("VmService/StartVm", resource_of(vm), implied=True)
     for key in filter(None, (vm.image, vm.spec.cdrom, vm.spec.drivers)):
-        yield Action(SEE_IMAGE, of_image(state, key, vm.owner), implied=True)
-    yield from _disks(state, VmSpec(), vm.spec, of(vm), way)
+        yield Action(GET_IMAGE, image_resource(state, key, vm.owner), implied=True)
+    yield from _disk_actions(state, VmSpec(), vm.spec, resource_of(vm), method)
 
 
-def _change_vm(state: ClusterState, body: c.ChangeVm, called: str) -> Iterator[Action]:
+def _change_vm_actions(state: ClusterState, body: c.ChangeVm, called: str) -> Iterator[Action]:
     record = state.vms[body.uuid]
-    vm, update = of(record), "VmService/UpdateVm"
+    vm, update = resource_of(record), "VmService/UpdateVm"
     other = body.user_data is not UNSET or body.platform is not UNSET
     if other or differing(record.spec, body.spec):
         yield Action(update, vm)
     for disc in (body.spec.cdrom, body.spec.drivers):
         if disc not in {"", record.spec.cdrom, record.spec.drivers}:
-            yield Action(SEE_IMAGE, of_image(state, disc, record.owner), implied=True)
-    yield from _disks(state, record.spec, body.spec, vm, update)
+            yield Action(GET_IMAGE, image_resource(state, disc, record.owner), implied=True)
+    yield from _disk_actions(state, record.spec, body.spec, vm, update)
     if body.home is not UNSET:
         yield Action(update, vm)
         if body.home:  # the VM will be migrated to its new home node
             on_target = replace(vm, node=body.home)
             yield from (
-                Action(way, on_target, implied=True) for way in ("VmService/MigrateVm", NEW_VM)
+                Action(way, on_target, implied=True) for way in ("VmService/MigrateVm", CREATE_VM)
             )
     if body.new_name:
         named = replace(vm, name=body.new_name)
         yield from (Action("VmService/RenameVm", resource) for resource in (vm, named))
         yield Action(called, named, implied=True)
     if body.power is not None:
-        yield from _power(record, body.power, body.action)
+        yield from _power_actions(record, body.power, body.action)
     if body.tenant not in {UNSET, record.owner}:
         name = body.new_name or record.name
         new = replace(record, name=name, spec=body.spec, tenant=body.tenant)
-        yield from _moved(state, record, new)
+        yield from _tenant_transfer_actions(state, record, new)
 
 
-def _moved(state: ClusterState, old: VmRecord, new: VmRecord) -> Iterator[Action]:
+def _tenant_transfer_actions(state: ClusterState, old: VmRecord, new: VmRecord) -> Iterator[Action]:
     """Yield a tenant transfer as deletions in the old tenant and creations in the new tenant."""
     for method, vm in (("VmService/UpdateVm", old), ("VmService/UpdateVm", new)):
-        yield Action(method, of(vm))
-    yield Action("VmService/DeleteVm", of(old), needed=True)
-    yield Action(NEW_VM, of(new), needed=True)
+        yield Action(method, resource_of(vm))
+    yield Action("VmService/DeleteVm", resource_of(old), required=True)
+    yield Action(CREATE_VM, resource_of(new), required=True)
     transfers = [
-        ("VolumeService/DeleteVolume", "VolumeService/CreateVolume", of(volume))
+        ("VolumeService/DeleteVolume", "VolumeService/CreateVolume", resource_of(volume))
         for disk in new.spec.disks
         if (volume := state.volumes.get(disk.volume)) is not None
     ]
     transfers += [
-        ("VmImageService/DeleteVmImage", UPLOAD, of(image))
-        for image in images_with(state, replace(old, spec=new.spec))
+        ("VmImageService/DeleteVmImage", UPLOAD_IMAGE, resource_of(image))
+        for image in transferred_images(state, replace(old, spec=new.spec))
     ]
     for delete_method, create_method, resource in transfers:
         yield Action(delete_method, resource, implied=True)
         yield Action(create_method, replace(resource, tenant=new.owner), implied=True)
 
 
-def _power(record: VmRecord, power: Power, action: PowerAction | None) -> Iterator[Action]:
-    vm, seen = of(record), seen_power(record)
+def _power_actions(record: VmRecord, power: Power, action: PowerAction | None) -> Iterator[Action]:
+    vm, seen = resource_of(record), effective_power(record)
     if action is not None:
         yield Action(f"VmService/{action.value.capitalize()}Vm", vm)
     else:
         verb = {Power.RUNNING: "Start", Power.STOPPED: "Stop", Power.PAUSED: "Pause"}[power]
         yield Action(f"VmService/{verb}Vm", vm)
-    yield from _turned(vm, seen, power)
+    yield from _power_change_actions(vm, seen, power)
 
 
-def _turned(vm: Resource, seen: Power, power: Power) -> Iterator[Action]:
+def _power_change_actions(vm: Resource, current: Power, power: Power) -> Iterator[Action]:
     """Yield the change of power state that results, whichever method requested it."""
-    if power is Power.RUNNING and seen is not Power.RUNNING:
-        verb = "Start" if seen is Power.STOPPED else "Resume"
+    if power is Power.RUNNING and current is not Power.RUNNING:
+        verb = "Start" if current is Power.STOPPED else "Resume"
         yield Action(f"VmService/{verb}Vm", vm, implied=True)
-    if power is Power.STOPPED and seen is not Power.STOPPED:
+    if power is Power.STOPPED and current is not Power.STOPPED:
         yield Action("VmService/StopVm", vm, implied=True)
 
 
-def _revert_vm(state: ClusterState, body: c.RevertVm, called: str) -> Iterator[Action]:
+def _revert_vm_actions(state: ClusterState, body: c.RevertVm, called: str) -> Iterator[Action]:
     record = state.vms[body.uuid]
-    yield Action("VmService/RevertVmSnapshot", of(record))
-    yield from _turned(of(record), seen_power(record), body.power)
+    yield Action("VmService/RevertVmSnapshot", resource_of(record))
+    yield from _power_change_actions(resource_of(record), effective_power(record), body.power)
 
 
-def _disks(
-    state: ClusterState, old: VmSpec, new: VmSpec, vm: Resource, way: str
+def _disk_actions(
+    state: ClusterState, old: VmSpec, new: VmSpec, vm: Resource, method: str
 ) -> Iterator[Action]:
     """Yield the actions on a VM's volumes: create, attach, resize and detach."""
     had = {disk.volume for disk in old.disks}
@@ -198,64 +198,64 @@ def _disks(
             about = Resource(kind="volume", name=disk.volume, tenant=vm.tenant, node=vm.node)
             yield Action("VolumeService/CreateVolume", about, implied=True)
             continue
-        about = of(volume)
+        about = resource_of(volume)
         if disk.volume not in had:
-            yield Action(way, about)
+            yield Action(method, about)
         if disk.size_mib > volume.size_mib:
             yield Action("VolumeService/ResizeVolume", about, implied=True)
     for name in sorted(had - {disk.volume for disk in new.disks}):
         if (volume := state.volumes.get(name)) is not None:
-            yield Action(way, of(volume), implied=True)
+            yield Action(method, resource_of(volume), implied=True)
 
 
-def _put_image(state: ClusterState, body: c.PutImage, called: str) -> Iterator[Action]:
-    image, about = body.image, of(body.image)
+def _put_image_actions(state: ClusterState, body: c.PutImage, called: str) -> Iterator[Action]:
+    image, about = body.image, resource_of(body.image)
     if image.key in state.images:
         yield Action(called, about)
         return
-    yield Action(UPLOAD if called in STANDS_FOR else called, about)
-    yield from _placed(about, Placing(), image.placed)
+    yield Action(UPLOAD_IMAGE if called in EQUIVALENT_METHODS else called, about)
+    yield from _image_placement_actions(about, Placing(), image.placed)
 
 
-def _place_image(state: ClusterState, body: c.PlaceImage, called: str) -> Iterator[Action]:
-    about = of_image(state, f"{body.name}:{body.version}", "")
-    yield from _placed(about, body.before, body.after)
+def _place_image_actions(state: ClusterState, body: c.PlaceImage, called: str) -> Iterator[Action]:
+    about = image_resource(state, f"{body.name}:{body.version}", "")
+    yield from _image_placement_actions(about, body.before, body.after)
 
 
-def _placed(image: Resource, old: Placing, new: Placing) -> Iterator[Action]:
+def _image_placement_actions(image: Resource, old: Placing, new: Placing) -> Iterator[Action]:
     ways = {"pins": "Pin", "prefetch": "Prefetch", "replicas": "Replicate"}
     for field, verb in ways.items():
         if getattr(old, field) != getattr(new, field):
             yield Action(f"VmImageService/{verb}VmImage", image)
 
 
-def _drop_image(state: ClusterState, body: c.DropImage, called: str) -> Iterator[Action]:
-    about = of_image(state, f"{body.name}:{body.version}", "")
+def _drop_image_actions(state: ClusterState, body: c.DropImage, called: str) -> Iterator[Action]:
+    about = image_resource(state, f"{body.name}:{body.version}", "")
     yield Action("VmImageService/DeleteVmImage", about)
 
 
-def _put_quota(state: ClusterState, body: c.PutQuota, called: str) -> Iterator[Action]:
+def _put_quota_actions(state: ClusterState, body: c.PutQuota, called: str) -> Iterator[Action]:
     if body.quota.limits == Amounts() and body.quota.backup_limits is UNSET:  # no limit at all
         yield Action("QuotaService/RemoveTenantQuota", CLUSTER, implied=True)
 
 
-def _put_schedule(state: ClusterState, body: PutSchedule, called: str) -> Iterator[Action]:
+def _put_schedule_actions(state: ClusterState, body: PutSchedule, called: str) -> Iterator[Action]:
     """Yield a schedule's actions on the VMs it covers now. Each backup is authorized again."""
     yield Action(called, replace(CLUSTER, name=body.spec.name, tenant=body.tenant))
     ways = (TAKE_BACKUP,) if body.spec.keep == Retention() else (TAKE_BACKUP, DELETE_BACKUPS)
-    for vm in covered(state, ScheduleRecord(spec=body.spec, tenant=body.tenant)):
-        yield from (Action(way, of(vm), implied=True) for way in ways)
+    for vm in covered_vms(state, ScheduleRecord(spec=body.spec, tenant=body.tenant)):
+        yield from (Action(way, resource_of(vm), implied=True) for way in ways)
 
 
-def _migrate(state: ClusterState, body: c.BeginMigration, called: str) -> Iterator[Action]:
+def _begin_migration_actions(state: ClusterState, body: c.BeginMigration, called: str) -> Iterator[Action]:
     move = body.operation
     restarts = move.way is MigrationWay.RESTART
-    yield from _goes(state.vms[move.vm], move.target, restarts=restarts)
+    yield from _migration_actions(state.vms[move.vm], move.target, restarts=restarts)
 
 
-def _goes(vm: VmRecord, target: str, *, restarts: bool) -> Iterator[Action]:
+def _migration_actions(vm: VmRecord, target: str, *, restarts: bool) -> Iterator[Action]:
     """Yield the actions of a migration, which also counts as creating the VM on the target."""
-    on_source, on_target = of(vm), replace(of(vm), node=target)
+    on_source, on_target = resource_of(vm), replace(resource_of(vm), node=target)
     yield from (Action("VmService/MigrateVm", resource) for resource in (on_source, on_target))
     yield Action("VmService/CreateVm", on_target, implied=True)
     if restarts:
@@ -263,50 +263,50 @@ def _goes(vm: VmRecord, target: str, *, restarts: bool) -> Iterator[Action]:
         yield Action("VmService/StartVm", on_target, implied=True)
 
 
-def _recover(state: ClusterState, body: RecoverVm, called: str) -> Iterator[Action]:
+def _failover_actions(state: ClusterState, body: RecoverVm, called: str) -> Iterator[Action]:
     """Yield the actions of a failover, which also counts as creating the VM on the target."""
     vm = state.vms[body.uuid]
-    on_target = replace(of(vm), node=body.node)
-    yield from (Action("VmService/RecoverVm", resource) for resource in (of(vm), on_target))
-    yield Action(NEW_VM, on_target, implied=True)
+    on_target = replace(resource_of(vm), node=body.node)
+    yield from (Action("VmService/RecoverVm", resource) for resource in (resource_of(vm), on_target))
+    yield Action(CREATE_VM, on_target, implied=True)
     if vm.power is not Power.STOPPED and body.stays_off is not True:
         yield Action("VmService/StartVm", on_target, implied=True)
 
 
-def _delete_old_disk(state: ClusterState, body: DeleteOldDisk, called: str) -> Iterator[Action]:
+def _delete_old_disk_actions(state: ClusterState, body: DeleteOldDisk, called: str) -> Iterator[Action]:
     """Yield the deletion as an action on the VM, so that a forbid also protects its old disks."""
     if (disk := state.old_disks.get(body.id)) is None:
         return
     vm = current_vm(state, disk.vm)
-    resource = Resource("vm", disk.name, disk.owner, disk.node) if vm is None else of(vm)
+    resource = Resource("vm", disk.name, disk.owner, disk.node) if vm is None else resource_of(vm)
     yield Action(called, resource, implied=True)
 
 
-def _begin_plan(state: ClusterState, body: c.BeginPlan, called: str) -> Iterator[Action]:
+def _begin_plan_actions(state: ClusterState, body: c.BeginPlan, called: str) -> Iterator[Action]:
     """Yield the actions of each step, as if each migration had been requested separately."""
     for step in () if body.operation.plan is UNSET else body.operation.plan.steps:
         vm = state.vms[step.vm]
         if step.target:
-            yield from _goes(vm, step.target, restarts=step.way is PlannedWay.RESTART)
+            yield from _migration_actions(vm, step.target, restarts=step.way is PlannedWay.RESTART)
         elif step.way is PlannedWay.SHUT_DOWN:
-            yield Action("VmService/StopVm", of(vm), implied=True)
-            yield Action("VmService/StartVm", of(vm), implied=True)
+            yield Action("VmService/StopVm", resource_of(vm), implied=True)
+            yield Action("VmService/StartVm", resource_of(vm), implied=True)
 
 
-def _delete_vm(state: ClusterState, body: c.DeleteVm, called: str) -> Iterator[Action]:
-    yield Action("VmService/DeleteVm", of(state.vms[body.uuid]))
+def _delete_vm_actions(state: ClusterState, body: c.DeleteVm, called: str) -> Iterator[Action]:
+    yield Action("VmService/DeleteVm", resource_of(state.vms[body.uuid]))
 
 
-def _create_volume(state: ClusterState, body: c.CreateVolume, called: str) -> Iterator[Action]:
-    yield Action("VolumeService/CreateVolume", of(body.volume))
-    yield Action(called, of(body.volume), implied=True)
+def _create_volume_actions(state: ClusterState, body: c.CreateVolume, called: str) -> Iterator[Action]:
+    yield Action("VolumeService/CreateVolume", resource_of(body.volume))
+    yield Action(called, resource_of(body.volume), implied=True)
 
 
-def _volume(way: str) -> Callable[[ClusterState, Any, str], Iterator[Action]]:
-    def row(state: ClusterState, body: Any, called: str) -> Iterator[Action]:
-        yield Action(way, of(state.volumes[body.name]))
+def _volume_action_builder(method: str) -> Callable[[ClusterState, Any, str], Iterator[Action]]:
+    def build(state: ClusterState, body: Any, called: str) -> Iterator[Action]:
+        yield Action(method, resource_of(state.volumes[body.name]))
 
-    return row
+    return build
 
 
 def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
@@ -316,7 +316,7 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
     """
     request = call.request
     for backup in call.backups or ():
-        recorded = of_backup(backup)
+        recorded = backup_resource(backup)
         yield Action(call.method.key, recorded, implied=True)
         if isinstance(request, r.RestoreVmRequest):
             labels = relabelled(backup.labels, request.new_labels, request.drop_labels)
@@ -325,37 +325,37 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
         if isinstance(request, r.RestoreVmDiskRequest):
             # The volume has the VM's data without its name and labels, as an export has.
             vm = current_vm(state, backup.uuid)
-            for resource in (recorded, *(() if vm is None else (of(vm),))):
+            for resource in (recorded, *(() if vm is None else (resource_of(vm),))):
                 yield Action("VmService/RestoreVm", resource, implied=True)
                 yield Action("VmService/ExportVm", resource, implied=True)
             if not request.disk:
-                yield Action(SEE_IMAGE, of_image(state, backup.image, backup.tenant), implied=True)
+                yield Action(GET_IMAGE, image_resource(state, backup.image, backup.tenant), implied=True)
 
 
-def images_given_out(state: ClusterState, request: Value) -> Iterable[Resource]:
+def exported_images(state: ClusterState, request: Value) -> Iterable[Resource]:
     """Yield the images whose content a read-only call returns to the caller."""
     if isinstance(request, r.ExportVmImageRequest):
-        yield of_image(state, f"{request.name}:{request.version}", "")
+        yield image_resource(state, f"{request.name}:{request.version}", "")
     if isinstance(request, r.ExportVmRequest) and (vm := state.vm(request.name)) is not None:
-        yield of_image(state, vm.image, vm.owner)
+        yield image_resource(state, vm.image, vm.owner)
 
 
-_ROWS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Iterable[Action]]] = {
-    c.CreateVm: _create_vm,
-    c.ImportVm: _import_vm,
-    c.ChangeVm: _change_vm,
-    c.DeleteVm: _delete_vm,
-    c.BeginMigration: _migrate,
-    c.BeginPlan: _begin_plan,
-    RecoverVm: _recover,
-    DeleteOldDisk: _delete_old_disk,
-    c.RevertVm: _revert_vm,
-    c.CreateVolume: _create_volume,
-    c.ChangeVolume: _volume("VolumeService/ResizeVolume"),
-    c.DeleteVolume: _volume("VolumeService/DeleteVolume"),
-    c.PutImage: _put_image,
-    c.PlaceImage: _place_image,
-    c.DropImage: _drop_image,
-    c.PutQuota: _put_quota,
-    PutSchedule: _put_schedule,
+_ACTION_BUILDERS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Iterable[Action]]] = {
+    c.CreateVm: _create_vm_actions,
+    c.ImportVm: _import_vm_actions,
+    c.ChangeVm: _change_vm_actions,
+    c.DeleteVm: _delete_vm_actions,
+    c.BeginMigration: _begin_migration_actions,
+    c.BeginPlan: _begin_plan_actions,
+    RecoverVm: _failover_actions,
+    DeleteOldDisk: _delete_old_disk_actions,
+    c.RevertVm: _revert_vm_actions,
+    c.CreateVolume: _create_volume_actions,
+    c.ChangeVolume: _volume_action_builder("VolumeService/ResizeVolume"),
+    c.DeleteVolume: _volume_action_builder("VolumeService/DeleteVolume"),
+    c.PutImage: _put_image_actions,
+    c.PlaceImage: _place_image_actions,
+    c.DropImage: _drop_image_actions,
+    c.PutQuota: _put_quota_actions,
+    PutSchedule: _put_schedule_actions,
 }

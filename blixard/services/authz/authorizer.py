@@ -15,10 +15,10 @@ from blixard.security import policy
 from blixard.security.cedar import PolicySet
 from blixard.security.policy import Permission, Resource
 from blixard.security.principal import Principal
-from blixard.services.authz.actions import STANDS_FOR, Action
+from blixard.services.authz.actions import EQUIVALENT_METHODS, Action
 from blixard.state.cluster import ClusterState
 
-BEYOND_POLICIES = frozenset({"unix", "local", "node"})
+POLICY_EXEMPT_KINDS = frozenset({"unix", "local", "node"})
 """Principal kinds that policies never restrict.
 
 Access to a host already implies control of the cluster, and a bad policy must remain repairable.
@@ -27,7 +27,7 @@ Access to a host already implies control of the cluster, and a bad policy must r
 HOUR_MS = 3_600_000
 
 
-class Judge:
+class Authorizer:
     """The authorizer. Caches the compiled policies of the newest state."""
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
@@ -35,7 +35,7 @@ class Judge:
         self._source: Any = None
         self._compiled: PolicySet | None = None
 
-    def behind(self, state: ClusterState) -> bool:
+    def needs_compile(self, state: ClusterState) -> bool:
         """Return whether the state has policies that `prepare` has not compiled yet."""
         return state.policies is not self._source and bool(state.policies)
 
@@ -67,53 +67,53 @@ class Judge:
         :param action: the method's key, or the permission's name if no method is involved.
         :raises BlixardError: PERMISSION_DENIED, naming the requirement or the forbidding policy.
         """
-        if permission not in policy.BY_ROLE or not self.binds(state, principal):
+        if permission not in policy.BY_ROLE or not self.has_policies_for(state, principal):
             for resource in resources:
                 policy.check(principal, permission, resource)
             return
         for resource in resources:
-            why = self._decide(state, principal, action, permission.value, resource)
-            if why is None or (why == "" and self._may_part(state, principal, action, resource)):
+            why = self._evaluate(state, principal, action, permission.value, resource)
+            if why is None or (why == "" and self._is_any_equivalent_allowed(state, principal, action, resource)):
                 continue
-            if self._may_somewhere(state, principal, action, resource):
+            if self._is_allowed_on_any_node(state, principal, action, resource):
                 continue
-            raise self._denied(state, principal, resource, why, action, permission)
+            raise self._denial_error(state, principal, resource, why, action, permission)
 
-    def binds(self, state: ClusterState, principal: Principal) -> bool:
+    def has_policies_for(self, state: ClusterState, principal: Principal) -> bool:
         """Return whether any policies apply to the principal."""
         # A joining host has no role, and policies must not grant it more access.
         return (
             bool(state.policies)
-            and principal.kind not in BEYOND_POLICIES
+            and principal.kind not in POLICY_EXEMPT_KINDS
             and principal.role is not None
         )
 
-    def defers(self, state: ClusterState, principal: Principal, action: str) -> bool:
+    def can_defer(self, state: ClusterState, principal: Principal, action: str) -> bool:
         """Return whether authorization can wait until the call's resource is known.
 
         This is the case if policies apply to the principal, and its role or a permit covers the
         method.
         """
-        if principal.role is None or not self.binds(state, principal):
+        if principal.role is None or not self.has_policies_for(state, principal):
             return False
         permission = BY_KEY[action].permission
-        by_role = policy.allowed(principal.role, Permission(permission))
+        by_role = policy.has_permission(principal.role, Permission(permission))
         return by_role or self._policies(state).may_permit(action, permission)
 
-    def why_not(
+    def denying_policy(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
     ) -> str | None:
         """Return None if the method is allowed on the resource; else as `PolicySet.decide`."""
-        if not self.binds(state, principal):
+        if not self.has_policies_for(state, principal):
             return None
-        return self._decide(state, principal, action, BY_KEY[action].permission, resource)
+        return self._evaluate(state, principal, action, BY_KEY[action].permission, resource)
 
     def check_actions(
         self,
         state: ClusterState,
         principal: Principal,
-        called: str,
-        about: Iterable[Resource],
+        called_method: str,
+        resources: Iterable[Resource],
         actions: Sequence[Action],
     ) -> None:
         """Check that the principal may perform the actions of a call.
@@ -121,22 +121,22 @@ class Judge:
         No action may be forbidden. Either the called method must be permitted, or every action that
         is not `implied`. An action marked `needed` always requires its own permit.
 
-        :param about: the resources on which the call was authorized at admission.
+        :param resources: the resources on which the call was authorized at admission.
         :raises BlixardError: as `check`.
         """
         lacks = [
             subject
-            for subject in about
-            if self.why_not(state, principal, called, subject) is not None
+            for subject in resources
+            if self.denying_policy(state, principal, called_method, subject) is not None
         ]
         if lacks and not actions:
-            actions = [Action(called, subject) for subject in lacks]
+            actions = [Action(called_method, subject) for subject in lacks]
         for action, resource, implied, needed in actions:
-            why = self.why_not(state, principal, action, resource)
+            why = self.denying_policy(state, principal, action, resource)
             if why or (why is not None and (needed or (lacks and not implied))):
-                raise self._denied(state, principal, resource, why, action)
+                raise self._denial_error(state, principal, resource, why, action)
 
-    def _may_somewhere(
+    def _is_allowed_on_any_node(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
     ) -> bool:
         """Return whether a new resource, which is not placed yet, is allowed on any node."""
@@ -144,16 +144,16 @@ class Judge:
             return False
         candidates = (replace(resource, node=node) for node in state.nodes)
         return any(
-            self.why_not(state, principal, action, candidate) is None for candidate in candidates
+            self.denying_policy(state, principal, action, candidate) is None for candidate in candidates
         )
 
-    def _may_part(
+    def _is_any_equivalent_allowed(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
     ) -> bool:
-        parts = STANDS_FOR.get(action, ())
-        return any(self.why_not(state, principal, part, resource) is None for part in parts)
+        parts = EQUIVALENT_METHODS.get(action, ())
+        return any(self.denying_policy(state, principal, part, resource) is None for part in parts)
 
-    def _decide(
+    def _evaluate(
         self,
         state: ClusterState,
         principal: Principal,
@@ -165,24 +165,24 @@ class Judge:
         return self._policies(state).decide(principal, action, permission, resource, hours)
 
     def _policies(self, state: ClusterState) -> PolicySet:
-        if self.behind(state):
+        if self.needs_compile(state):
             compiled = PolicySet(state.policies.values())
             self._source, self._compiled = state.policies, compiled
         assert self._compiled is not None, "the policies are compiled"
         return self._compiled
 
-    def _denied(
+    def _denial_error(
         self,
         state: ClusterState,
         principal: Principal,
         resource: Resource,
-        why: str,
+        policy_name: str,
         action: str,
         permission: Permission | None = None,
     ) -> BlixardError:
-        """Build the denial, naming the operator's policy `why` or the default rule that applies."""
+        """Build the denial, naming the operator's policy `policy_name` or the default rule that applies."""
         right = permission or Permission(BY_KEY[action].permission)
-        if not why:
+        if not policy_name:
             try:
                 policy.check(principal, right, resource)
             except BlixardError as error:
@@ -191,13 +191,13 @@ class Judge:
         done = right.value if method is None else f"{right.value} ({method.name})"
         subject = " ".join(filter(None, (resource.kind, resource.name)))
         message = f"{principal.describe()} is denied {done} on {subject} by "
-        message += f"policy {why}" if why else "the cluster's policies"
-        if why and principal.role is Role.ADMIN and self._locked_out(state, principal):
+        message += f"policy {policy_name}" if policy_name else "the cluster's policies"
+        if policy_name and principal.role is Role.ADMIN and self._is_locked_out(state, principal):
             message += (
                 ", which also denies deleting that policy. Policies do not apply on a node's "
-                f"Unix socket, so run on a node: sudo blixard policy delete {why}"
+                f"Unix socket, so run on a node: sudo blixard policy delete {policy_name}"
             )
         return BlixardError(Code.PERMISSION_DENIED, message, reason=Reason.POLICY_FORBIDS)
 
-    def _locked_out(self, state: ClusterState, principal: Principal) -> bool:
-        return bool(self.why_not(state, principal, "PolicyService/DeletePolicy", policy.CLUSTER))
+    def _is_locked_out(self, state: ClusterState, principal: Principal) -> bool:
+        return bool(self.denying_policy(state, principal, "PolicyService/DeletePolicy", policy.CLUSTER))

@@ -6,17 +6,17 @@ from msgspec.structs import replace
 
 from blixard.model.vm import VmSpec
 from blixard.security.policy import Resource
-from blixard.services.base.context import Request
-from blixard.services.base.resources import labels_of
+from blixard.services.base.context import CallContext
+from blixard.services.base.resources import policy_labels
 
 
-def barred_for_new(ctx: Request, spec: VmSpec) -> frozenset[str]:
+def forbidden_nodes_for_new_vm(ctx: CallContext, spec: VmSpec) -> frozenset[str]:
     """Return the nodes on which the caller may not create this VM."""
-    state = ctx.core.state
+    state = ctx.node_ctx.state
     if not any("node" in policy.text for policy in state.policies.values()) or state.vm(spec.name):
         return frozenset()
     vm = Resource(
-        kind="vm", name=spec.name, tenant=ctx.owner_of_new(), labels=labels_of(spec.labels)
+        kind="vm", name=spec.name, tenant=ctx.new_vm_owner(), labels=policy_labels(spec.labels)
     )
     way = "VmService/CreateVm"
-    return frozenset(name for name in state.nodes if ctx.forbidden(way, replace(vm, node=name)))
+    return frozenset(name for name in state.nodes if ctx.is_forbidden(way, replace(vm, node=name)))

@@ -1,7 +1,7 @@
 """Resolves the backups that a call names, then authorizes the call on them.
 
 Backups are in a store and not in the replicated state, so the pipeline cannot resolve them when it
-admits a call. Every handler that touches backups must pass them through `authorized`.
+admits a call. Every handler that touches backups must pass them through `authorize_backups`.
 """
 
 from __future__ import annotations
@@ -10,34 +10,34 @@ from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
-from blixard.backups.catalog import Found, find
-from blixard.backups.manifest import Label
+from blixard.backups.catalog import BackupListing, find_backups
+from blixard.backups.manifest import BackupLabel
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.scheduler.backup import choice as backup_choice
 from blixard.security.policy import Resource
 from blixard.services.audit.service import record_denied
-from blixard.services.base.context import Request
-from blixard.services.base.resources import of_backup
+from blixard.services.base.context import CallContext
+from blixard.services.base.resources import backup_resource
 
 VmBackupKey = tuple[str, Resource]
 
 
-async def resolve(ctx: Request, store: str, name: str, ids: Collection[str] = ()) -> Found:
+async def resolve_backups(ctx: CallContext, store: str, name: str, ids: Collection[str] = ()) -> BackupListing:
     """Find the backups of the caller's tenants that match a VM's name and a set of IDs.
 
     A name matches the backups taken under that name and those of the VM that has the name now.
     """
-    check_here(ctx)
-    vm = ctx.core.state.vm(name) if name else None
+    check_local_node(ctx)
+    vm = ctx.node_ctx.state.vm(name) if name else None
     uuid, wanted = "" if vm is None else vm.uuid, set(ids)
 
-    def matches(label: Label) -> bool:
+    def matches(label: BackupLabel) -> bool:
         of_vm = name in {"", label.name} or label.uuid == uuid
         return of_vm and (not wanted or label.id in wanted)
 
-    found = await find(ctx.core.backups, store, matches)
+    found = await find_backups(ctx.node_ctx.backups, store, matches)
     tenants = ctx.call.principal.tenants
     if not tenants:
         return found
@@ -46,51 +46,51 @@ async def resolve(ctx: Request, store: str, name: str, ids: Collection[str] = ()
         hidden = {backup.uuid: backup for backup in found.backups if backup.tenant not in tenants}
         denial = BlixardError(Code.PERMISSION_DENIED, "the backup belongs to another tenant")
         for backup in hidden.values():
-            record_denied(ctx.core, replace(ctx.call, backups=(backup,)), denial)
+            record_denied(ctx.node_ctx, replace(ctx.call, backups=(backup,)), denial)
     # The tenant of an unreadable backup is unknown, so only callers without tenants see it.
     return found._replace(backups=own, unreadable={})
 
 
-def about(ctx: Request, backups: Sequence[VmBackup]) -> Request:
+def with_backups(ctx: CallContext, backups: Sequence[VmBackup]) -> CallContext:
     """Return the call's context with its backups set. Each commit is authorized on them again."""
     return replace(ctx, call=replace(ctx.call, backups=tuple(backups)))
 
 
-def authorized(ctx: Request, backups: Sequence[VmBackup]) -> Request:
-    """As `about`, once the caller is authorized for all the backups.
+def authorize_backups(ctx: CallContext, backups: Sequence[VmBackup]) -> CallContext:
+    """As `with_backups`, once the caller is authorized for all the backups.
 
     Without backups the call is authorized on the name in its request.
 
     :raises BlixardError: PERMISSION_DENIED, which is recorded in the audit log.
     """
-    for denial in denials(ctx, backups).values():
+    for denial in backup_denials(ctx, backups).values():
         raise denial
-    resolved = about(ctx, backups)
+    resolved = with_backups(ctx, backups)
     if not backups:
-        resolved.judge()
+        resolved.reauthorize()
     return resolved
 
 
-def denials(ctx: Request, backups: Sequence[VmBackup]) -> dict[VmBackupKey, BlixardError]:
-    """Authorize the call on each backup, and return the denials, indexed by `key_of`.
+def backup_denials(ctx: CallContext, backups: Sequence[VmBackup]) -> dict[VmBackupKey, BlixardError]:
+    """Authorize the call on each backup, and return the denials, indexed by `authorization_key`.
 
     Backups that look the same to policies are authorized, and audited, once.
     """
     errors = {}
-    for key, backup in {key_of(backup): backup for backup in backups}.items():
+    for key, backup in {authorization_key(backup): backup for backup in backups}.items():
         try:
-            about(ctx, [backup]).judge()
+            with_backups(ctx, [backup]).reauthorize()
         except BlixardError as error:
             errors[key] = error
     return errors
 
 
-def key_of(backup: VmBackup) -> VmBackupKey:
+def authorization_key(backup: VmBackup) -> VmBackupKey:
     """Return the attributes of a backup that authorization depends on."""
-    return backup.uuid, of_backup(backup)
+    return backup.uuid, backup_resource(backup)
 
 
-def with_unreadable(found: Found, store: str) -> list[VmBackup]:
+def with_unreadable(found: BackupListing, store: str) -> list[VmBackup]:
     """Return all backups found. An unreadable backup has only the fields from its file name."""
     unreadable = (
         VmBackup(id=label.id, name=label.name, uuid=label.uuid, store=store)
@@ -99,27 +99,27 @@ def with_unreadable(found: Found, store: str) -> list[VmBackup]:
     return [*found.backups, *unreadable]
 
 
-def check_here(ctx: Request) -> None:
+def check_local_node(ctx: CallContext) -> None:
     """Raise a BlixardError if the call names a node other than this node."""
     node = getattr(ctx.call.request, "node", "")
-    if node in {"", ctx.core.node}:
+    if node in {"", ctx.node_ctx.node}:
         return
-    if node in ctx.core.state.nodes and getattr(ctx.call.request, "replace", False):
-        message = f"the VM to replace is on {ctx.core.node}, and must be restored on that node"
+    if node in ctx.node_ctx.state.nodes and getattr(ctx.call.request, "replace", False):
+        message = f"the VM to replace is on {ctx.node_ctx.node}, and must be restored on that node"
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="node")
-    known = ", ".join(sorted(ctx.core.state.nodes))
+    known = ", ".join(sorted(ctx.node_ctx.state.nodes))
     raise BlixardError(Code.NOT_FOUND, f"there is no node {node} (nodes: {known})", field="node")
 
 
-def no_backup(ctx: Request, store: str, name: str, id_: str, *, field: str) -> BlixardError:
+def backup_not_found_error(ctx: CallContext, store: str, name: str, backup_id: str, *, field: str) -> BlixardError:
     """Return the error for a backup that is not in the store."""
-    subject = " ".join(filter(None, ("backup", id_, name and f"of {name}")))
-    where = f"store {ctx.core.backups.named(store)} on {ctx.core.node}"
+    subject = " ".join(filter(None, ("backup", backup_id, name and f"of {name}")))
+    where = f"store {ctx.node_ctx.backups.resolve_name(store)} on {ctx.node_ctx.node}"
     return BlixardError(Code.NOT_FOUND, f"there is no {subject} in {where}", field=field)
 
 
-def needs_id(
-    ctx: Request, name: str, vm: VmRecord | None, others: Sequence[VmBackup], *, field: str
+def ambiguous_name_error(
+    ctx: CallContext, name: str, vm: VmRecord | None, others: Sequence[VmBackup], *, field: str
 ) -> BlixardError:
     """Return the error for a name that matches only backups of other VMs or other clusters.
 
@@ -128,7 +128,7 @@ def needs_id(
     problem = f"the name {name} does not identify a single VM of this cluster"
     if vm is not None:
         problem = f"this cluster has no backup of VM {name} ({vm.uuid})"
-    listed = backup_choice.described(others, ctx.core.state.cluster_id)
+    listed = backup_choice.describe_backups(others, ctx.node_ctx.state.cluster_id)
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"{problem} in store {others[0].store}. These backups match the name: {listed}. "

@@ -14,68 +14,68 @@ from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.backups import contents
-from blixard.backups.manifest import LIST_SPAN, Body, Content
-from blixard.backups.packs import Damaged
-from blixard.backups.together import each
-from blixard.backups.visit import Store, Visit
+from blixard.backups.manifest import LIST_SPAN_BYTES, ManifestBody, StoredContent
+from blixard.backups.packs import CorruptDataError
+from blixard.backups.together import run_concurrently
+from blixard.backups.visit import OpenStore, StoreHandle
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import READ_BYTES_MAX
-from blixard.hypervisor.disks.staging import STALE_SECONDS, Staging, stale
+from blixard.hypervisor.disks.staging import STALE_SECONDS, Staging, find_stale
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import translate_os_error
 from blixard.images.blobs.errors import free_bytes
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.blobs.verify import Progress
+from blixard.images.blobs.verify import ProgressListener
 from blixard.model.boot_state import BootState, tpm_in
 from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_mib
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
-from blixard.services.base.node_context import Core
+from blixard.services.base.node_context import NodeContext
 
 T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)
 
-_SURE = set(Code) - {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
+_DEFINITE_FAILURE_CODES = set(Code) - {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
 """Errors after which a proposed command is certain not to be applied."""
-_under_way: set[str] = set()
+_restores_in_progress: set[str] = set()
 
 
-class Unpacking:
-    """Writes the content of a backup to this node's disk. Methods may also raise `Damaged`."""
+class RestoreWriter:
+    """Writes the content of a backup to this node's disk. Methods may also raise `CorruptDataError`."""
 
-    def __init__(self, core: Core, visit: Visit, body: Body, progress: Progress) -> None:
-        self._core, self._visit, self._body, self._progress = core, visit, body, progress
+    def __init__(self, node_ctx: NodeContext, handle: StoreHandle, body: ManifestBody, progress: ProgressListener) -> None:
+        self._node_ctx, self._handle, self._body, self._progress = node_ctx, handle, body, progress
         self._done_bytes = self._total_bytes = 0
 
-    async def check(self, only: Sequence[Content] = ()) -> None:
+    async def check(self, only: Sequence[StoredContent] = ()) -> None:
         """Raise for known damage or a lack of disk space, before gigabytes are written.
 
         :param only: the contents that will be written, if not all disks.
         """
         body = self._body
         disks = only or [body.root, *(volume.content for volume in body.volumes)]
-        self._total_bytes = await self._visit.run(
-            lambda store: sum(contents.data_bytes(store.pieces, content) for content in disks)
+        self._total_bytes = await self._handle.run(
+            lambda store: sum(contents.data_bytes(store.chunks, content) for content in disks)
         )
         rest = [body.variables, body.tpm]
-        if await self._core.images.get(body.image.sha256) is None:
+        if await self._node_ctx.images.get(body.image.sha256) is None:
             rest.append(body.image.content)
         for content in rest:
-            await self._visit.run(partial(_check_known_damage, content=content))
-        free = await _local(partial(free_bytes, self._core.files.vms))
+            await self._handle.run(partial(_check_known_damage, content=content))
+        free = await _run_file_io(partial(free_bytes, self._node_ctx.files.vms))
         if self._total_bytes > free:  # running guests would pause on a full disk
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 f"the backup's disks need {format_mib(-(-self._total_bytes // MIB))}, and "
-                f"{self._core.node} has {format_mib(free // MIB)} free: choose another node",
+                f"{self._node_ctx.node} has {format_mib(free // MIB)} free: choose another node",
                 field="node",
             )
 
-    async def image(self) -> StoredImage:
+    async def import_image(self) -> StoredImage:
         """Import the backup's image into this node's image store, unless it is already there."""
-        image, images = self._body.image, self._core.images
+        image, images = self._body.image, self._node_ctx.images
         if (stored := await images.get(image.sha256)) is not None:
             return stored
         self._total_bytes += image.content.size_bytes
@@ -83,150 +83,150 @@ class Unpacking:
             size=None, declared_format=image.format.value, expected_sha256=image.sha256
         )
         async with upload:
-            for place in range(-(-image.content.size_bytes // LIST_SPAN)):
-                data = await self._visit.run(partial(_span, content=image.content, place=place))
+            for place in range(-(-image.content.size_bytes // LIST_SPAN_BYTES)):
+                data = await self._handle.run(partial(_read_span, content=image.content, index=place))
                 await upload.write(data)
-                self._count(len(data))
+                self._add_progress(len(data))
             return await upload.commit()
 
-    async def disks(self, staging: Staging, volumes: Sequence[str], spec: VmSpec) -> None:
+    async def write_disks(self, staging: Staging, volumes: Sequence[str], spec: VmSpec) -> None:
         """Write the root disk, the volumes, the UEFI variables and the TPM state.
 
         :param volumes: the UUIDs of the restored volumes.
         """
         body, disk = self._body, staging.files.disk
-        await self._disk(disk, body.root, self._overlay(disk))
+        await self._write_disk(disk, body.root, self._overlay(disk))
         for uuid, volume in zip(volumes, body.volumes, strict=True):
-            await self.volume(staging, uuid, volume.content)
+            await self.write_volume(staging, uuid, volume.content)
         variables, tpm = [
-            await self._visit.run(partial(_span, content=content, place=0))
+            await self._handle.run(partial(_read_span, content=content, index=0))
             for content in (body.variables, body.tpm)
         ]
         if tpm_in(tpm) != tpm:
-            raise Damaged("contains a TPM state that swtpm did not write")
+            raise CorruptDataError("contains a TPM state that swtpm did not write")
         state = BootState(variables=variables, tpm=tpm if spec.tpm else b"")
-        await _local(partial(nvram_tpm.write, staging.files, state, secure_boot=spec.secure_boot))
+        await _run_file_io(partial(nvram_tpm.write, staging.files, state, secure_boot=spec.secure_boot))
 
-    async def volume(self, staging: Staging, uuid: str, content: Content) -> None:
+    async def write_volume(self, staging: Staging, uuid: str, content: StoredContent) -> None:
         """Write one of the backup's volumes, as the volume with that UUID."""
-        await self._disk(await _local(partial(staging.add_volume, uuid)), content, None)
+        await self._write_disk(await _run_file_io(partial(staging.add_volume, uuid)), content, None)
 
-    async def root_as_volume(self, staging: Staging, uuid: str) -> None:
+    async def write_root_as_volume(self, staging: Staging, uuid: str) -> None:
         """Write the root disk, merged with its image, as the volume with that UUID."""
-        stored = await self.image()
-        path = await _local(partial(staging.add_volume, uuid))
-        async with self._core.image_ports.copies.keep(stored.sha256):
-            await self._core.hypervisor().volume_from_image(self._overlay(path))
-        await self._disk(path, self._body.root, None, prefilled=True)
+        stored = await self.import_image()
+        path = await _run_file_io(partial(staging.add_volume, uuid))
+        async with self._node_ctx.image_ports.image_replicas.hold_imported(stored.sha256):
+            await self._node_ctx.hypervisor().create_volume_from_image(self._overlay(path))
+        await self._write_disk(path, self._body.root, None, prefilled=True)
 
     def _overlay(self, path: Path) -> Overlay:
         body = self._body
         return Overlay(
             path=str(path),
-            base_path=str(self._core.images.path(body.image.sha256)),
+            base_path=str(self._node_ctx.images.path(body.image.sha256)),
             base_format=body.image.format.value,
             size_bytes=body.root.size_bytes,
         )
 
-    async def _disk(
-        self, path: Path, content: Content, base: Overlay | None, *, prefilled: bool = False
+    async def _write_disk(
+        self, path: Path, content: StoredContent, base: Overlay | None, *, prefilled: bool = False
     ) -> None:
         """Write a disk. If `prefilled`, the file holds image data, so zeros are written too."""
-        disks = self._core.hypervisor()
+        disks = self._node_ctx.hypervisor()
         async with disks.write_disk(str(path), content.size_bytes, base=base) as writer:
 
-            async def write(place: int) -> None:
-                runs = await self._visit.run(
-                    lambda store: contents.runs_of(store.pieces, content, place, READ_BYTES_MAX)
+            async def write_span(place: int) -> None:
+                runs = await self._handle.run(
+                    lambda store: contents.read_runs(store.chunks, content, place, READ_BYTES_MAX)
                 )
                 for offset, run in runs:
                     if isinstance(run, bytes):
                         await writer.write(offset, run)
-                        self._count(len(run))
+                        self._add_progress(len(run))
                     elif base is not None or prefilled:
                         await writer.zero(offset, run)
 
-            await each(sorted(content.lists), write)
+            await run_concurrently(sorted(content.lists), write_span)
 
-    def _count(self, done_bytes: int) -> None:
+    def _add_progress(self, done_bytes: int) -> None:
         self._done_bytes += done_bytes
         self._progress(self._done_bytes, self._total_bytes)
 
 
-class Stage:
+class StagedRestore:
     """The `Staging` directory of a restore in progress."""
 
-    def __init__(self, core: Core, id_: str) -> None:
-        self._core = core
-        self.staging = Staging(core.files.vms, id_)
-        self.perhaps_named = False
+    def __init__(self, node_ctx: NodeContext, staging_id: str) -> None:
+        self._node_ctx = node_ctx
+        self.staging = Staging(node_ctx.files.vms, staging_id)
+        self.may_be_committed = False
 
     async def commit(self, propose: Callable[[], Awaitable[T]]) -> T:
         """Finish the staged files and propose their command. :raises BlixardError: if it fails."""
-        await _local(self.staging.finish)
-        self.perhaps_named = True
+        await _run_file_io(self.staging.finish)
+        self.may_be_committed = True
         try:
             return await propose()
         except BlixardError as error:
-            self.perhaps_named = error.code not in _SURE
+            self.may_be_committed = error.code not in _DEFINITE_FAILURE_CODES
             raise
 
     async def keep_only_volumes(self) -> None:
         """Remove the directory after a commit that recorded volumes and no VM."""
-        recorded = {volume.uuid for volume in self._core.machine.state.volumes.values()}
-        await _local(partial(self.staging.discard, recorded))
+        recorded = {volume.uuid for volume in self._node_ctx.state_machine.state.volumes.values()}
+        await _run_file_io(partial(self.staging.discard, recorded))
 
 
 @asynccontextmanager
-async def staged(core: Core, id_: str) -> AsyncIterator[Stage]:
+async def stage_restore(node_ctx: NodeContext, staging_id: str) -> AsyncIterator[StagedRestore]:
     """Provide an empty staging directory, removed on exit unless a command may refer to it."""
-    stage = Stage(core, id_)
-    _under_way.add(id_)
+    stage = StagedRestore(node_ctx, staging_id)
+    _restores_in_progress.add(staging_id)
     try:
-        await _local(stage.staging.make)
+        await _run_file_io(stage.staging.create)
         yield stage
     finally:
-        _under_way.discard(id_)
-        if not stage.perhaps_named:
-            await _local(stage.staging.discard)
+        _restores_in_progress.discard(staging_id)
+        if not stage.may_be_committed:
+            await _run_file_io(stage.staging.discard)
 
 
-async def remove_leftovers(core: Core) -> None:
+async def remove_leftovers(node_ctx: NodeContext) -> None:
     """Remove the files of restores that were interrupted by a crash or whose command was lost."""
-    found = await _local(partial(stale, core.files.vms))
-    found = [staging for staging in found if staging.id not in _under_way]
+    found = await _run_file_io(partial(find_stale, node_ctx.files.vms))
+    found = [staging for staging in found if staging.id not in _restores_in_progress]
     if not found:
         return
-    await core.consensus.read_index()
-    state = core.machine.state
+    await node_ctx.consensus.read_index()
+    state = node_ctx.state_machine.state
     named = {vm.restoring.id for vm in state.vms.values() if vm.restoring is not UNSET}
     volumes = {volume.uuid for volume in state.volumes.values()}
     for staging in found:
         if staging.id not in named:
-            await _local(partial(staging.discard, volumes))
+            await _run_file_io(partial(staging.discard, volumes))
             _log.info("removed the files of an interrupted restore", id=staging.id)
 
 
-async def keep_tidy(core: Core) -> None:
+async def remove_leftovers_periodically(node_ctx: NodeContext) -> None:
     """Run `remove_leftovers` now and then periodically."""
     while True:
         try:
-            await remove_leftovers(core)
+            await remove_leftovers(node_ctx)
         except BlixardError as error:
             _log.warning("failed to remove the files of interrupted restores", error=str(error))
         await asyncio.sleep(STALE_SECONDS)
 
 
-async def _local(call: Callable[[], T]) -> T:
+async def _run_file_io(call: Callable[[], T]) -> T:
     try:
         return await in_thread(call)
     except OSError as error:
         raise translate_os_error(error, "cannot stage the restored files") from error
 
 
-def _check_known_damage(store: Store, content: Content) -> None:
-    contents.check_known_damage(store.pieces, content)
+def _check_known_damage(store: OpenStore, content: StoredContent) -> None:
+    contents.check_known_damage(store.chunks, content)
 
 
-def _span(store: Store, content: Content, place: int) -> bytes:
-    return contents.span_of(store.pieces, content, place)
+def _read_span(store: OpenStore, content: StoredContent, index: int) -> bytes:
+    return contents.read_span(store.chunks, content, index)

@@ -17,21 +17,21 @@ from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import DesiredState, Power, VmSpec
 from blixard.model.volume import MIB
 from blixard.scheduler.backup import restores
-from blixard.scheduler.plan import plan
+from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
-from blixard.scheduler.vm.update import Wish, given_fields
+from blixard.scheduler.vm.update import DesiredVm, given_fields
 from blixard.services.audit.service import record_denied
 from blixard.services.backup.fencing import Fence
-from blixard.services.base.context import Request
-from blixard.services.base.generated_values import draw_uuid
-from blixard.services.validation import images as checks_images
+from blixard.services.base.context import CallContext
+from blixard.services.base.generated_values import generate_uuid
+from blixard.services.validation import images as image_checks
 from blixard.state.backup import restores as rules
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 from blixard.state.vm import addresses
 
 
-class Return:
+class RestorePlan:
     """The plan for restoring one VM. `warnings` holds the warnings of the latest `decide` call.
 
     :param spec: the spec from the backup, with its user-data decrypted.
@@ -41,28 +41,28 @@ class Return:
 
     def __init__(
         self,
-        ctx: Request,
+        ctx: CallContext,
         request: r.RestoreVmRequest,
-        found: Manifest,
+        manifest: Manifest,
         spec: VmSpec,
         fence: Fence | None,
     ) -> None:
-        self._ctx, self._request, self._body = ctx, request, found.body
+        self._ctx, self._request, self._body = ctx, request, manifest.body
         self._fence = fence
-        self.backup, self._name = found.backup, request.new_name or request.name
-        sizes = (-(-volume.content.size_bytes // MIB) for volume in found.body.volumes)
+        self.backup, self._name = manifest.backup, request.new_name or request.name
+        sizes = (-(-volume.content.size_bytes // MIB) for volume in manifest.body.volumes)
         disks = (replace(disk, size_mib=mib) for disk, mib in zip(spec.disks, sizes, strict=True))
         self.spec = replace(
-            spec, disks=tuple(disks), disk_mib=-(-found.body.root.size_bytes // MIB)
+            spec, disks=tuple(disks), disk_mib=-(-manifest.body.root.size_bytes // MIB)
         )
         validate.stored_vm_spec(self.spec, given_fields(self.spec, ()))
-        self._old = ctx.core.state.vm(self._name) if request.replace else None
-        self._tenant = self._owner()
-        draw = ctx.core.random
-        self.is_new = self._old is None and not request.keep_identity
-        self.uuid = draw_uuid(draw) if self.is_new else (self._old or self.backup).uuid
-        self.staging_id = draw_uuid(draw)
-        self.volume_uuids = [draw_uuid(draw) for _ in spec.disks]
+        self._original_vm = ctx.node_ctx.state.vm(self._name) if request.replace else None
+        self._tenant = self._resolve_tenant()
+        draw = ctx.node_ctx.random
+        self.is_new = self._original_vm is None and not request.keep_identity
+        self.uuid = generate_uuid(draw) if self.is_new else (self._original_vm or self.backup).uuid
+        self.staging_id = generate_uuid(draw)
+        self.volume_uuids = [generate_uuid(draw) for _ in spec.disks]
         self.warnings: tuple[str, ...] = ()
 
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
@@ -71,26 +71,26 @@ class Return:
         :param stored: the image, or None if it has not been read yet.
         :raises BlixardError: if the VM cannot be restored.
         """
-        core, old = self._ctx.core, self._replaced(state)
+        node_ctx, old = self._ctx.node_ctx, self._vm_to_replace(state)
         lost = old if self._fence else None
-        fit = restores.fitted(
+        fit = restores.adapt_spec(
             state,
             self.spec,
             self._name,
             # On another node, the VM keeps only the addresses that are valid there.
-            old=old if lost is None else addresses.arrived(state, replace(lost, node=core.node)),
-            same=self.uuid == self.backup.uuid,
+            replaced_vm=old if lost is None else addresses.drop_unusable_addresses(state, replace(lost, node=node_ctx.node)),
+            keep_identity=self.uuid == self.backup.uuid,
             discs=self._body.discs,
-            taken=frozenset(core.machine.state.volumes),
+            used_volume_names=frozenset(node_ctx.state_machine.state.volumes),
             lost_node="" if lost is None else lost.node,
         )
         names = {disk.volume for disk in fit.spec.disks}
         had = () if old is None else [disk.volume for disk in old.spec.disks]
         going = tuple(state.volumes[name].uuid for name in had if name in names)
-        image = self._image(state, stored)
-        supposed = state if old is None else rules.without(state, old, going)
+        image = self._image_record(state, stored)
+        supposed = state if old is None else rules.without_vm(state, old, going)
         supposed = replace(supposed, images=supposed.images.insert(image.key, image))
-        made = plan(supposed, self._wish(fit.spec, image)).body
+        made = plan_vm(supposed, self._desired_vm(fit.spec, image)).body
         assert isinstance(made, c.CreateVm)
         spec = made.vm.spec
         vm = replace(
@@ -98,7 +98,7 @@ class Return:
             uuid=self.uuid,
             disk_bytes=self._body.root.size_bytes,
             spec=replace(
-                spec, network_config=nics.fitted(spec.network_config, self.spec.nics, spec.nics)
+                spec, network_config=nics.replace_macs(spec.network_config, self.spec.nics, spec.nics)
             ),
             tenant=stored_tenant(self._tenant),
             restoring=Restoring(
@@ -121,12 +121,12 @@ class Return:
             platform=made.platform,
         )
 
-    def _owner(self) -> str:
-        asked, tenants, old = self._request.tenant, self._ctx.call.principal.tenants, self._old
+    def _resolve_tenant(self) -> str:
+        asked, tenants, old = self._request.tenant, self._ctx.call.principal.tenants, self._original_vm
         if asked and tenants and asked not in tenants:
             message = f"{self._ctx.call.principal.describe()} may act only for {', '.join(tenants)}"
             denial = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
-            record_denied(self._ctx.core, self._ctx.call, denial)
+            record_denied(self._ctx.node_ctx, self._ctx.call, denial)
             raise denial
         if old is None:
             validate.tenant(asked or self.backup.tenant)
@@ -151,9 +151,9 @@ class Return:
             )
         return old.owner
 
-    def _replaced(self, state: ClusterState) -> VmRecord | None:
+    def _vm_to_replace(self, state: ClusterState) -> VmRecord | None:
         """Return the VM to replace, if any. :raises BlixardError: if a conflict prevents that."""
-        current, original = state.vm(self._name), self._old
+        current, original = state.vm(self._name), self._original_vm
         if original is None:
             if current is not None:
                 being = "is being deleted" if current.deleting else "exists"
@@ -161,7 +161,7 @@ class Return:
                     f"VM {self._name} {being}: restore the backup under a new name, or replace "
                     "the VM"
                 )
-                message += _if_host_is_dead(state, current)
+                message += _dead_host_hint(state, current)
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="new_name")
             if (twin := state.vms.get(self.uuid)) is not None:
                 owner = f"VM {twin.name}" if state.vm(twin.name) else "another VM"
@@ -169,7 +169,7 @@ class Return:
                     f"{owner} already has the backup's identity, which must be unique: replace "
                     "that VM, or restore a copy"
                 )
-                message += _if_host_is_dead(state, twin) if state.vm(twin.name) else ""
+                message += _dead_host_hint(state, twin) if state.vm(twin.name) else ""
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="keep_identity")
             return None
         if current is None or (current.uuid, current.owner) != (original.uuid, original.owner):
@@ -183,43 +183,43 @@ class Return:
             restores.check_takeover(
                 state,
                 current,
-                self._ctx.core.node,
+                self._ctx.node_ctx.node,
                 backup_at_ms=self.backup.created_at_ms,
                 by_id=bool(self._request.backup),
             )
             return current
-        if reason := rules.why_not_replaced(state, current):
+        if reason := rules.replace_blocker(state, current):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 reason,
                 field="replace",
                 reason=rules.replace_reason(current),
             )
-        if current.node != self._ctx.core.node:
+        if current.node != self._ctx.node_ctx.node:
             message = f"VM {current.name} has migrated to {current.node}: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
         if not self._request.backup:
             restores.check_no_newer_replica(current, self.backup.created_at_ms)
         return current
 
-    def _wish(self, spec: VmSpec, image: ImageRecord) -> Wish:
+    def _desired_vm(self, spec: VmSpec, image: ImageRecord) -> DesiredVm:
         spec = replace(spec, image=image.key)
         if self._request.networks:
-            spec = replace(spec, nics=fitting.on_networks(spec.nics, self._request.networks))
+            spec = replace(spec, nics=fitting.assign_networks(spec.nics, self._request.networks))
         running = self._request.power is Power.RUNNING
-        return Wish(
+        return DesiredVm(
             spec=spec,
             # Mark all fields as given, so that empty fields in the backup do not get defaults.
             given=frozenset(validate.SPEC) - {"name"},
             state=DesiredState.STARTED if running else DesiredState.STOPPED,
-            on_node=self._ctx.core.node,
-            user_data=self._ctx.core.secrets.fingerprint(spec.user_data),
+            on_node=self._ctx.node_ctx.node,
+            user_data=self._ctx.node_ctx.secrets.fingerprint(spec.user_data),
             tenant=self._tenant,
         )
 
-    def _image(self, state: ClusterState, stored: StoredImage | None) -> ImageRecord:
+    def _image_record(self, state: ClusterState, stored: StoredImage | None) -> ImageRecord:
         """Return the existing image record, or a new record under the original name if free."""
-        original, core = self._body.image, self._ctx.core
+        original, node_ctx = self._body.image, self._ctx.node_ctx
         own = ImageRecord(
             name=original.name,
             version=original.version,
@@ -228,12 +228,12 @@ class Return:
             size_bytes=(stored or original.content).size_bytes,
             virtual_size_bytes=(stored or original).virtual_size_bytes,
             metadata=original.metadata,
-            holders=(core.node,),
+            holders=(node_ctx.node,),
             tenant=stored_tenant(self._tenant),
         )
         validate.image_name(own.name, "backup")
         validate.image_version(own.version, "backup")
-        checks_images.metadata(own.metadata)
+        image_checks.check_metadata(own.metadata)
         existing = state.images.get(own.key)
         if existing is None or existing.sha256 != own.sha256:
             existing = state.image_by_content(own.sha256)
@@ -241,7 +241,7 @@ class Return:
             named = replace(own, name=existing.name, version=existing.version)
             return replace(named, metadata=existing.metadata, tenant=UNSET)
         for candidate in (own, replace(own, name=self._name, version=f"vm-{own.sha256[:12]}")):
-            if candidate.key not in core.machine.state.images:
+            if candidate.key not in node_ctx.state_machine.state.images:
                 return candidate
         raise invalid(
             "new_name",
@@ -250,9 +250,9 @@ class Return:
         )
 
 
-def _if_host_is_dead(state: ClusterState, vm: VmRecord) -> str:
+def _dead_host_hint(state: ClusterState, vm: VmRecord) -> str:
     """Return a hint on restoring a VM with its identity if its node is unreachable, else ''."""
-    if not (silent := why_unknown(state, vm.node)):
+    if not (silent := unreachable_reason(state, vm.node)):
         return ""
     return (
         f" ({silent}; if its host is off, 'blixard vm backup restore {vm.name} --replace "

@@ -12,9 +12,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from blixard.backups.manifest import Body, Content
-from blixard.backups.packs import Damaged
-from blixard.images.blobs.verify import Progress
+from blixard.backups.manifest import ManifestBody, StoredContent
+from blixard.backups.packs import CorruptDataError
+from blixard.images.blobs.verify import ProgressListener
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model import validate
@@ -24,83 +24,83 @@ from blixard.model.vm_backup import VmBackup
 from blixard.model.vm_backup_commands import NoteVmBackups
 from blixard.model.volume import MIB, Volume, VolumeRecord
 from blixard.services.audit.service import record_denied
-from blixard.services.backup.restore_files import Unpacking, staged
-from blixard.services.backup.selection import read_manifest, select, unusable
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.generated_values import draw_uuid
-from blixard.services.base.node_context import Core
-from blixard.services.images.orphan_sweep import Arrivals
-from blixard.services.images.progress import Finished, watched
+from blixard.services.backup.restore_files import RestoreWriter, stage_restore
+from blixard.services.backup.selection import read_manifest, select_backup, damaged_backup_error
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.generated_values import generate_uuid
+from blixard.services.base.node_context import NodeContext
+from blixard.services.images.orphan_sweep import ImportTracker
+from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.views import records as views
 
 
 class VolumeRestoreService:
-    """The handler. A root disk needs its image, which `arrivals` protects while it is read."""
+    """The handler. A root disk needs its image, which `import_tracker` protects while it is read."""
 
-    def __init__(self, arrivals: Arrivals) -> None:
-        self._arrivals = arrivals
+    def __init__(self, import_tracker: ImportTracker) -> None:
+        self._import_tracker = import_tracker
 
     async def restore_vm_disk(
-        self, ctx: Request, request: r.RestoreVmDiskRequest
+        self, ctx: CallContext, request: r.RestoreVmDiskRequest
     ) -> AsyncIterator[r.RestoreVmDiskProgress]:
         """Yield the progress, and then the volume."""
-        if (known := ctx.repeated()) is not None:
+        if (known := ctx.stored_outcome()) is not None:
             yield r.RestoreVmDiskProgress(
-                volume=_view(ctx.core, request.volume), backup=known.memo.decode()
+                volume=_volume_view(ctx.node_ctx, request.volume), backup=known.memo.decode()
             )
             return
         ctx.check_level(c.INTEGRITY_LEVEL)
-        ctx, backup, warnings = await select(ctx, request.store, request.name, request.backup)
-        restore = partial(self._restore, _for_owner(ctx, request, backup), request, backup)
-        items = watched(restore, name=f"restore a disk of {backup.name}", total_bytes=0)
+        ctx, backup, warnings = await select_backup(ctx, request.store, request.name, request.backup)
+        restore = partial(self._restore, _with_volume_tenant(ctx, request, backup), request, backup)
+        items = run_with_progress(restore, name=f"restore a disk of {backup.name}", total_bytes=0)
         try:
             async with aclosing(items):
                 async for item in items:
-                    if isinstance(item, Finished):
+                    if isinstance(item, TaskResult):
                         yield r.RestoreVmDiskProgress(
                             volume=item.result, backup=backup.id, warnings=warnings
                         )
                     else:
                         yield r.RestoreVmDiskProgress(done_bytes=item[0], total_bytes=item[1])
-        except Damaged as error:
-            raise unusable(backup.id, backup.name, f"the backup {error}") from error
+        except CorruptDataError as error:
+            raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
 
     async def _restore(
-        self, ctx: Request, request: r.RestoreVmDiskRequest, backup: VmBackup, progress: Progress
+        self, ctx: CallContext, request: r.RestoreVmDiskRequest, backup: VmBackup, progress: ProgressListener
     ) -> Volume:
-        core = ctx.core
-        async with core.backups.visit(backup.store) as visit:
+        node_ctx = ctx.node_ctx
+        async with node_ctx.backups.open_store(backup.store) as visit:
             body = (await read_manifest(visit, backup)).body
-            content = _content(body, backup, request.disk)
+            content = _disk_content(body, backup, request.disk)
             record = VolumeRecord(
                 name=request.volume,
-                uuid=draw_uuid(core.random),
-                node=core.node,
+                uuid=generate_uuid(node_ctx.random),
+                node=node_ctx.node,
                 size_mib=max(1, -(-content.size_bytes // MIB)),
             )
-            if record.name in core.machine.state.volumes:
+            if record.name in node_ctx.state_machine.state.volumes:
                 message = f"the volume name {record.name} is already in use: choose another name"
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="volume")
-            foreseen = ctx.rehearse(c.CreateVolume(volume=record)).volumes[record.name]
-            unpacking = Unpacking(core, visit, body, progress)
+            foreseen = ctx.dry_run(c.CreateVolume(volume=record)).volumes[record.name]
+            unpacking = RestoreWriter(node_ctx, visit, body, progress)
             await unpacking.check([content] if request.disk else [content, body.image.content])
             if request.dry_run:
                 return replace(views.volume(foreseen, None), uuid="")
-            async with staged(core, draw_uuid(core.random)) as stage:
+            async with stage_restore(node_ctx, generate_uuid(node_ctx.random)) as stage:
                 if request.disk:
-                    await unpacking.volume(stage.staging, record.uuid, content)
+                    await unpacking.write_volume(stage.staging, record.uuid, content)
                 else:
-                    async with self._arrivals.importing():
-                        await unpacking.root_as_volume(stage.staging, record.uuid)
-                    await self._arrivals.forgotten()  # the volume does not depend on the image
+                    async with self._import_tracker.track_import():
+                        await unpacking.write_root_as_volume(stage.staging, record.uuid)
+                    await self._import_tracker.on_record_deleted()  # the volume does not depend on the image
                 await stage.commit(partial(_commit, ctx, record, backup))
                 await stage.keep_only_volumes()
-        return _view(core, record.name)
+        return _volume_view(node_ctx, record.name)
 
 
-async def _commit(ctx: Request, record: VolumeRecord, backup: VmBackup) -> Outcome | None:
+async def _commit(ctx: CallContext, record: VolumeRecord, backup: VmBackup) -> Outcome | None:
     """Record the volume. A note comes first, because the command does not name the backup."""
-    await ctx.note(
+    await ctx.commit_preliminary(
         NoteVmBackups(
             action="read",
             store=backup.store,
@@ -113,19 +113,19 @@ async def _commit(ctx: Request, record: VolumeRecord, backup: VmBackup) -> Outco
     return await ctx.commit(lambda _: decision)
 
 
-def _for_owner(ctx: Request, request: r.RestoreVmDiskRequest, backup: VmBackup) -> Request:
+def _with_volume_tenant(ctx: CallContext, request: r.RestoreVmDiskRequest, backup: VmBackup) -> CallContext:
     """Return a context in which a new volume gets the requested tenant, or else the backup's."""
     tenant, principal = request.tenant or backup.tenant, ctx.call.principal
     validate.tenant(tenant)
     if principal.tenants and tenant not in principal.tenants:
         message = f"{principal.describe()} may act only for {', '.join(principal.tenants)}"
         error = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
-        record_denied(ctx.core, ctx.call, error)
+        record_denied(ctx.node_ctx, ctx.call, error)
         raise error
     return replace(ctx, call=replace(ctx.call, request=replace(request, tenant=tenant)))
 
 
-def _content(body: Body, backup: VmBackup, disk: str) -> Content:
+def _disk_content(body: ManifestBody, backup: VmBackup, disk: str) -> StoredContent:
     """Return the content of a backup's volume by name, or of the root disk for an empty name."""
     if not disk:
         return body.root
@@ -140,9 +140,9 @@ def _content(body: Body, backup: VmBackup, disk: str) -> Content:
     )
 
 
-def _view(core: Core, name: str) -> Volume:
-    if (record := core.state.volumes.get(name)) is None:
+def _volume_view(node_ctx: NodeContext, name: str) -> Volume:
+    if (record := node_ctx.state.volumes.get(name)) is None:
         raise BlixardError(
             Code.NOT_FOUND, f"volume {name} was restored, but has since been deleted"
         )
-    return views.volume(record, core.state.volume_holder(name))
+    return views.volume(record, node_ctx.state.vm_by_volume(name))

@@ -11,47 +11,47 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code
-from blixard.services.backup.fencing import answers
+from blixard.services.backup.fencing import is_reachable
 from blixard.services.base.call import Call
-from blixard.services.base.node_context import Core
+from blixard.services.base.node_context import NodeContext
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 
-AGAIN_SECONDS = 0.2
-TRIES = 25
+RETRY_SECONDS = 0.2
+ATTEMPTS_MAX = 25
 
 
-def store_node(state: ClusterState, here: str, request: Any) -> str:
+def store_node(state: ClusterState, local_node: str, request: Any) -> str:
     """Return the node that opens the store; by default the VM's, as a store may not be shared."""
     if isinstance(request, r.RestoreVmRequest) and request.replace:
         old = state.vm(request.new_name or request.name)
         if old is not None and request.host_is_off:
             usable = request.node in state.nodes and state.level >= INTEGRITY_LEVEL
-            return request.node if usable else here
-        if old is not None and not why_unknown(state, old.node):
+            return request.node if usable else local_node
+        if old is not None and not unreachable_reason(state, old.node):
             return old.node
         # If the VM's node is unreachable, the node chosen below fails with a hint at host_is_off.
     if request.node:
         named: str = request.node
-        return named if named in state.nodes else here
+        return named if named in state.nodes else local_node
     vm = state.vm(request.name)
-    return here if vm is None or why_unknown(state, vm.node) else vm.node
+    return local_node if vm is None or unreachable_reason(state, vm.node) else vm.node
 
 
-async def opens_store_here(core: Core, call: Call, node: str) -> bool:
+async def should_open_store_locally(node_ctx: NodeContext, call: Call, node: str) -> bool:
     """Return whether to open the store here because the `node` from `store_node` has just failed.
 
     `store_node` falls back in the same way once the state records the node as unreachable. There is
     no fallback if the caller named the node, or if a VM is replaced in place.
     """
     request: Any = call.request
-    if call.asked or request.node or getattr(request, "replace", False):
+    if call.entry_node or request.node or getattr(request, "replace", False):
         return False
-    return not await answers(core, node)
+    return not await is_reachable(node_ctx, node)
 
 
-async def following(
-    call: Call, carry_out: Callable[[Call], AsyncGenerator[Value, None]]
+async def follow_migrations(
+    call: Call, run_call: Callable[[Call], AsyncGenerator[Value, None]]
 ) -> AsyncGenerator[Value, None]:
     """Yield the items of BackupVm, repeating the call on the new node if the VM migrates.
 
@@ -61,7 +61,7 @@ async def following(
     while True:
         moved = False
         try:
-            async with aclosing(carry_out(call)) as items:
+            async with aclosing(run_call(call)) as items:
                 async for item in items:
                     moved = isinstance(item, r.BackupVmProgress) and bool(item.moved_to)
                     yield item
@@ -70,8 +70,8 @@ async def following(
             if error.code is not Code.UNAVAILABLE or not tries:
                 raise
             tries -= 1
-            await asyncio.sleep(AGAIN_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS)
             continue
         if not moved:
             return
-        tries = TRIES
+        tries = ATTEMPTS_MAX

@@ -12,24 +12,24 @@ from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS
 from blixard.services.backup import schedules, service
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
-from blixard.services.base.pages import PAGED
+from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc, bound
 from blixard.services.validation import schedules as schedule_checks
 from blixard.services.validation.fields import NAME, NEW_POWER, NODE, OWNER
 
 STORE_NAME_MAX = 128
 _STORE = {"store": line(STORE_NAME_MAX)}
-_BACKUPS_OF = {"name": optional(VM_NAME), **_STORE, **NODE}
+_BACKUP_FILTER = {"name": optional(VM_NAME), **_STORE, **NODE}
 
 
 RPCS = (
     Rpc(r.BackupVmRequest, service.backup_vm, {**NAME, **_STORE}),
-    Rpc(r.ListVmBackupsRequest, service.list_vm_backups, {**_BACKUPS_OF, **OWNER, **PAGED}),
+    Rpc(r.ListVmBackupsRequest, service.list_vm_backups, {**_BACKUP_FILTER, **OWNER, **PAGE_RULES}),
     Rpc(
-        r.VerifyVmBackupsRequest, service.verify_vm_backups, {**_BACKUPS_OF, "backups": BACKUP_IDS}
+        r.VerifyVmBackupsRequest, service.verify_vm_backups, {**_BACKUP_FILTER, "backups": BACKUP_IDS}
     ),
     Rpc(
-        r.DeleteVmBackupsRequest, service.delete_vm_backups, {**_BACKUPS_OF, "backups": BACKUP_IDS}
+        r.DeleteVmBackupsRequest, service.delete_vm_backups, {**_BACKUP_FILTER, "backups": BACKUP_IDS}
     ),
     Rpc(r.ListVmBackupStoresRequest, service.list_vm_backup_stores, NODE),
     Rpc(r.InitVmBackupStoreRequest, service.init_vm_backup_store, {**_STORE, **NODE}),
@@ -37,7 +37,7 @@ RPCS = (
         r.RestoreVmRequest,
         bound(RestoreService, lambda s: s.restore_vm),
         {
-            **_BACKUPS_OF,
+            **_BACKUP_FILTER,
             **NAME,
             **OWNER,
             "backup": optional(BACKUP_ID),
@@ -53,7 +53,7 @@ RPCS = (
         r.RestoreVmDiskRequest,
         bound(VolumeRestoreService, lambda s: s.restore_vm_disk),
         {
-            **_BACKUPS_OF,
+            **_BACKUP_FILTER,
             **NAME,
             **OWNER,
             "backup": optional(BACKUP_ID),
@@ -69,7 +69,7 @@ RPCS = (
         level=SCHEDULES_LEVEL,
     ),
     Rpc(r.GetBackupScheduleRequest, schedules.get_backup_schedule, NAME),
-    Rpc(r.ListBackupSchedulesRequest, schedules.list_backup_schedules, {**OWNER, **PAGED}),
+    Rpc(r.ListBackupSchedulesRequest, schedules.list_backup_schedules, {**OWNER, **PAGE_RULES}),
     Rpc(
         r.DeleteBackupScheduleRequest, schedules.delete_backup_schedule, NAME, level=SCHEDULES_LEVEL
     ),

@@ -14,56 +14,56 @@ from blixard.model.vm_backup import VmBackup
 from blixard.security.policy import Resource
 from blixard.security.principal import Principal
 from blixard.services.authz.actions import DELETE_BACKUPS, TAKE_BACKUP
-from blixard.services.authz.authorizer import Judge
-from blixard.services.base.node_context import Core
-from blixard.services.base.resources import of, of_backup
+from blixard.services.authz.authorizer import Authorizer
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.resources import resource_of, backup_resource
 
 
 class SchedulePolicies:
     """Implements `blixard.reconcile.backup.ports.ScheduleAuthorizer`."""
 
-    def __init__(self, core: Core, judge: Judge) -> None:
-        self._core, self._judge = core, judge
+    def __init__(self, node_ctx: NodeContext, judge: Authorizer) -> None:
+        self._node_ctx, self._judge = node_ctx, judge
 
     async def check_backup(self, schedule: ScheduleRecord, vm: VmRecord) -> None:
         """As ScheduleAuthorizer.check_backup."""
-        if denial := await self._denial(schedule, TAKE_BACKUP, of(vm)):
+        if denial := await self._denial(schedule, TAKE_BACKUP, resource_of(vm)):
             raise denial
 
     async def deletable(
         self, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
     ) -> tuple[list[VmBackup], BlixardError | None]:
         """As ScheduleAuthorizer.deletable."""
-        if denial := await self._denial(schedule, DELETE_BACKUPS, of(vm)):
+        if denial := await self._denial(schedule, DELETE_BACKUPS, resource_of(vm)):
             raise denial
         # One backup that a policy protects by its recorded labels must not keep all the others.
         denials = {
             resource: denial
-            for resource in set(map(of_backup, backups))
+            for resource in set(map(backup_resource, backups))
             if (denial := await self._denial(schedule, DELETE_BACKUPS, resource))
         }
-        allowed = [backup for backup in backups if of_backup(backup) not in denials]
+        allowed = [backup for backup in backups if backup_resource(backup) not in denials]
         return allowed, next(iter(denials.values()), None)
 
     async def _denial(
         self, schedule: ScheduleRecord, method: str, vm: Resource
     ) -> BlixardError | None:
         """Return and audit an error if a policy forbids the schedule's author to use a method."""
-        core, author = self._core, author_of(schedule)
-        state = core.state
-        if self._judge.behind(state):
+        node_ctx, author = self._node_ctx, author_of(schedule)
+        state = node_ctx.state
+        if self._judge.needs_compile(state):
             await self._judge.prepare(state)
-        if author is None or not (policy := self._judge.why_not(state, author, method, vm)):
+        if author is None or not (policy := self._judge.denying_policy(state, author, method, vm)):
             return None
-        core.audit.denied(
+        node_ctx.audit.record_denial(
             AuditEvent(
-                at_ms=core.now_ms(),
+                at_ms=node_ctx.now_ms(),
                 principal=author.describe(),
                 method=method,
                 resource=f"vm/{vm.name}",
                 fields=(f"schedule={schedule.name}",),
                 code=Code.PERMISSION_DENIED.value,
-                node=core.node,
+                node=node_ctx.node,
                 tenant=vm.tenant,
             )
         )

@@ -9,7 +9,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.backups.catalog import backups_of, delete_backups
+from blixard.backups.catalog import list_backups, delete_backups
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.command import INTEGRITY_LEVEL
@@ -26,99 +26,99 @@ from blixard.model.schedule import (
     ScheduleRecord,
 )
 from blixard.model.vm_backup import VmBackup, VmBackupStore
-from blixard.reconcile.backup.scheduled_runs import deletion, retained, told
-from blixard.scheduler.backup.due import next_turn, standing
+from blixard.reconcile.backup.scheduled_runs import deletion_audit_command, apply_retention, redact_reclaim_blocker
+from blixard.scheduler.backup.due import next_scheduled_ms, schedule_statuses
 from blixard.services.audit.service import record_denied
 from blixard.services.authz.actions import DELETE_BACKUPS
-from blixard.services.backup.access import check_here
+from blixard.services.backup.access import check_local_node
 from blixard.services.backup.schedule_authorization import author_of
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.generated_values import draw_uuid
-from blixard.services.base.node_context import Core
-from blixard.services.base.pages import page
-from blixard.services.base.resources import new_owner, of, of_backup
-from blixard.services.validation.schedules import as_kept, merged
-from blixard.state.backup.schedules import covered
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.generated_values import generate_uuid
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.pages import paginate
+from blixard.services.base.resources import new_owner, resource_of, backup_resource
+from blixard.services.validation.schedules import normalize_spec, merge_spec
+from blixard.state.backup.schedules import covered_vms
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 
-SURVEY_SECONDS = 3.0
+STORE_QUERY_SECONDS = 3.0
 """How long to wait for the nodes to report their backup stores."""
 MISSING_SHOWN = 5
 
-Stores = Mapping[str, tuple[VmBackupStore, ...]]
+StoresByNode = Mapping[str, tuple[VmBackupStore, ...]]
 
 
 async def set_backup_schedule(
-    ctx: Request, request: r.SetBackupScheduleRequest
+    ctx: CallContext, request: r.SetBackupScheduleRequest
 ) -> r.BackupScheduleReply:
     """Create or change a schedule. An identical request changes nothing, not even the author."""
     ctx.check_level(SCHEDULES_LEVEL)
     name, mask = request.spec.name, request.update_mask
-    given = await in_thread(lambda: as_kept(request.spec))
-    known = ctx.core.state.schedules.get(name)
+    given = await in_thread(lambda: normalize_spec(request.spec))
+    known = ctx.node_ctx.state.schedules.get(name)
     same_store = known is not None and given.store in {"", known.spec.store}
-    stores = {} if same_store else await _survey(ctx.core)
+    stores = {} if same_store else await _query_stores(ctx.node_ctx)
 
     def decide(state: ClusterState) -> Decision:
         old = state.schedules.get(name)
-        spec = merged(BackupScheduleSpec() if old is None else old.spec, given, mask)
-        tenant = _tenant(ctx, request, old)
+        spec = merge_spec(BackupScheduleSpec() if old is None else old.spec, given, mask)
+        tenant = _schedule_tenant(ctx, request, old)
         if old is not None and spec.store in {"", old.spec.store}:
             spec = replace(spec, store=old.spec.store)
         else:
-            spec = replace(spec, store=_store(spec.store, stores))
+            spec = replace(spec, store=_resolve_store(spec.store, stores))
         if old is not None and old.spec == spec:
             return Decision(body=None)
-        author, revision = ctx.call.principal.told(), 0 if old is None else old.revision
+        author, revision = ctx.call.principal.encode(), 0 if old is None else old.revision
         body = PutSchedule(spec=spec, tenant=tenant, author=author, expect_revision=revision)
         if old is None and state.level >= INTEGRITY_LEVEL:
-            body = replace(body, uuid=draw_uuid(ctx.core.random))
+            body = replace(body, uuid=generate_uuid(ctx.node_ctx.random))
         return Decision(body=body)
 
     if request.dry_run:
-        body = decide(ctx.core.state).body
-        changed, state = body is not None, ctx.rehearse(body)
+        body = decide(ctx.node_ctx.state).body
+        changed, state = body is not None, ctx.dry_run(body)
     else:
-        changed, state = await ctx.commit(decide) is not None, ctx.core.state
+        changed, state = await ctx.commit(decide) is not None, ctx.node_ctx.state
     if (record := state.schedules.get(name)) is None:  # a retry, and the schedule is deleted by now
         return r.BackupScheduleReply(changed=changed)
-    shown = _shown(state, record, ctx.core.now_ms())
-    warnings = tuple(_warnings(shown, stores)) if changed else ()
+    shown = _schedule_view(state, record, ctx.node_ctx.now_ms())
+    warnings = tuple(_schedule_warnings(shown, stores)) if changed else ()
     return r.BackupScheduleReply(changed=changed, schedule=shown, warnings=warnings)
 
 
 async def get_backup_schedule(
-    ctx: Request, request: r.GetBackupScheduleRequest
+    ctx: CallContext, request: r.GetBackupScheduleRequest
 ) -> r.BackupScheduleReply:
     """Return a schedule with its status for each VM."""
-    state = ctx.core.state
-    shown = _shown(state, _named(state, request.name), ctx.core.now_ms())
+    state = ctx.node_ctx.state
+    shown = _schedule_view(state, _require_schedule(state, request.name), ctx.node_ctx.now_ms())
     return r.BackupScheduleReply(schedule=shown)
 
 
 async def list_backup_schedules(
-    ctx: Request, request: r.ListBackupSchedulesRequest
+    ctx: CallContext, request: r.ListBackupSchedulesRequest
 ) -> r.ListBackupSchedulesReply:
     """List the schedules that the caller can see, sorted by name."""
-    state, now_ms = ctx.core.state, ctx.core.now_ms()
+    state, now_ms = ctx.node_ctx.state, ctx.node_ctx.now_ms()
     records = sorted(state.schedules.values(), key=lambda record: record.name)
     wanted = (record for record in records if request.tenant in {"", record.tenant})
-    found, token = page(wanted, request, lambda record: (record.name, 0, ""))
+    found, token = paginate(wanted, request, lambda record: (record.name, 0, ""))
     # Run in a thread, because each schedule may have to scan all VMs.
     shown = await asyncio.to_thread(
-        lambda: tuple(_shown(state, record, now_ms) for record in found)
+        lambda: tuple(_schedule_view(state, record, now_ms) for record in found)
     )
     return r.ListBackupSchedulesReply(schedules=shown, next_page_token=token)
 
 
 async def delete_backup_schedule(
-    ctx: Request, request: r.DeleteBackupScheduleRequest
+    ctx: CallContext, request: r.DeleteBackupScheduleRequest
 ) -> r.BackupScheduleReply:
     """Delete a schedule. Its backups are kept."""
 
     def decide(state: ClusterState) -> Decision:
-        revision = _named(state, request.name).revision
+        revision = _require_schedule(state, request.name).revision
         return Decision(body=DropSchedule(name=request.name, expect_revision=revision))
 
     await ctx.commit(decide)
@@ -126,17 +126,17 @@ async def delete_backup_schedule(
 
 
 async def prune_backup_schedule(
-    ctx: Request, request: r.PruneBackupScheduleRequest
+    ctx: CallContext, request: r.PruneBackupScheduleRequest
 ) -> r.PruneBackupScheduleReply:
     """Apply a schedule's retention rules to its VMs' backups, in this node's view of the store."""
-    check_here(ctx)
-    core, schedule = ctx.core, _named(ctx.core.state, request.name)
+    check_local_node(ctx)
+    node_ctx, schedule = ctx.node_ctx, _require_schedule(ctx.node_ctx.state, request.name)
     store, of_vm = schedule.spec.store, dict[str, list[VmBackup]]()
-    for backup in await backups_of(core.backups, store=store):
+    for backup in await list_backups(node_ctx.backups, store=store):
         of_vm.setdefault(backup.uuid, []).append(backup)
     verdicts, going = [], []
-    for vm in sorted(covered(core.state, schedule), key=lambda vm: vm.name):
-        found = await retained(core.backup_ports, schedule, of_vm.get(vm.uuid, ()))
+    for vm in sorted(covered_vms(node_ctx.state, schedule), key=lambda vm: vm.name):
+        found = await apply_retention(node_ctx.backup_ports, schedule, of_vm.get(vm.uuid, ()))
         verdicts += found
         if backups := [verdict.backup for verdict in found if not verdict.kept_by]:
             _check_may_delete(ctx, vm, backups)
@@ -144,26 +144,26 @@ async def prune_backup_schedule(
     if request.dry_run or not going:
         return r.PruneBackupScheduleReply(backups=tuple(verdicts))
     for vm, backups in going:
-        await ctx.note(deletion(vm, store, backups))
+        await ctx.commit_preliminary(deletion_audit_command(vm, store, backups))
     freed = await delete_backups(
-        core.backups, [backup for _, expired in going for backup in expired], store=store
+        node_ctx.backups, [backup for _, expired in going for backup in expired], store=store
     )
     return r.PruneBackupScheduleReply(
         backups=tuple(verdicts),
         freed_bytes=freed.freed_bytes,
-        warnings=(told(freed.hindrance, schedule),) if freed.hindrance else (),
+        warnings=(redact_reclaim_blocker(freed.blocker, schedule),) if freed.blocker else (),
     )
 
 
-def _check_may_delete(ctx: Request, vm: VmRecord, backups: Sequence[VmBackup]) -> None:
-    if any(ctx.forbidden(DELETE_BACKUPS, found) for found in {of(vm), *map(of_backup, backups)}):
+def _check_may_delete(ctx: CallContext, vm: VmRecord, backups: Sequence[VmBackup]) -> None:
+    if any(ctx.is_forbidden(DELETE_BACKUPS, found) for found in {resource_of(vm), *map(backup_resource, backups)}):
         why = f"a policy denies DeleteVmBackups on VM {vm.name} to {ctx.call.principal.describe()}"
         error = BlixardError(Code.PERMISSION_DENIED, why)
-        record_denied(ctx.core, ctx.call, error)
+        record_denied(ctx.node_ctx, ctx.call, error)
         raise error
 
 
-def _named(state: ClusterState, name: str) -> ScheduleRecord:
+def _require_schedule(state: ClusterState, name: str) -> ScheduleRecord:
     if (found := state.schedules.get(name)) is None:
         raise BlixardError(
             Code.NOT_FOUND,
@@ -174,10 +174,10 @@ def _named(state: ClusterState, name: str) -> ScheduleRecord:
     return found
 
 
-def _tenant(ctx: Request, request: r.SetBackupScheduleRequest, old: ScheduleRecord | None) -> str:
+def _schedule_tenant(ctx: CallContext, request: r.SetBackupScheduleRequest, old: ScheduleRecord | None) -> str:
     """Return the tenant whose VMs the schedule covers; '' for all tenants."""
     name, asked, principal = request.spec.name, request.tenant, ctx.call.principal
-    if old is None and name in ctx.core.machine.state.schedules:
+    if old is None and name in ctx.node_ctx.state_machine.state.schedules:
         why = (
             f"the name {name} is already in use: names are unique across the cluster, so choose "
             "another name"
@@ -197,28 +197,28 @@ def _tenant(ctx: Request, request: r.SetBackupScheduleRequest, old: ScheduleReco
     return old.tenant
 
 
-async def _survey(core: Core) -> Stores:
+async def _query_stores(node_ctx: NodeContext) -> StoresByNode:
     """Return the stores of each responding node. Hung local stores are listed by name only."""
-    found = {core.node: tuple(VmBackupStore(name=name) for name in core.backups.paths)}
+    found = {node_ctx.node: tuple(VmBackupStore(name=name) for name in node_ctx.backups.paths)}
 
-    async def ask(node: str) -> None:
+    async def query_node(node: str) -> None:
         with suppress(BlixardError, TimeoutError):
-            async with asyncio.timeout(SURVEY_SECONDS):
-                if node == core.node:
-                    queries = map(core.backups.describe, core.backups.paths)
+            async with asyncio.timeout(STORE_QUERY_SECONDS):
+                if node == node_ctx.node:
+                    queries = map(node_ctx.backups.describe, node_ctx.backups.paths)
                     found[node] = tuple(await asyncio.gather(*queries))
                 else:
-                    reply = await core.ask(node, r.ListVmBackupStoresRequest(node=node))
+                    reply = await node_ctx.call_peer(node, r.ListVmBackupStoresRequest(node=node))
                     assert isinstance(reply, r.ListVmBackupStoresReply)
                     found[node] = reply.stores
 
     await asyncio.gather(
-        *(ask(node) for node in core.state.nodes if not why_unknown(core.state, node))
+        *(query_node(node) for node in node_ctx.state.nodes if not unreachable_reason(node_ctx.state, node))
     )
     return found
 
 
-def _store(asked: str, stores: Stores) -> str:
+def _resolve_store(requested: str, stores: StoresByNode) -> str:
     """Resolve the store's name. A default is saved by name, because stores may be added later."""
     names = sorted({store.name for of_node in stores.values() for store in of_node})
     if not names:
@@ -227,26 +227,26 @@ def _store(asked: str, stores: Stores) -> str:
             "no node has a backup store: configure a directory in the nodes' setting backup.stores",
             field="spec.store",
         )
-    if not asked and len(names) > 1:
+    if not requested and len(names) > 1:
         raise invalid("spec.store", f"missing: one of {', '.join(names)}")
-    if asked and asked not in names:
-        why = f"no node has a backup store {asked} (stores: {', '.join(names)})"
+    if requested and requested not in names:
+        why = f"no node has a backup store {requested} (stores: {', '.join(names)})"
         raise BlixardError(Code.NOT_FOUND, why, field="spec.store")
-    return asked or names[0]
+    return requested or names[0]
 
 
-def _shown(state: ClusterState, record: ScheduleRecord, now_ms: int) -> BackupSchedule:
+def _schedule_view(state: ClusterState, record: ScheduleRecord, now_ms: int) -> BackupSchedule:
     zone, author = zone_or_utc(record.spec.time_zone), author_of(record)
     return BackupSchedule(
         spec=record.spec,
         tenant=record.tenant,
         author="" if author is None else author.describe(),
-        next_at_ms=0 if record.spec.paused else next_turn(record, now_ms, zone),
-        vms=tuple(sorted(standing(state, record, now_ms, zone), key=lambda vm: vm.name)),
+        next_at_ms=0 if record.spec.paused else next_scheduled_ms(record, now_ms, zone),
+        vms=tuple(sorted(schedule_statuses(state, record, now_ms, zone), key=lambda vm: vm.name)),
     )
 
 
-def _warnings(schedule: BackupSchedule, stores: Stores) -> Iterator[str]:
+def _schedule_warnings(schedule: BackupSchedule, stores: StoresByNode) -> Iterator[str]:
     """Yield warnings about a valid schedule that will not do what its author probably expects."""
     spec = schedule.spec
     if missing := [vm.name for vm in schedule.vms if vm.state is RunState.MISSING]:

@@ -8,85 +8,85 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from blixard.backups.manifest import Manifest, label_of
-from blixard.backups.packs import Damaged
-from blixard.backups.visit import Visit
+from blixard.backups.packs import CorruptDataError
+from blixard.backups.visit import StoreHandle
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.scheduler.backup import choice as backup_choice
-from blixard.services.backup.access import authorized, needs_id, no_backup, resolve, with_unreadable
-from blixard.services.base.context import Request
+from blixard.services.backup.access import authorize_backups, ambiguous_name_error, backup_not_found_error, resolve_backups, with_unreadable
+from blixard.services.base.context import CallContext
 
 
-class Selected(NamedTuple):
+class SelectedBackup(NamedTuple):
     """A backup, and the context of the call that is authorized for it."""
 
-    ctx: Request
+    ctx: CallContext
     backup: VmBackup
     warnings: tuple[str, ...]
 
 
-async def select(
-    ctx: Request, store: str, name: str, backup_id: str, *, overwrites: VmRecord | None = None
-) -> Selected:
+async def select_backup(
+    ctx: CallContext, store: str, name: str, backup_id: str, *, overwrites: VmRecord | None = None
+) -> SelectedBackup:
     """Return the backup with the given ID, or else the newest backup of the VM `name`.
 
     :param overwrites: the VM whose disks the restore replaces.
     :raises BlixardError: if there is no such backup, or the caller is not authorized for it.
     """
-    source, cluster_id = ctx.core.state.vm(name), ctx.core.state.cluster_id
-    found = await resolve(ctx, store, name, [backup_id] if backup_id else [])
+    source, cluster_id = ctx.node_ctx.state.vm(name), ctx.node_ctx.state.cluster_id
+    found = await resolve_backups(ctx, store, name, [backup_id] if backup_id else [])
     if overwrites is not None and not backup_id:
-        backup = backup_choice.for_replacement(found.backups, cluster_id, source, overwrites)
+        backup = backup_choice.choose_for_replacement(found.backups, cluster_id, source, overwrites)
     else:
-        backup = backup_choice.for_copy(found.backups, cluster_id, source)
-    ctx = authorized(ctx, with_unreadable(found, store) if backup is None else [backup])
+        backup = backup_choice.choose_for_copy(found.backups, cluster_id, source)
+    ctx = authorize_backups(ctx, with_unreadable(found, store) if backup is None else [backup])
     for label, why in found.unreadable.items():
         # Falling back to an older backup would silently restore older data than was asked for.
         newer = backup is None or label.id > backup.id
         related = source is None or label.uuid in {source.uuid, backup and backup.uuid}
         if newer and (related or not found.backups):
-            raise unusable(label.id, label.name, why)
+            raise damaged_backup_error(label.id, label.name, why)
     if backup is None and found.backups:
-        raise needs_id(ctx, name, source, found.backups, field="backup")
+        raise ambiguous_name_error(ctx, name, source, found.backups, field="backup")
     if backup is None:
-        raise no_backup(ctx, store, name, backup_id, field="backup" if backup_id else "name")
-    warnings = _warnings(backup, found.backups, cluster_id, overwrites or source)
-    return Selected(ctx, backup, tuple(warnings))
+        raise backup_not_found_error(ctx, store, name, backup_id, field="backup" if backup_id else "name")
+    warnings = _selection_warnings(backup, found.backups, cluster_id, overwrites or source)
+    return SelectedBackup(ctx, backup, tuple(warnings))
 
 
-async def read_manifest(visit: Visit, backup: VmBackup) -> Manifest:
+async def read_manifest(handle: StoreHandle, backup: VmBackup) -> Manifest:
     """Read the complete manifest of a selected backup.
 
     :raises Damaged: also if the backup has changed since the call was authorized.
     """
-    found = await visit.run(lambda store: store.directory.manifest(label_of(backup)))
+    found = await handle.run(lambda store: store.directory.read_manifest(label_of(backup)))
     if replace(found.backup, store=backup.store) != backup:
-        raise Damaged("was modified while it was being read")
+        raise CorruptDataError("was modified while it was being read")
     return found
 
 
-def unusable(backup_id: str, name: str, why: str) -> BlixardError:
+def damaged_backup_error(backup_id: str, name: str, reason: str) -> BlixardError:
     """Return the error for a damaged backup."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"backup {backup_id} of {name} cannot be restored: {why}; 'blixard vm backup verify "
+        f"backup {backup_id} of {name} cannot be restored: {reason}; 'blixard vm backup verify "
         f"{name}' shows which backups are intact",
         field="backup",
     )
 
 
-def _warnings(
+def _selection_warnings(
     backup: VmBackup, candidates: Sequence[VmBackup], cluster_id: str, vm: VmRecord | None
 ) -> Iterator[str]:
     """Yield warnings about a surprising choice. `vm` is the VM the caller may expect to get."""
     if vm is not None and (backup.uuid, backup.cluster_id) != (vm.uuid, cluster_id):
         yield (
-            f"backup {backup.id} was taken of {backup_choice.origin(backup, cluster_id)}, not of "
+            f"backup {backup.id} was taken of {backup_choice.describe_origin(backup, cluster_id)}, not of "
             f"this cluster's VM {vm.name} ({vm.uuid})"
         )
     if (newest := candidates[-1]) != backup:
         yield (
             f"backup {newest.id} is newer, but was taken of "
-            f"{backup_choice.origin(newest, cluster_id)}: to restore that backup, give its ID"
+            f"{backup_choice.describe_origin(newest, cluster_id)}: to restore that backup, give its ID"
         )

@@ -7,55 +7,55 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import aclosing
 from functools import partial
 
-from blixard.backups.catalog import damage_warnings, delete_backups, find, with_damage
+from blixard.backups.catalog import damage_warnings, delete_backups, find_backups, with_damage
 from blixard.backups.manifest import label_of
 from blixard.backups.verifying import Verifier
-from blixard.images.blobs.verify import Progress
+from blixard.images.blobs.verify import ProgressListener
 from blixard.model import request_id
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm_backup import VmBackup, backup_id
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups
-from blixard.reconcile.backup.create import Moved, Taken, take_backup
+from blixard.reconcile.backup.create import VmMigratedError, BackupResult, take_backup
 from blixard.reconcile.backup.quota import within_quota
-from blixard.scheduler.backup.choice import for_replacement
+from blixard.scheduler.backup.choice import choose_for_replacement
 from blixard.services.backup.access import (
-    about,
-    authorized,
-    check_here,
-    denials,
-    key_of,
-    needs_id,
-    no_backup,
-    resolve,
+    with_backups,
+    authorize_backups,
+    check_local_node,
+    backup_denials,
+    authorization_key,
+    ambiguous_name_error,
+    backup_not_found_error,
+    resolve_backups,
     with_unreadable,
 )
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.pages import page
-from blixard.services.images.progress import Finished, watched
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.pages import paginate
+from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.state.cluster import ClusterState
 
 
-async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r.BackupVmProgress]:
+async def backup_vm(ctx: CallContext, request: r.BackupVmRequest) -> AsyncIterator[r.BackupVmProgress]:
     """Back up a VM, and stream the progress followed by the backup.
 
     The backup ID is derived from the request ID, so that a retry finds the same backup.
     """
-    core, call_id = ctx.core, ctx.call.request_id
+    node_ctx, call_id = ctx.node_ctx, ctx.call.request_id
     ctx.check_level(BACKUPS_LEVEL)
     id_ = backup_id(request_id.issued_at_ms(call_id), f"{call_id} {ctx.digest()}")
-    if ctx.repeated() is not None:
-        found = await find(core.backups, request.store, lambda label: label.id == id_)
+    if ctx.stored_outcome() is not None:
+        found = await find_backups(node_ctx.backups, request.store, lambda label: label.id == id_)
         if not found.backups:
             raise BlixardError(Code.NOT_FOUND, f"backup {id_} was taken, but no longer exists")
         yield r.BackupVmProgress(backup=found.backups[0])
         return
-    vm = core.vm(request.name)
+    vm = node_ctx.vm(request.name)
 
-    async def take(progress: Progress) -> Taken:
-        async with within_quota(core.backup_ports, vm, request.store, id_):
+    async def take(progress: ProgressListener) -> BackupResult:
+        async with within_quota(node_ctx.backup_ports, vm, request.store, id_):
             return await take_backup(
-                core.backup_ports,
+                node_ctx.backup_ports,
                 vm.uuid,
                 store=request.store,
                 backup_id=id_,
@@ -64,25 +64,25 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
             )
 
     try:
-        async with aclosing(watched(take, name=f"back up {vm.name}", total_bytes=0)) as items:
+        async with aclosing(run_with_progress(take, name=f"back up {vm.name}", total_bytes=0)) as items:
             async for item in items:
-                if not isinstance(item, Finished):
+                if not isinstance(item, TaskResult):
                     yield r.BackupVmProgress(done_bytes=item[0], total_bytes=item[1])
                     continue
                 backup, warnings = item.result
-                await ctx.commit(partial(_taken, backup))
+                await ctx.commit(partial(_audit_backup_decision, backup))
                 read = backup.read_bytes
                 yield r.BackupVmProgress(read, read, backup=backup, warnings=warnings)
-    except Moved as moved:
+    except VmMigratedError as moved:
         yield r.BackupVmProgress(moved_to=moved.node)
 
 
-async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.ListVmBackupsReply:
+async def list_vm_backups(ctx: CallContext, request: r.ListVmBackupsRequest) -> r.ListVmBackupsReply:
     """List the backups that the caller may see. A warning counts the backups that policies hide."""
-    found, state = await resolve(ctx, request.store, request.name), ctx.core.state
+    found, state = await resolve_backups(ctx, request.store, request.name), ctx.node_ctx.state
     matching = [backup for backup in found.backups if request.tenant in {"", backup.tenant}]
-    denied = denials(ctx, matching)
-    allowed = [backup for backup in matching if key_of(backup) not in denied]
+    denied = backup_denials(ctx, matching)
+    allowed = [backup for backup in matching if authorization_key(backup) not in denied]
     warnings = [
         f"backup {label.id} of {label.name} cannot be restored: {why}"
         for label, why in found.unreadable.items()
@@ -95,12 +95,12 @@ async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.Li
             f"{hidden} of {len(matching)} backups are not listed, because policies deny access"
         )
     if not matching:
-        authorized(ctx, ())
+        authorize_backups(ctx, ())
     default = None
     if request.name:
-        default = for_replacement(allowed, state.cluster_id, state.vm(request.name), None)
-    backups, token = page(allowed, request, lambda backup: ("", backup.created_at_ms, backup.id))
-    backups = await with_damage(ctx.core.backups, backups, store=request.store)
+        default = choose_for_replacement(allowed, state.cluster_id, state.vm(request.name), None)
+    backups, token = paginate(allowed, request, lambda backup: ("", backup.created_at_ms, backup.id))
+    backups = await with_damage(ctx.node_ctx.backups, backups, store=request.store)
     return r.ListVmBackupsReply(
         backups=backups,
         next_page_token=token,
@@ -111,99 +111,99 @@ async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.Li
 
 
 async def verify_vm_backups(
-    ctx: Request, request: r.VerifyVmBackupsRequest
+    ctx: CallContext, request: r.VerifyVmBackupsRequest
 ) -> AsyncIterator[r.VerifyVmBackupsProgress]:
     """Read every chunk of each backup, and report whether the backup is intact."""
-    found = await resolve(ctx, request.store, request.name, request.backups)
-    selected = with_unreadable(found, ctx.core.backups.named(request.store))
-    if not request.backups and (vm := ctx.core.state.vm(request.name)) is not None:
+    found = await resolve_backups(ctx, request.store, request.name, request.backups)
+    selected = with_unreadable(found, ctx.node_ctx.backups.resolve_name(request.store))
+    if not request.backups and (vm := ctx.node_ctx.state.vm(request.name)) is not None:
         # The backups of an earlier VM with this name must not pass for those of this VM.
         selected = [backup for backup in selected if backup.uuid == vm.uuid]
         if found.backups and not selected:
-            raise needs_id(ctx, request.name, vm, found.backups, field="name")
-    authorized(ctx, selected)
+            raise ambiguous_name_error(ctx, request.name, vm, found.backups, field="name")
+    authorize_backups(ctx, selected)
     if missing := sorted(set(request.backups) - {backup.id for backup in selected}):
-        raise no_backup(ctx, request.store, request.name, missing[0], field="backups")
+        raise backup_not_found_error(ctx, request.store, request.name, missing[0], field="backups")
     if request.name and not selected:
-        raise no_backup(ctx, request.store, request.name, "", field="name")
+        raise backup_not_found_error(ctx, request.store, request.name, "", field="name")
     done = 0
-    async with ctx.core.backups.visit(request.store, indexed=False) as visit:
+    async with ctx.node_ctx.backups.open_store(request.store, indexed=False) as visit:
 
-        def count(read_bytes: int) -> None:
+        def add_progress(read_bytes: int) -> None:
             nonlocal done
             done += read_bytes
 
-        verifier = await visit.run(lambda store: Verifier(store.pieces, count))
+        verifier = await visit.run(lambda store: Verifier(store.chunks, add_progress))
 
         async def verify(backup: VmBackup, _progress: object) -> str | None:
             return await visit.run(lambda store: verifier.check(label_of(backup)))
 
         for backup in selected:
-            items = watched(partial(verify, backup), name="verify", total_bytes=0)
+            items = run_with_progress(partial(verify, backup), name="verify", total_bytes=0)
             async with aclosing(items):
                 async for item in items:
-                    if not isinstance(item, Finished):
+                    if not isinstance(item, TaskResult):
                         yield r.VerifyVmBackupsProgress(done_bytes=done)
                     elif item.result is not None:
                         yield r.VerifyVmBackupsProgress(done, backup=backup, problem=item.result)
-    await ctx.core.backups.refresh_health(request.store)
+    await ctx.node_ctx.backups.refresh_health(request.store)
 
 
 async def delete_vm_backups(
-    ctx: Request, request: r.DeleteVmBackupsRequest
+    ctx: CallContext, request: r.DeleteVmBackupsRequest
 ) -> r.DeleteVmBackupsReply:
     """Record the deletion in the audit log, then delete. A retry finishes any remaining work."""
     ctx.check_level(BACKUPS_LEVEL)
-    store, backups = ctx.core.backups.named(request.store), []
+    store, backups = ctx.node_ctx.backups.resolve_name(request.store), []
     if request.backups:
-        backups = with_unreadable(await resolve(ctx, store, request.name, request.backups), store)
+        backups = with_unreadable(await resolve_backups(ctx, store, request.name, request.backups), store)
     # A retry finds no backups. `commit` recognizes a retry, and authorizes any other call.
-    ctx = authorized(ctx, backups) if backups else about(ctx, ())
+    ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
     memo = " ".join(backup.id for backup in backups).encode()
-    note = Decision(body=_note("deleted", store, backups) if backups else None, memo=memo)
+    note = Decision(body=_audit_command("deleted", store, backups) if backups else None, memo=memo)
     outcome = await ctx.commit(lambda state: note)
     deleted = () if outcome is None else tuple(outcome.memo.decode().split())
     freed = await delete_backups(
-        ctx.core.backups, [b for b in backups if b.id in deleted], store=store
+        ctx.node_ctx.backups, [b for b in backups if b.id in deleted], store=store
     )
     # Hide the reason from scoped callers, because it may name another tenant's backup.
-    reason = freed.hindrance if not ctx.call.principal.tenants else "some space could not be freed"
+    reason = freed.blocker if not ctx.call.principal.tenants else "some space could not be freed"
     return r.DeleteVmBackupsReply(
         deleted=deleted,
         freed_bytes=freed.freed_bytes,
         waiting_bytes=freed.waiting_bytes,
-        warnings=(reason,) if freed.hindrance else (),
+        warnings=(reason,) if freed.blocker else (),
     )
 
 
 async def list_vm_backup_stores(
-    ctx: Request, request: r.ListVmBackupStoresRequest
+    ctx: CallContext, request: r.ListVmBackupStoresRequest
 ) -> r.ListVmBackupStoresReply:
     """List the stores in this node's settings, with their status."""
-    check_here(ctx)
-    stores = ctx.core.backups
+    check_local_node(ctx)
+    stores = ctx.node_ctx.backups
     found = await asyncio.gather(*map(stores.describe, sorted(stores.paths)))
-    return r.ListVmBackupStoresReply(node=ctx.core.node, stores=tuple(found))
+    return r.ListVmBackupStoresReply(node=ctx.node_ctx.node, stores=tuple(found))
 
 
 async def init_vm_backup_store(
-    ctx: Request, request: r.InitVmBackupStoreRequest
+    ctx: CallContext, request: r.InitVmBackupStoreRequest
 ) -> r.InitVmBackupStoreReply:
     """Initialize a configured directory as a backup store."""
-    check_here(ctx)
+    check_local_node(ctx)
     ctx.check_level(BACKUPS_LEVEL)
-    stores = ctx.core.backups
-    name = stores.named(request.store)
+    stores = ctx.node_ctx.backups
+    name = stores.resolve_name(request.store)
     if changed := await stores.initialise(name):
-        await ctx.note(_note("initialised", name, []))
+        await ctx.commit_preliminary(_audit_command("initialised", name, []))
     return r.InitVmBackupStoreReply(store=await stores.describe(name), changed=changed)
 
 
-def _taken(backup: VmBackup, _state: ClusterState) -> Decision:
-    return Decision(body=_note("taken", backup.store, [backup]))
+def _audit_backup_decision(backup: VmBackup, _state: ClusterState) -> Decision:
+    return Decision(body=_audit_command("taken", backup.store, [backup]))
 
 
-def _note(action: str, store: str, backups: Collection[VmBackup]) -> NoteVmBackups:
+def _audit_command(action: str, store: str, backups: Collection[VmBackup]) -> NoteVmBackups:
     def common(values: set[str]) -> str:
         return values.pop() if len(values) == 1 else ""
 

@@ -21,9 +21,9 @@ class Call(Struct, frozen=True, kw_only=True):
     - `body`: the bytes of an upload, in order; None for other kinds of call.
     - `inputs`: the messages that a BIDIRECTIONAL caller sends after `request`, of the same type.
       The iterator ends when the caller stops sending. None for other kinds of call.
-    - `asked`: the node that forwarded the call; empty if the client called this node directly.
+    - `entry_node`: the node that forwarded the call; empty if the client called this node directly.
     - `address`: the client's IP address; empty on a Unix socket.
-    - `accepted`: called when a stream has been admitted, possibly more than once.
+    - `on_accepted`: called when a stream has been admitted, possibly more than once.
     - `backups`: the backups that the request names, once the handler has resolved them (see
       `blixard.services.backup.access`).
     """
@@ -31,15 +31,15 @@ class Call(Struct, frozen=True, kw_only=True):
     method: Method
     request: Value
     principal: Principal
-    wire: str
+    transport: str
     request_id: str = ""
     caller: str = ""
     deadline: float | None = None
     body: AsyncIterator[bytes] | None = None
     inputs: AsyncIterator[Value] | None = None
-    asked: str = ""
+    entry_node: str = ""
     address: str = ""
-    accepted: Callable[[], None] | None = None
+    on_accepted: Callable[[], None] | None = None
     backups: tuple[VmBackup, ...] | None = None
 
 
@@ -61,34 +61,34 @@ class Dispatcher(Protocol):
         """Return the principal of a Unix socket peer. `uid` is None if the transport lacks it."""
         ...
 
-    def authenticate(self, bearer: str, *, counted: bool = True) -> Principal:
+    def authenticate(self, bearer: str, *, rate_limited: bool = True) -> Principal:
         """Return the principal of an API token. Call this once per call.
 
-        :param counted: whether the call counts against the caller's rate limit.
+        :param rate_limited: whether the call counts against the caller's rate limit.
         :raises BlixardError: UNAUTHENTICATED if the token is unknown, expired or revoked;
             RESOURCE_EXHAUSTED if the caller exceeds its rate limit.
         """
         ...
 
-    def certified(self, certificate: bytes, *, counted: bool = True) -> Principal:
+    def authenticate_certificate(self, certificate: bytes, *, rate_limited: bool = True) -> Principal:
         """Return the principal of a certificate (DER) that TLS has verified; see `authenticate`.
 
         :raises BlixardError: as `authenticate`.
         """
         ...
 
-    def ticket(self, principal: Principal, method_key: str, name: str) -> str:
+    def issue_ticket(self, principal: Principal, method_key: str, name: str) -> str:
         """Issue a ticket that replaces the caller's token for one call of a method on one VM.
 
         :raises BlixardError: FAILED_PRECONDITION for a caller without a token.
         """
         ...
 
-    def redeem(self, ticket: str, method_key: str, name: str) -> Principal:
+    def redeem_ticket(self, ticket: str, method_key: str, name: str) -> Principal:
         """Return the principal of a ticket presented for this call. Raises as `authenticate`."""
         ...
 
-    def observe(self, wire: str, method_key: str, code: str) -> None:
+    def observe(self, transport: str, method_key: str, code: str) -> None:
         """Observe a call's result code and audit denials; a `blixard.transport.calls.Observer`."""
         ...
 

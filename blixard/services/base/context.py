@@ -15,12 +15,12 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.record import Outcome
 from blixard.model.tenant import stored
 from blixard.model.vm import VmSpec
-from blixard.reconcile.outcomes import accepted
+from blixard.reconcile.outcomes import raise_if_refused
 from blixard.security.policy import Resource
 from blixard.services.base.call import Call
-from blixard.services.base.generated_values import drawn
-from blixard.services.base.node_context import Core
-from blixard.services.base.resources import home, labels_of, new_owner
+from blixard.services.base.generated_values import with_generated_values
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.resources import default_tenant, policy_labels, new_owner
 from blixard.state import feature_levels
 from blixard.state.access import quotas
 from blixard.state.apply import apply
@@ -28,13 +28,13 @@ from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
-from blixard.state.results import recorded
+from blixard.state.results import find_outcome
 
 CONFLICTS_MAX = 16
 """Maximum number of attempts at a conflicting decision before the caller must retry."""
 
 
-UNKNOWN_MAX = 5
+UNKNOWN_OUTCOMES_MAX = 5
 """Maximum number of times a command is proposed while its outcome is unknown."""
 
 
@@ -48,53 +48,53 @@ class Decision(Struct, frozen=True, kw_only=True):
     memo: bytes = b""
 
 
-class Judging(Protocol):
+class CallAuthorizer(Protocol):
     """The authorization checks that a handler can run; see `blixard.services.authorization`."""
 
-    def again(self, core: Core, call: Call) -> None: ...
-    def change(self, core: Core, call: Call, body: c.Body) -> None: ...
-    def new_vm(self, core: Core, call: Call, vm: Resource) -> None: ...
-    def forbidden(self, core: Core, call: Call, action: str, resource: Resource) -> bool: ...
+    def reauthorize(self, node_ctx: NodeContext, call: Call) -> None: ...
+    def authorize_command(self, node_ctx: NodeContext, call: Call, body: c.Body) -> None: ...
+    def authorize_new_vm(self, node_ctx: NodeContext, call: Call, vm: Resource) -> None: ...
+    def is_forbidden(self, node_ctx: NodeContext, call: Call, action: str, resource: Resource) -> bool: ...
 
 
-class Request(Struct, frozen=True, kw_only=True):
-    """The context of one call. The state in `core` is scoped to the caller's tenants.
+class CallContext(Struct, frozen=True, kw_only=True):
+    """The context of one call. The state in `node_ctx` is scoped to the caller's tenants.
 
     `digest` returns the hash that binds the request ID to the request. It is computed only when
     needed, and is empty for methods that do not change the replicated state.
     `warnings` collects the capacity warnings caused by the call's commands.
     """
 
-    core: Core
+    node_ctx: NodeContext
     call: Call
     digest: Callable[[], str]
-    judging: Judging
+    authorizer: CallAuthorizer
     warnings: list[str] = msgspec.field(default_factory=list)
 
-    def judge(self) -> None:
+    def reauthorize(self) -> None:
         """Authorize the call again, because the state may have changed."""
-        self.judging.again(self.core, self.call)
+        self.authorizer.reauthorize(self.node_ctx, self.call)
 
-    def forbidden(self, action: str, resource: Resource) -> bool:
+    def is_forbidden(self, action: str, resource: Resource) -> bool:
         """Return whether a policy forbids the caller to use a method on a resource."""
-        return self.judging.forbidden(self.core, self.call, action, resource)
+        return self.authorizer.is_forbidden(self.node_ctx, self.call, action, resource)
 
-    def judge_new_vm(self, spec: VmSpec) -> None:
+    def authorize_new_vm(self, spec: VmSpec) -> None:
         """Authorize the creation of a VM on this node, before its disk is transferred."""
-        tenant, labels = self.owner_of_new(), labels_of(spec.labels)
-        vm = Resource(kind="vm", name=spec.name, tenant=tenant, node=self.core.node, labels=labels)
-        self.judging.new_vm(self.core, self.call, vm)
+        tenant, labels = self.new_vm_owner(), policy_labels(spec.labels)
+        vm = Resource(kind="vm", name=spec.name, tenant=tenant, node=self.node_ctx.node, labels=labels)
+        self.authorizer.authorize_new_vm(self.node_ctx, self.call, vm)
 
-    def repeated(self) -> Outcome | None:
+    def stored_outcome(self) -> Outcome | None:
         """Return the stored outcome if this request ID was already applied, otherwise None.
 
         :raises BlixardError: the stored error, or an error if a different request used the ID.
         """
-        state, request_id = self.core.state, self.call.request_id
+        state, request_id = self.node_ctx.state, self.call.request_id
         if request_id not in state.results:
             return None
-        outcome = recorded(state, request_id, self.digest())
-        return None if outcome is None else self._accepted(outcome)
+        outcome = find_outcome(state, request_id, self.digest())
+        return None if outcome is None else self._check_outcome(outcome)
 
     async def commit(self, decide: Callable[[ClusterState], Decision]) -> Outcome | None:
         """Decide on the newest state and propose the command, retrying after conflicts.
@@ -106,57 +106,57 @@ class Request(Struct, frozen=True, kw_only=True):
         """
         for _ in range(CONFLICTS_MAX):
             # Check on every attempt: a concurrent duplicate of this call may have committed.
-            if (known := self.repeated()) is not None:
+            if (known := self.stored_outcome()) is not None:
                 return known
-            self.judge()
-            decision = self.core.coming.decided(decide, self.core.state)
+            self.reauthorize()
+            decision = self.node_ctx.pending_placements.decide_with_pending(decide, self.node_ctx.state)
             if decision.body is None:
                 return None
             outcome = await self._propose(decision)
             if outcome.code is not Code.CONFLICT:
-                return self._accepted(outcome)
+                return self._check_outcome(outcome)
         raise BlixardError(
             Code.CONFLICT,
             f"the request conflicted with concurrent changes {CONFLICTS_MAX} times: try again",
             retry_after=1.0,
         )
 
-    def rehearse(self, *bodies: c.Body | None) -> ClusterState:
+    def dry_run(self, *bodies: c.Body | None) -> ClusterState:
         """Apply commands to a copy of the state, so that a dry run fails as the real call would.
 
         :returns: the resulting state, with the resources of all tenants.
         :raises BlixardError: the reason a command would be rejected.
         """
-        state = initial = self.core.machine.state
+        state = initial = self.node_ctx.state_machine.state
         for body in bodies:
             if body is not None:
-                command = self._command(Decision(body=body), body)
+                command = self._build_command(Decision(body=body), body)
                 if state is not initial:  # `apply` would treat a reused ID as a retry
                     command = replace(command, request_id="", digest="")
                 before = state
                 state, outcome = apply(state, command)
-                self._accepted(outcome)
-                self._warn(before, state, command.body)
+                self._check_outcome(outcome)
+                self._add_capacity_warnings(before, state, command.body)
         return state
 
-    async def note(self, body: c.Body) -> None:
+    async def commit_preliminary(self, body: c.Body) -> None:
         """Commit a preliminary command that is not stored as the result of the request ID.
 
         :raises BlixardError: if the command is rejected; the handler must then stop.
         """
-        command = replace(self._command(Decision(body=body), body), request_id="", digest="")
-        outcome = await self.core.consensus.propose(c.encode(command))
+        command = replace(self._build_command(Decision(body=body), body), request_id="", digest="")
+        outcome = await self.node_ctx.consensus.propose(c.encode(command))
         assert isinstance(outcome, Outcome)
-        accepted(outcome)
+        raise_if_refused(outcome)
 
-    def _accepted(self, outcome: Outcome) -> Outcome:
-        """Check an outcome like `accepted`, but hide details about other tenants' resources.
+    def _check_outcome(self, outcome: Outcome) -> Outcome:
+        """Check an outcome like `raise_if_refused`, but hide details about other tenants' resources.
 
         If another tenant uses a name, the error says only that the name is taken. Mentioning a VM
         that the caller cannot find would be confusing.
         """
         if outcome.reason == Reason.NAME_IN_USE and self.call.principal.tenants:
-            name, state = outcome.key, self.core.state
+            name, state = outcome.key, self.node_ctx.state
             if state.vm(name) is None and name not in state.volumes:
                 why = (
                     f"the name {name} is already in use: names are unique across the cluster, so "
@@ -166,25 +166,25 @@ class Request(Struct, frozen=True, kw_only=True):
                     Code.ALREADY_EXISTS, why, field=outcome.field, reason=Reason.NAME_UNAVAILABLE
                 )
         if self.call.principal.tenants and outcome.code is Code.RESOURCE_EXHAUSTED:
-            outcome = replace(outcome, message=capacity.quiet(outcome.message))
-        return accepted(outcome)
+            outcome = replace(outcome, message=capacity.redact_usage(outcome.message))
+        return raise_if_refused(outcome)
 
     async def _propose(self, decision: Decision) -> Outcome:
         assert decision.body is not None
-        before, made = self.core.machine.state, self._command(decision, decision.body)
+        before, made = self.node_ctx.state_machine.state, self._build_command(decision, decision.body)
         try:
-            quotas.check(self.core.machine.state, made.body, made.level)
+            quotas.check(self.node_ctx.state_machine.state, made.body, made.level)
         except Refused as refused:
-            accepted(refused.outcome)
-        with self.core.coming.counted(before, made.body):
-            return await self._carried_out(made, before)
+            raise_if_refused(refused.outcome)
+        with self.node_ctx.pending_placements.track(before, made.body):
+            return await self._propose_with_retries(made, before)
 
-    async def _carried_out(self, made: c.Command, before: ClusterState) -> Outcome:
-        command = c.encode(made)
-        left = UNKNOWN_MAX if self.call.request_id else 1
+    async def _propose_with_retries(self, proposal: c.Command, before: ClusterState) -> Outcome:
+        command = c.encode(proposal)
+        left = UNKNOWN_OUTCOMES_MAX if self.call.request_id else 1
         while True:
             try:
-                outcome = await self.core.consensus.propose(command)
+                outcome = await self.node_ctx.consensus.propose(command)
             except OutcomeUnknown:
                 # Retrying with the same ID is safe: if the first proposal was applied, `apply`
                 # returns its stored result.
@@ -194,22 +194,22 @@ class Request(Struct, frozen=True, kw_only=True):
             else:
                 assert isinstance(outcome, Outcome)
                 if outcome.code is None:
-                    self._warn(before, self.core.machine.state, made.body)
+                    self._add_capacity_warnings(before, self.node_ctx.state_machine.state, proposal.body)
                 return outcome
 
-    def _warn(self, before: ClusterState, after: ClusterState, body: c.Body) -> None:
+    def _add_capacity_warnings(self, before: ClusterState, after: ClusterState, body: c.Body) -> None:
         found = capacity.warnings(before, after, body)
-        self.warnings.extend(map(capacity.quiet, found) if self.call.principal.tenants else found)
+        self.warnings.extend(map(capacity.redact_usage, found) if self.call.principal.tenants else found)
 
-    def _command(self, decision: Decision, body: c.Body) -> c.Command:
-        state = self.core.machine.state
-        age_ms, seen_age_ms = self.core.clocks.ages(state, state.level)
-        body = self._owned(drawn(body, self.core.secrets, self.core.random))
-        self.judging.change(self.core, self.call, body)
+    def _build_command(self, decision: Decision, body: c.Body) -> c.Command:
+        state = self.node_ctx.state_machine.state
+        age_ms, seen_age_ms = self.node_ctx.clocks.command_ages(state, state.level)
+        body = self._assign_tenants(with_generated_values(body, self.node_ctx.secrets, self.node_ctx.random))
+        self.authorizer.authorize_command(self.node_ctx, self.call, body)
         return c.Command(
             level=state.level,
-            at_ms=self.core.now_ms(),
-            proposer=self.core.node,
+            at_ms=self.node_ctx.now_ms(),
+            proposer=self.node_ctx.node,
             body=body,
             principal=self.call.principal.describe(),
             request_id=self.call.request_id,
@@ -224,15 +224,15 @@ class Request(Struct, frozen=True, kw_only=True):
             else UNSET,
         )
 
-    def _owned(self, body: c.Body) -> c.Body:
+    def _assign_tenants(self, body: c.Body) -> c.Body:
         """Return the command with each new resource assigned to its tenant."""
         self.check_level(COMMANDS[type(body)].level)
         if not isinstance(body, c.CreateVm | c.ImportVm | c.CreateVolume):
             return body
         if isinstance(body, c.ImportVm) and body.vm.restoring is not UNSET:
             return body  # the backup determines the tenant
-        if isinstance(body, c.CreateVm) and body.vm.clone_of is not UNSET and not self._asked:
-            tenant = self.core.state.vms[body.vm.clone_of].tenant  # inherited from the source VM
+        if isinstance(body, c.CreateVm) and body.vm.clone_of is not UNSET and not self._requested_tenant:
+            tenant = self.node_ctx.state.vms[body.vm.clone_of].tenant  # inherited from the source VM
         else:
             tenant = self.new_owner()
         if tenant is UNSET:
@@ -245,7 +245,7 @@ class Request(Struct, frozen=True, kw_only=True):
         return body
 
     @property
-    def _asked(self) -> str:
+    def _requested_tenant(self) -> str:
         """The tenant named in the request, or ''."""
         named: str = getattr(self.call.request, "tenant", "")
         return named
@@ -255,16 +255,16 @@ class Request(Struct, frozen=True, kw_only=True):
 
         :raises BlixardError: if the caller must name a tenant, or a node does not support tenants.
         """
-        tenant = stored(new_owner(self.call.principal, self._asked))
+        tenant = stored(new_owner(self.call.principal, self._requested_tenant))
         if tenant is not UNSET:
             self.check_level(c.TENANTS_LEVEL)
         return tenant
 
-    def owner_of_new(self, clone_of: str = "") -> str:
+    def new_vm_owner(self, clone_of: str = "") -> str:
         """Return the tenant of a new VM; '' if inherited from a clone's source or ambiguous."""
-        return self._asked or ("" if clone_of else home(self.call.principal))
+        return self._requested_tenant or ("" if clone_of else default_tenant(self.call.principal))
 
     def check_level(self, level: int) -> None:
         """Raise FAILED_PRECONDITION unless all nodes support the feature level."""
-        if reason := feature_levels.why_not_yet(self.core.state, level):
+        if reason := feature_levels.level_blocker(self.node_ctx.state, level):
             raise BlixardError(Code.FAILED_PRECONDITION, reason)

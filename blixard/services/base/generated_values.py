@@ -14,31 +14,31 @@ from blixard.model.secret import user_data_of
 from blixard.model.volume import VolumeRecord
 from blixard.security.secretbox import SecretBox
 
-Random = Callable[[int], bytes]
+RandomBytes = Callable[[int], bytes]
 
 
-def drawn(body: c.Body, secrets: SecretBox, random: Random) -> c.Body:
+def with_generated_values(body: c.Body, secrets: SecretBox, random: RandomBytes) -> c.Body:
     """Return the command with an ID for each new resource and with user-data encrypted."""
     match body:
         case c.CreateVolume():
-            return replace(body, volume=_volume(body.volume, random))
+            return replace(body, volume=_with_volume_uuid(body.volume, random))
         case c.CreateVm() | c.ImportVm():
-            volumes = tuple(_volume(volume, random) for volume in body.volumes)
-            return replace(body, vm=_vm(body.vm, secrets, random), volumes=volumes)
+            volumes = tuple(_with_volume_uuid(volume, random) for volume in body.volumes)
+            return replace(body, vm=_with_vm_values(body.vm, secrets, random), volumes=volumes)
         case c.ChangeVm() if body.volumes or body.user_data is None:
-            volumes = tuple(_volume(volume, random) for volume in body.volumes)
-            return _with_user_data(replace(body, volumes=volumes), secrets)
+            volumes = tuple(_with_volume_uuid(volume, random) for volume in body.volumes)
+            return _with_encrypted_user_data(replace(body, volumes=volumes), secrets)
         case c.BeginMigration() | c.BeginPlan():
             return replace(body, operation=replace(body.operation, id=random(4).hex()))
     return body
 
 
-def _volume(volume: VolumeRecord, random: Random) -> VolumeRecord:
-    return replace(volume, uuid=volume.uuid or draw_uuid(random))
+def _with_volume_uuid(volume: VolumeRecord, random: RandomBytes) -> VolumeRecord:
+    return replace(volume, uuid=volume.uuid or generate_uuid(random))
 
 
-def _vm(vm: VmRecord, secrets: SecretBox, random: Random) -> VmRecord:
-    own = vm.uuid or draw_uuid(random)
+def _with_vm_values(vm: VmRecord, secrets: SecretBox, random: RandomBytes) -> VmRecord:
+    own = vm.uuid or generate_uuid(random)
     text = vm.spec.user_data
     if vm.sealed_user_data is not UNSET:
         assert vm.clone_of is not UNSET, (
@@ -49,13 +49,13 @@ def _vm(vm: VmRecord, secrets: SecretBox, random: Random) -> VmRecord:
     return replace(vm, uuid=own, spec=replace(vm.spec, user_data=""), sealed_user_data=sealed)
 
 
-def _with_user_data(body: c.ChangeVm, secrets: SecretBox) -> c.ChangeVm:
+def _with_encrypted_user_data(body: c.ChangeVm, secrets: SecretBox) -> c.ChangeVm:
     if body.user_data is not None or not body.spec.user_data:
         return body
     sealed = secrets.seal(body.spec.user_data, user_data_of(body.uuid))
     return replace(body, spec=replace(body.spec, user_data=""), user_data=sealed)
 
 
-def draw_uuid(random: Random) -> str:
+def generate_uuid(random: RandomBytes) -> str:
     """Return a new UUID. Handlers that create files before proposing call this directly."""
     return str(uuid.UUID(bytes=random(16), version=4))

@@ -1,7 +1,7 @@
 """Reports the health of this node's image replicas to the replicated state.
 
 The image store's damage marks are authoritative. `report` updates the state as soon as damage is
-found or repaired, and `follow` catches up on reports that failed.
+found or repaired, and `report_all` catches up on reports that failed.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from blixard.images.store import ImageStore
 from blixard.model import command as c
 from blixard.model.record import Outcome
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import names_of
-from blixard.state.images.sources import sources
+from blixard.state.images.replicas import records_with_sha256
+from blixard.state.images.sources import source_nodes
 
 _log = structlog.get_logger(__name__)
 
 
-class ImageHealth:
+class ImageHealthReporter:
     """Reports the replica health of one node.
 
     :param propose: commits a command on behalf of the node itself.
@@ -55,7 +55,7 @@ class ImageHealth:
         )
         # A rejection means that the last record was deleted meanwhile.
         if outcome.code is None and damaged:
-            intact = sources(names_of(self._state(), sha256))
+            intact = source_nodes(records_with_sha256(self._state(), sha256))
             remedy = (
                 f"the image will be fetched again from {', '.join(sorted(intact))}"
                 if intact
@@ -66,7 +66,7 @@ class ImageHealth:
             _log.info("image replica is repaired", sha256=sha256)
         return outcome.code is None
 
-    async def follow(self) -> None:
+    async def report_all(self) -> None:
         """Report the health of every replica that the state lists for this node.
 
         :raises BlixardError: if the store cannot be read or a report cannot be committed.
@@ -75,4 +75,4 @@ class ImageHealth:
             image.sha256 for image in self._state().images.values() if self._node in image.holders
         }
         for sha256 in sorted(held):
-            await self.report(sha256, damaged=not await self._images.is_sound(sha256))
+            await self.report(sha256, damaged=not await self._images.is_intact(sha256))

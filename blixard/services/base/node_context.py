@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Protocol
 
-from blixard.backups.stores import Stores
+from blixard.backups.stores import BackupStores
 from blixard.consensus.ports import Consensus
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
@@ -17,16 +17,16 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.cluster.clock_skew import Clocks
-from blixard.security.audit.trail import Trail
+from blixard.security.audit.trail import AuditTrail
 from blixard.security.secretbox import SecretBox
-from blixard.services.base.pending_placements import Coming
+from blixard.services.base.pending_placements import PendingPlacements
 from blixard.services.base.ports import ClusterPorts, GuestPorts, ImagePorts
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from blixard.state.scope import Scope
 
 
-class Ask(Protocol):
+class PeerCaller(Protocol):
     """Sends a request, as this node, to the node that the request concerns."""
 
     async def __call__(self, node: str, request: Value) -> Value:
@@ -35,25 +35,25 @@ class Ask(Protocol):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Core:
+class NodeContext:
     """The node context: the components that several subjects share, and each subject's ports."""
 
     node: str
     consensus: Consensus
-    machine: StateMachine
-    ask: Ask
+    state_machine: StateMachine
+    call_peer: PeerCaller
     clocks: Clocks
     now_ms: Callable[[], int]
     """Returns Unix time, according to the best estimate of `clocks`."""
     random: Callable[[int], bytes]
     secrets: SecretBox
     ca_sha256: str
-    audit: Trail
+    audit: AuditTrail
     files: Layout
     images: ImageStore
-    backups: Stores
+    backups: BackupStores
     stop_timeout_seconds: int
-    coming: Coming = field(default_factory=Coming)
+    pending_placements: PendingPlacements = field(default_factory=PendingPlacements)
     """Placements that are proposed but not yet applied, which the scheduler must count."""
 
     cluster_ports: ClusterPorts
@@ -65,7 +65,7 @@ class Core:
     @property
     def state(self) -> ClusterState:
         """The newest applied state."""
-        return self.machine.state
+        return self.state_machine.state
 
     def hypervisor(self) -> Backend:
         """Return the hypervisor backend. :raises BlixardError: as `guest_ports`."""
@@ -88,7 +88,7 @@ class Core:
 
 
 @dataclass(frozen=True, kw_only=True)
-class ScopedCore(Core):
+class ScopedNodeContext(NodeContext):
     """A node context whose state contains only the resources visible to certain tenants."""
 
     scope: Scope
@@ -96,12 +96,12 @@ class ScopedCore(Core):
     @property
     def state(self) -> ClusterState:
         """The newest applied state, as these tenants see it."""
-        return self.scope.of(self.machine.state)
+        return self.scope.view(self.state_machine.state)
 
     @classmethod
-    def over(cls, core: Core, tenants: tuple[str, ...]) -> ScopedCore:
-        """Return a context that shares the components of `core` and is scoped to `tenants`."""
+    def for_tenants(cls, node_ctx: NodeContext, tenants: tuple[str, ...]) -> ScopedNodeContext:
+        """Return a context that shares the components of `node_ctx` and is scoped to `tenants`."""
         return cls(
-            **{component.name: getattr(core, component.name) for component in fields(core)},
+            **{component.name: getattr(node_ctx, component.name) for component in fields(node_ctx)},
             scope=Scope(tenants),
         )

@@ -19,11 +19,11 @@ from blixard.model.validate import shown
 
 T = TypeVar("T")
 
-Place = tuple[str, int, str]
+SortKey = tuple[str, int, str]
 """The sort key of an item, unique within a list."""
 
 
-class Paged(Protocol):
+class PagedRequest(Protocol):
     """A request for a list."""
 
     @property
@@ -37,39 +37,39 @@ class Paged(Protocol):
         ...
 
 
-def page(
-    items: Iterable[T], request: Paged, place: Callable[[T], Place], *, falling: bool = False
+def paginate(
+    items: Iterable[T], request: PagedRequest, sort_key: Callable[[T], SortKey], *, descending: bool = False
 ) -> tuple[tuple[T, ...], str]:
     """Return the requested page and the token for the next page ('' if there is none).
 
-    :param items: sorted by `place`, in descending order if `falling` is set.
+    :param items: sorted by `sort_key`, in descending order if `descending` is set.
     """
     if request.page_token:
-        last = _place(request.page_token, "page_token")
+        last = _decode_page_token(request.page_token, "page_token")
         items = dropwhile(
-            lambda item: place(item) >= last if falling else place(item) <= last, items
+            lambda item: sort_key(item) >= last if descending else sort_key(item) <= last, items
         )
     if not request.page_size:
         return tuple(items), ""
     found = tuple(islice(items, request.page_size + 1))
     if len(found) <= request.page_size:
         return found, ""
-    return found[:-1], base64.urlsafe_b64encode(msgspec.msgpack.encode(place(found[-2]))).decode()
+    return found[:-1], base64.urlsafe_b64encode(msgspec.msgpack.encode(sort_key(found[-2]))).decode()
 
 
-def _place(token: str, field: str) -> Place:
+def _decode_page_token(token: str, field: str) -> SortKey:
     try:
-        return msgspec.msgpack.decode(base64.urlsafe_b64decode(token), type=Place)
+        return msgspec.msgpack.decode(base64.urlsafe_b64decode(token), type=SortKey)
     except (ValueError, msgspec.DecodeError) as error:
         raise invalid(field, f"{shown(token)} is not the next_page_token of a reply") from error
 
 
-PAGED = {
+PAGE_RULES = {
     "page_size": NO_RULE._replace(
         keywords={"description": "The maximum number of items to return; 0 returns all."}
     ),
     "page_token": if_given(
-        Rule(_place, {"description": "The `next_page_token` of the previous reply."})
+        Rule(_decode_page_token, {"description": "The `next_page_token` of the previous reply."})
     ),
 }
 """The validation rules for the two pagination fields."""

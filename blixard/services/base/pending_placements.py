@@ -20,22 +20,22 @@ from blixard.model.taken import taken_of_host
 from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import affinity_groups
-from blixard.state.indexes.node_load import NOTHING, Load
+from blixard.state.indexes.node_load import ZERO_LOAD, Load
 from blixard.state.tables import vms as vm_table
 
 T = TypeVar("T")
 
-_ANYWHERE = PlacementSpec()
+_UNCONSTRAINED = PlacementSpec()
 
 
-class Coming:
+class PendingPlacements:
     """Holds the pending load per node, and the pending VMs that have placement rules."""
 
     def __init__(self) -> None:
         self._loads: dict[str, Load] = {}
-        self._placed: dict[str, VmRecord] = {}
+        self._constrained_vms: dict[str, VmRecord] = {}
 
-    def decided(self, decide: Callable[[ClusterState], T], state: ClusterState) -> T:
+    def decide_with_pending(self, decide: Callable[[ClusterState], T], state: ClusterState) -> T:
         """Run `decide` on a state that includes the pending placements.
 
         If that fails, decide again without them: the failure may be caused by a placement that is
@@ -43,49 +43,49 @@ class Coming:
         """
         if self._loads:
             with suppress(BlixardError):
-                return decide(self._ahead(state))
+                return decide(self._with_pending(state))
         return decide(state)
 
-    def _ahead(self, state: ClusterState) -> ClusterState:
+    def _with_pending(self, state: ClusterState) -> ClusterState:
         """Return the state with the load and affinity groups of pending VMs, but not the VMs."""
         placed = state.groups
-        for vm in self._placed.values():
-            placed = affinity_groups.moved(placed, None, vm, state.operations)
+        for vm in self._constrained_vms.values():
+            placed = affinity_groups.update_index(placed, None, vm, state.operations)
         return replace(vm_table.with_loads(state, {}, self._loads), groups=placed)
 
     @contextmanager
-    def counted(self, state: ClusterState, body: c.Body) -> Iterator[None]:
+    def track(self, state: ClusterState, body: c.Body) -> Iterator[None]:
         """Count the VM that a command places on a node, until it is applied or rejected."""
-        if (vm := _brought(state, body)) is None:
+        if (vm := _placed_vm(state, body)) is None:
             yield
             return
         size = taken_of_host(vm)
         load = Load(size.memory_mib, size.vcpus)
         if vm.power is Power.STOPPED:
-            load = Load(off_mib=size.memory_mib)
-        self._add(vm.node, load, 1)
-        if vm.spec.placement != _ANYWHERE:
-            self._placed[vm.uuid] = vm
+            load = Load(stopped_mib=size.memory_mib)
+        self._add_load(vm.node, load, 1)
+        if vm.spec.placement != _UNCONSTRAINED:
+            self._constrained_vms[vm.uuid] = vm
         try:
             yield
         finally:
-            self._add(vm.node, load, -1)
-            self._placed.pop(vm.uuid, None)
+            self._add_load(vm.node, load, -1)
+            self._constrained_vms.pop(vm.uuid, None)
 
-    def _add(self, node: str, load: Load, sign: int) -> None:
-        have = self._loads.get(node, NOTHING)
+    def _add_load(self, node: str, load: Load, sign: int) -> None:
+        have = self._loads.get(node, ZERO_LOAD)
         now = Load(
             memory_mib=have.memory_mib + sign * load.memory_mib,
             vcpus=have.vcpus + sign * load.vcpus,
-            off_mib=have.off_mib + sign * load.off_mib,
+            stopped_mib=have.stopped_mib + sign * load.stopped_mib,
         )
-        if now == NOTHING:
+        if now == ZERO_LOAD:
             del self._loads[node]
         else:
             self._loads[node] = now
 
 
-def _brought(state: ClusterState, body: c.Body) -> VmRecord | None:
+def _placed_vm(state: ClusterState, body: c.Body) -> VmRecord | None:
     """Return the VM that a command places on a node, with `node` set to that node."""
     match body:
         case c.CreateVm() | c.ImportVm():

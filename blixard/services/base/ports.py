@@ -10,22 +10,22 @@ from typing import Protocol
 from blixard.consensus.raft.membership import Membership
 from blixard.hypervisor.contract.backend import Backend
 from blixard.images.ports import ImageMover
-from blixard.images.remote.fetch import Fetcher
+from blixard.images.remote.fetch import Downloader
 from blixard.model.requests import TransportStatusReply
-from blixard.reconcile.host.start_without_quorum import LoneStarts
-from blixard.reconcile.images.replicas import ImageCopies
+from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
+from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
-from blixard.reconcile.vm_locks import Hands
+from blixard.reconcile.vm_locks import VmLocks
 from blixard.security.issuing import Issuer
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
-from blixard.services.base.image_health import ImageHealth
+from blixard.services.base.image_health import ImageHealthReporter
 
 
-class Moves(Protocol):
+class ClusterSwitch(Protocol):
     """Switches this node to another cluster. The node then rejects changes and restarts."""
 
-    async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
+    async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Join the cluster at these addresses with an enrolment token; return the new identity."""
         ...
 
@@ -38,7 +38,7 @@ class Certificates(Protocol):
     """The certificate of this node."""
 
     @property
-    def held(self) -> NodeCredentials:
+    def current(self) -> NodeCredentials:
         """The credentials that the node currently presents."""
         ...
 
@@ -47,7 +47,7 @@ class Certificates(Protocol):
         ...
 
 
-class LookBack(Protocol):
+class ReachabilityCheck(Protocol):
     """Checks that the host with a given certificate is reachable at an address."""
 
     async def __call__(self, address: str, sha256: str) -> str:
@@ -58,11 +58,11 @@ class LookBack(Protocol):
 class PeerConnections(Protocol):
     """This node's connections to the other nodes."""
 
-    def locate(self, member: int, address: str) -> None:
+    def set_peer_address(self, member: int, address: str) -> None:
         """Use this address for the node with the given number from now on."""
         ...
 
-    def transports(self) -> TransportStatusReply:
+    def transport_status(self) -> TransportStatusReply:
         """Return the status of the transports that this node uses to call other nodes."""
         ...
 
@@ -80,22 +80,22 @@ class ClusterPorts:
     issuer: Issuer
     certificates: Certificates
     peers: PeerConnections
-    moves: Moves
-    look_back: LookBack
+    cluster_switch: ClusterSwitch
+    check_reachable: ReachabilityCheck
 
 
 @dataclass(frozen=True, kw_only=True)
 class ImagePorts:
     """The dependencies of the handlers that import images and manage image replicas.
 
-    `fetcher` downloads images from URLs, and `mover` fetches images from other nodes.
+    `fetcher` downloads images from URLs, and `image_transfers` fetches images from other nodes.
     """
 
     import_dirs: tuple[Path, ...]
-    fetcher: Fetcher
-    mover: ImageMover
-    copies: ImageCopies
-    health: ImageHealth
+    fetcher: Downloader
+    image_transfers: ImageMover
+    image_replicas: ImageReplicas
+    health: ImageHealthReporter
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -104,11 +104,11 @@ class GuestPorts:
 
     hypervisor: Backend
     migrations: MigrationLoop
-    starts_without_quorum: LoneStarts
-    vm_locks: Hands
+    starts_without_quorum: NoQuorumStarter
+    vm_locks: VmLocks
 
     async def power_off(self, uuid: str) -> None:
         """Power a guest off after its worker's current step. Do nothing if there is no domain."""
-        async with self.vm_locks.on(uuid):
+        async with self.vm_locks.lock(uuid):
             if await self.hypervisor.observe(uuid) is not None:
                 await self.hypervisor.destroy(uuid)

@@ -25,10 +25,10 @@ from blixard.services.base.call import Call
 from blixard.state.cluster import ClusterState
 
 Record = VmRecord | ImageRecord | VolumeRecord
-THING = "name"
+SUBJECT_FIELD = "name"
 
 
-def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
+def call_resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     """Return the resources on which the caller needs permission.
 
     These are the call's subject, a clone's source, newly attached volumes, and the subject as it
@@ -37,11 +37,11 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     :param state: the state, scoped to the caller's tenants.
     """
     if call.backups:
-        return tuple(dict.fromkeys(_backup(state, backup) for backup in call.backups))
-    if (node := _node(call, state)) is not None:
+        return tuple(dict.fromkeys(_backup_or_vm_resource(state, backup) for backup in call.backups))
+    if (node := _call_node(call, state)) is not None:
         return (replace(CLUSTER, node=node),)
     if call.method.resource is ResourceKind.SCHEDULE:
-        return (_schedule(call, state),)
+        return (_schedule_resource(call, state),)
     find = _FINDERS.get(call.method.resource)
     if find is None:
         return _CLUSTER
@@ -49,17 +49,17 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     asked = getattr(call.request, "tenant", "")
     if record is None and (operation := _named_operation(call, state)) is not None:
         asked = operation.owner  # the operation's VM was deleted
-    volumes = _attached(state, call.request, record)
-    if record is None and (source := _source(state, call.request)) is not None:
-        labels = _labels(call.request) or labels_of(source.spec.labels)
-        clone = replace(of(source), name=name, tenant=asked or source.owner, labels=labels)
-        return of(source), clone, *volumes
+    volumes = _newly_attached_volumes(state, call.request, record)
+    if record is None and (source := _clone_source(state, call.request)) is not None:
+        labels = _request_labels(call.request) or policy_labels(source.spec.labels)
+        clone = replace(resource_of(source), name=name, tenant=asked or source.owner, labels=labels)
+        return resource_of(source), clone, *volumes
     if record is None:
         new = call.method.effect is Effect.REPLICATED and not asked
-        tenant = home(call.principal) if new else asked
-        node, labels = getattr(call.request, "on_node", ""), _labels(call.request)
+        tenant = default_tenant(call.principal) if new else asked
+        node, labels = getattr(call.request, "on_node", ""), _request_labels(call.request)
         return Resource(kind=kind, name=name, tenant=tenant, node=node, labels=labels), *volumes
-    found, moved = of(record), getattr(call.request, "new_tenant", "")
+    found, moved = resource_of(record), getattr(call.request, "new_tenant", "")
     if moved and moved != found.tenant:
         return found, replace(found, tenant=moved), *volumes
     if not asked or asked == found.tenant or kind != "image":
@@ -67,7 +67,7 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     return found, Resource(kind=kind, name=name, tenant=asked)
 
 
-def _node(call: Call, state: ClusterState) -> str | None:
+def _call_node(call: Call, state: ClusterState) -> str | None:
     """Return the node that a call refers to, directly or via a multi-VM operation, or None."""
     request: Any = call.request
     if call.method.resource is ResourceKind.NODE:
@@ -84,7 +84,7 @@ def _named_operation(call: Call, state: ClusterState) -> OperationRecord | None:
     return state.operations.get(getattr(call.request, "id", ""))
 
 
-def awaits_backups(call: Call, state: ClusterState) -> bool:
+def needs_backup_lookup(call: Call, state: ClusterState) -> bool:
     """Return whether the call's resource is unknown until its handler has read the backup store.
 
     This is the case if the request gives backup IDs, or a name that no VM currently has.
@@ -99,9 +99,9 @@ def awaits_backups(call: Call, state: ClusterState) -> bool:
     return bool(ids) or (bool(request.name) and state.vm(request.name) is None)
 
 
-def of_backup(backup: VmBackup) -> Resource:
+def backup_resource(backup: VmBackup) -> Resource:
     """Return the policy resource for a VM as it was when the backup was taken."""
-    return Resource("vm", backup.name, backup.tenant, backup.node, labels_of(backup.labels))
+    return Resource("vm", backup.name, backup.tenant, backup.node, policy_labels(backup.labels))
 
 
 def current_vm(state: ClusterState, uuid: str) -> VmRecord | None:
@@ -110,36 +110,36 @@ def current_vm(state: ClusterState, uuid: str) -> VmRecord | None:
     return None if vm is None else state.vm(vm.name)
 
 
-def _backup(state: ClusterState, backup: VmBackup) -> Resource:
+def _backup_or_vm_resource(state: ClusterState, backup: VmBackup) -> Resource:
     """Return the resource to authorize for a backup: the current VM, if it still exists."""
     vm = current_vm(state, backup.uuid)
-    return of_backup(backup) if vm is None else of(vm)
+    return backup_resource(backup) if vm is None else resource_of(vm)
 
 
-def resolved(call: Call, state: ClusterState) -> Resource | None:
+def audit_resource(call: Call, state: ClusterState) -> Resource | None:
     """Return the existing resource to record in the audit log, however the request names it."""
     if call.backups:
         backup = call.backups[0]
-        found = _backup(state, backup)
-        return found if backup.tenant in {"", found.tenant} else of_backup(backup)
+        found = _backup_or_vm_resource(state, backup)
+        return found if backup.tenant in {"", found.tenant} else backup_resource(backup)
     if call.method.resource is ResourceKind.SCHEDULE:
-        schedule = _schedule(call, state)
+        schedule = _schedule_resource(call, state)
         return replace(schedule, kind="schedule") if schedule.name in state.schedules else None
-    record = named(call, state).get(THING)
-    return None if record is None else of(record)
+    record = named_records(call, state).get(SUBJECT_FIELD)
+    return None if record is None else resource_of(record)
 
 
-def _schedule(call: Call, state: ClusterState) -> Resource:
+def _schedule_resource(call: Call, state: ClusterState) -> Resource:
     """Return a schedule's policy resource: the cluster, with the schedule's name and tenant."""
     request: Any = call.request
     name = getattr(getattr(request, "spec", request), "name", "")
     if (found := state.schedules.get(name)) is not None:
         return replace(CLUSTER, name=name, tenant=found.tenant)
-    own = home(call.principal) if call.principal.tenants else ""
+    own = default_tenant(call.principal) if call.principal.tenants else ""
     return replace(CLUSTER, name=name, tenant=getattr(request, "tenant", "") or own)
 
 
-def of(record: Record) -> Resource:
+def resource_of(record: Record) -> Resource:
     """Return the policy resource for a VM, image or volume."""
     if isinstance(record, ImageRecord):
         return Resource(kind="image", name=record.key, tenant=record.owner)
@@ -150,28 +150,28 @@ def of(record: Record) -> Resource:
         name=record.name,
         tenant=record.owner,
         node=record.node,
-        labels=labels_of(record.spec.labels),
+        labels=policy_labels(record.spec.labels),
     )
 
 
-def labels_of(labels: Mapping[str, str]) -> tuple[str, ...]:
+def policy_labels(labels: Mapping[str, str]) -> tuple[str, ...]:
     """Return labels in the form that policies use: sorted `key=value` strings."""
     return tuple(sorted(map("=".join, labels.items()))) if labels else ()
 
 
-def _labels(request: Any) -> tuple[str, ...]:
+def _request_labels(request: Any) -> tuple[str, ...]:
     spec = getattr(request, "spec", None)
-    return labels_of(spec.labels) if isinstance(spec, VmSpec) else ()
+    return policy_labels(spec.labels) if isinstance(spec, VmSpec) else ()
 
 
-def home(principal: Principal) -> str:
+def default_tenant(principal: Principal) -> str:
     """Return the principal's default tenant for new resources, or '' if that is ambiguous."""
     if not principal.tenants or DEFAULT in principal.tenants:
         return DEFAULT
     return principal.tenants[0] if len(principal.tenants) == 1 else ""
 
 
-def check_kept(call: Call, state: ClusterState) -> None:
+def check_tenant_unchanged(call: Call, state: ClusterState) -> None:
     """Reject a request that names a different tenant than the one that owns the VM or volume.
 
     Two teams may choose the same name, and the second team must not take over the first team's VM.
@@ -199,14 +199,14 @@ def check_kept(call: Call, state: ClusterState) -> None:
         )
 
 
-def new_owner(principal: Principal, asked: str) -> str:
+def new_owner(principal: Principal, requested: str) -> str:
     """Return a new resource's tenant. :raises BlixardError: INVALID_ARGUMENT if ambiguous."""
-    if tenant := asked or home(principal):
+    if tenant := requested or default_tenant(principal):
         return tenant
     raise invalid("tenant", f"missing: one of {', '.join(principal.tenants)}")
 
 
-def _vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+def _find_vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
     fields = request.__struct_fields__
     if "vm_name" in fields:
         return "vm", request.vm_name, state.vm(request.vm_name)
@@ -217,14 +217,14 @@ def _vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
     return "vm", name if found is None else found.name, found
 
 
-def _source(state: ClusterState, request: Any) -> VmRecord | None:
+def _clone_source(state: ClusterState, request: Any) -> VmRecord | None:
     """Return the source VM of a clone request."""
     if isinstance(request, r.CloneVmRequest):
         return state.vm(request.name)
     return state.vm(request.clone_of) if isinstance(request, r.ApplyVmRequest) else None
 
 
-def _attached(state: ClusterState, request: Any, record: Record | None) -> tuple[Resource, ...]:
+def _newly_attached_volumes(state: ClusterState, request: Any, record: Record | None) -> tuple[Resource, ...]:
     """Return the existing volumes that the request newly attaches to a VM."""
     spec = getattr(request, "spec", None)
     if not isinstance(spec, VmSpec) or not spec.disks:
@@ -232,7 +232,7 @@ def _attached(state: ClusterState, request: Any, record: Record | None) -> tuple
     has = {disk.volume for disk in record.spec.disks} if isinstance(record, VmRecord) else set()
     named = {disk.volume: state.volumes.get(disk.volume) for disk in spec.disks}
     return tuple(
-        of(volume) for name, volume in named.items() if volume is not None and name not in has
+        resource_of(volume) for name, volume in named.items() if volume is not None and name not in has
     )
 
 
@@ -241,11 +241,11 @@ def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     spec = getattr(call.request, "spec", None)
     if call.method.resource is not ResourceKind.VM or not isinstance(spec, VmSpec):
         return ()
-    _, _, record = _vm(state, call.request)
-    source = _source(state, call.request)
+    _, _, record = _find_vm(state, call.request)
+    source = _clone_source(state, call.request)
     existing = record or source
     asked = getattr(call.request, "tenant", "")
-    tenant = asked or (home(call.principal) if existing is None else existing.owner)
+    tenant = asked or (default_tenant(call.principal) if existing is None else existing.owner)
     in_use: set[str] = set()
     if isinstance(record, VmRecord):
         in_use = {record.image, record.spec.cdrom, record.spec.drivers}
@@ -254,18 +254,18 @@ def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
         with suppress(BlixardError):  # the handler reports an invalid reference
             image = find_image(state, reference, "spec", tenant)
             if image.key not in in_use:
-                found.append(of(image))
+                found.append(resource_of(image))
     return tuple(found)
 
 
-def named(call: Call, state: ClusterState) -> dict[str, Record]:
-    """Return the existing records that a call names, by request field. `THING` is the subject."""
+def named_records(call: Call, state: ClusterState) -> dict[str, Record]:
+    """Return the existing records that a call names, by request field. `SUBJECT_FIELD` is the subject."""
     find = _FINDERS.get(call.method.resource)
     if find is None:
         return {}
-    found: dict[str, Record | None] = {THING: find(state, call.request)[2]}
+    found: dict[str, Record | None] = {SUBJECT_FIELD: find(state, call.request)[2]}
     if call.method.resource is ResourceKind.VM:
-        found["clone_of"] = _source(state, call.request)
+        found["clone_of"] = _clone_source(state, call.request)
         spec = getattr(call.request, "spec", None)
         if isinstance(spec, VmSpec):
             found |= {f"disk {disk.volume}": state.volumes.get(disk.volume) for disk in spec.disks}
@@ -275,28 +275,28 @@ def named(call: Call, state: ClusterState) -> dict[str, Record]:
     return {part: record for part, record in found.items() if record is not None}
 
 
-def key_of(record: Record) -> str:
+def record_name(record: Record) -> str:
     """Return the user-visible name of a record."""
     return record.key if isinstance(record, ImageRecord) else record.name
 
 
-def uses_own_key(request: Any) -> bool:
+def uses_node_ssh_key(request: Any) -> bool:
     """Return whether the fetch uses the node's SSH key, which may open more than the caller may."""
     return isinstance(request, r.FetchVmImageRequest) and request.url.lower().startswith("sftp:")
 
 
-def _operation(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+def _find_operation_vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
     """Return the VM of an operation, which is the resource to authorize."""
     found = state.operations.get(getattr(request, "id", ""))
     return ("vm", "", None) if found is None else ("vm", found.name, state.vms.get(found.vm))
 
 
-def _volume(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+def _find_volume(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
     name = request.name if "name" in request.__struct_fields__ else ""
     return "volume", name, state.volumes.get(name)
 
 
-def _image(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+def _find_image(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
     record: ImageRecord | None
     if request.name and request.version:
         record = state.images.get(f"{request.name}:{request.version}")
@@ -313,10 +313,10 @@ def _image_list(state: ClusterState, request: Any) -> tuple[str, str, Record | N
 
 _CLUSTER = (CLUSTER,)
 _FINDERS: Mapping[ResourceKind, Callable[[ClusterState, Any], tuple[str, str, Record | None]]] = {
-    ResourceKind.VM: _vm,
-    ResourceKind.BACKUPS: _vm,
-    ResourceKind.VOLUME: _volume,
-    ResourceKind.IMAGE: _image,
+    ResourceKind.VM: _find_vm,
+    ResourceKind.BACKUPS: _find_vm,
+    ResourceKind.VOLUME: _find_volume,
+    ResourceKind.IMAGE: _find_image,
     ResourceKind.IMAGE_LIST: _image_list,
-    ResourceKind.OPERATION: _operation,
+    ResourceKind.OPERATION: _find_operation_vm,
 }

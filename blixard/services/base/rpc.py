@@ -8,11 +8,11 @@ from typing import Any, Generic, TypeVar
 
 from blixard.model.base import Value
 from blixard.model.rule import Rule
-from blixard.services.base.context import Request
+from blixard.services.base.context import CallContext
 
 RequestT = TypeVar("RequestT", bound=Value)
 ServiceT = TypeVar("ServiceT")
-Handler = Callable[[Request, RequestT], Any]
+Handler = Callable[[CallContext, RequestT], Any]
 
 
 @dataclass(frozen=True)
@@ -26,7 +26,7 @@ class BoundHandler(Generic[RequestT]):
 def bound(
     service: type[ServiceT], select: Callable[[ServiceT], Handler[RequestT]]
 ) -> BoundHandler[RequestT]:
-    """Refer to a handler of a service that `blixard.services.registry.handlers` creates."""
+    """Refer to a handler of a service that `blixard.services.registry.build_handlers` creates."""
     return BoundHandler(service, select)
 
 

@@ -17,9 +17,9 @@ import yaml
 # Matches scalars that start with no indicator, and contain nothing that could end or fold them.
 _PLAIN = re.compile(r"[A-Za-z0-9/]([A-Za-z0-9/._:@+-]*[A-Za-z0-9/._@+-])?")
 # PyYAML prefixes "? " to an empty key and to a key of about 128 characters or more.
-_KEY_CHARACTERS = 100
+_KEY_LENGTH_MAX = 100
 # By first character, the patterns that YAML 1.1 would read as a type other than string.
-_READ_OTHERWISE: Mapping[str, list[tuple[str, Any]]] = yaml.SafeDumper.yaml_implicit_resolvers
+_IMPLICIT_RESOLVERS: Mapping[str, list[tuple[str, Any]]] = yaml.SafeDumper.yaml_implicit_resolvers
 
 
 class _NotPlain(Exception):
@@ -32,43 +32,43 @@ def dump(value: Mapping[str, object]) -> str:
         return "{}\n"
     lines: list[str] = []
     try:
-        _mapping(value, "", lines)
+        _write_mapping(value, "", lines)
     except _NotPlain:
         return str(yaml.safe_dump(value, sort_keys=False, allow_unicode=True))
     lines.append("")
     return "\n".join(lines)
 
 
-def _mapping(value: Mapping[str, object], indent: str, lines: list[str]) -> None:
+def _write_mapping(value: Mapping[str, object], indent: str, lines: list[str]) -> None:
     for key, item in value.items():
-        if not 0 < len(key) <= _KEY_CHARACTERS:
+        if not 0 < len(key) <= _KEY_LENGTH_MAX:
             raise _NotPlain
         if isinstance(item, dict) and item:
-            lines.append(f"{indent}{_text(key)}:")
-            _mapping(item, indent + "  ", lines)
+            lines.append(f"{indent}{_format_string(key)}:")
+            _write_mapping(item, indent + "  ", lines)
         elif isinstance(item, list) and item:
-            lines.append(f"{indent}{_text(key)}:")
-            _sequence(item, indent, lines)
+            lines.append(f"{indent}{_format_string(key)}:")
+            _write_sequence(item, indent, lines)
         else:
-            lines.append(f"{indent}{_text(key)}: {_scalar(item)}")
+            lines.append(f"{indent}{_format_string(key)}: {_format_scalar(item)}")
 
 
-def _sequence(items: list[object], indent: str, lines: list[str]) -> None:
+def _write_sequence(items: list[object], indent: str, lines: list[str]) -> None:
     for item in items:
         if isinstance(item, dict) and item:
             first = len(lines)
-            _mapping(item, indent + "  ", lines)
+            _write_mapping(item, indent + "  ", lines)
             # The first key follows the dash, which replaces its indentation.
             lines[first] = f"{indent}- {lines[first][len(indent) + 2 :]}"
         elif isinstance(item, list) and item:
             raise _NotPlain
         else:
-            lines.append(f"{indent}- {_scalar(item)}")
+            lines.append(f"{indent}- {_format_scalar(item)}")
 
 
-def _scalar(value: object) -> str:
+def _format_scalar(value: object) -> str:
     if isinstance(value, str):
-        return _text(value)
+        return _format_string(value)
     if value is True or value is False:
         return "true" if value else "false"
     if isinstance(value, int):
@@ -81,12 +81,12 @@ def _scalar(value: object) -> str:
 
 
 @lru_cache(maxsize=4096)  # the keys, and most values, are the same in every text
-def _text(value: str) -> str:
+def _format_string(value: str) -> str:
     if not value:
         return "''"
     if not _PLAIN.fullmatch(value):
         raise _NotPlain
-    for _, pattern in _READ_OTHERWISE.get(value[0], ()):
+    for _, pattern in _IMPLICIT_RESOLVERS.get(value[0], ()):
         if pattern.match(value):
             return f"'{value}'"
     return value

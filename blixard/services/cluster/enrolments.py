@@ -8,17 +8,17 @@ from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import EnrolmentRecord, MemberRole
-from blixard.services.base.context import Decision, Request
-from blixard.services.views.members import enrolment
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.views.members import enrolment_view
 from blixard.state.cluster import ClusterState
 
 TTL_SECONDS = 3600
 """The default lifetime of an enrolment token."""
 
 
-async def create_enrolment(ctx: Request, request: r.CreateEnrolmentRequest) -> r.EnrolmentReply:
+async def create_enrolment(ctx: CallContext, request: r.CreateEnrolmentRequest) -> r.EnrolmentReply:
     """Create a token with which hosts can join the cluster."""
-    now_ms, uses = ctx.core.now_ms(), request.uses or 1
+    now_ms, uses = ctx.node_ctx.now_ms(), request.uses or 1
     record = EnrolmentRecord(
         id=request.id,
         secret_sha256=request.secret_sha256,
@@ -32,13 +32,13 @@ async def create_enrolment(ctx: Request, request: r.CreateEnrolmentRequest) -> r
     return _reply(ctx, request.id)
 
 
-async def list_enrolments(ctx: Request, request: r.ListEnrolmentsRequest) -> r.ListEnrolmentsReply:
+async def list_enrolments(ctx: CallContext, request: r.ListEnrolmentsRequest) -> r.ListEnrolmentsReply:
     """List all enrolment tokens, oldest first."""
-    records = sorted(ctx.core.state.enrolments.values(), key=lambda e: (e.created_at_ms, e.id))
-    return r.ListEnrolmentsReply(enrolments=tuple(map(enrolment, records)))
+    records = sorted(ctx.node_ctx.state.enrolments.values(), key=lambda e: (e.created_at_ms, e.id))
+    return r.ListEnrolmentsReply(enrolments=tuple(map(enrolment_view, records)))
 
 
-async def revoke_enrolment(ctx: Request, request: r.RevokeEnrolmentRequest) -> r.EnrolmentReply:
+async def revoke_enrolment(ctx: CallContext, request: r.RevokeEnrolmentRequest) -> r.EnrolmentReply:
     """Revoke an enrolment token."""
 
     def decide(state: ClusterState) -> Decision:
@@ -53,5 +53,5 @@ async def revoke_enrolment(ctx: Request, request: r.RevokeEnrolmentRequest) -> r
     return _reply(ctx, request.id)
 
 
-def _reply(ctx: Request, token_id: str) -> r.EnrolmentReply:
-    return r.EnrolmentReply(enrolment=enrolment(ctx.core.state.enrolments[token_id]))
+def _reply(ctx: CallContext, token_id: str) -> r.EnrolmentReply:
+    return r.EnrolmentReply(enrolment=enrolment_view(ctx.node_ctx.state.enrolments[token_id]))

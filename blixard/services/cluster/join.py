@@ -12,18 +12,18 @@ from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.member import MEMBER_ID_MAX, MemberRecord, MemberRole
 from blixard.security import enrolment
 from blixard.security.certificate_request import read_request
-from blixard.security.issuing import Issued
+from blixard.security.issuing import IssuedCredentials
 from blixard.security.node_identity import NodeIdentity
 from blixard.services.audit.service import record_denied
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.node_context import Core
-from blixard.services.base.ports import Moves
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.ports import ClusterSwitch
 from blixard.services.replication.last_copies import check_before_leaving
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.results import FUTURE_SLACK_MS
 
-_ABOUT_THE_CALL = (
+_CALL_ERROR_CODES = (
     Code.UNAVAILABLE,
     Code.DEADLINE_EXCEEDED,
     Code.UNAUTHENTICATED,
@@ -31,55 +31,55 @@ _ABOUT_THE_CALL = (
 )
 
 
-async def join_cluster(ctx: Request, request: r.JoinClusterRequest) -> r.JoinClusterReply:
+async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.JoinClusterReply:
     """Admit a host as a member, and return its certificate, the secrets and its peers.
 
     A retry with the same request ID returns the same member number and a certificate for the same
     key, and does not consume another use of the enrolment token.
     """
-    core = ctx.core
+    node_ctx = ctx.node_ctx
     try:
-        _examine(core, request)
-        await in_thread(partial(core.cluster_ports.issuer.check, core.state.cluster_id, _now(core)))
+        _validate_join(node_ctx, request)
+        await in_thread(partial(node_ctx.cluster_ports.issuer.check, node_ctx.state.cluster_id, _now(node_ctx)))
     except BlixardError as error:
-        record_denied(core, ctx.call, error)
+        record_denied(node_ctx, ctx.call, error)
         raise
 
     def decide(state: ClusterState) -> Decision:
         enrolment = state.enrolments.get(ctx.call.principal.name)
         member = MemberRecord(
             name=request.name,
-            id=_draw(core, state),
+            id=_generate_member_id(node_ctx, state),
             role=MemberRole.LEARNER if enrolment is None else enrolment.role,
             address=request.address,
         )
         body = c.AdmitMember(member=member, level=request.level, enrolment=ctx.call.principal.name)
         return Decision(body=body, memo=str(member.id).encode())
 
-    if request.shows and ctx.repeated() is None:
-        ctx.rehearse(decide(core.state).body)
-        if why := await core.cluster_ports.look_back(request.address, request.shows):
+    if request.shows and ctx.stored_outcome() is None:
+        ctx.dry_run(decide(node_ctx.state).body)
+        if why := await node_ctx.cluster_ports.check_reachable(request.address, request.shows):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{core.node} cannot reach {request.name} at its advertised address: {why}. Set "
+                f"{node_ctx.node} cannot reach {request.name} at its advertised address: {why}. Set "
                 f"cluster.advertise_address on {request.name} to an address that the other nodes "
                 "can connect to, open that port, and join again",
                 field="address",
             )
     outcome = await ctx.commit(decide)
     assert outcome is not None, "decide always returns a command"
-    state, number = core.state, int(outcome.memo)
-    member = state.member_of(number)
+    state, number = node_ctx.state, int(outcome.memo)
+    member = state.member_by_id(number)
     if member is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{request.name} joined as member {number} but has since been removed: join again",
         )
-    issued = await _issue(core, request.certificate_request, member)
+    issued = await _issue_certificate(node_ctx, request.certificate_request, member)
     return r.JoinClusterReply(
         cluster_id=state.cluster_id,
         id=number,
-        incarnation=core.cluster_ports.incarnation,
+        incarnation=node_ctx.cluster_ports.incarnation,
         certificate=issued.certificate.decode(),
         ca_certificate=issued.ca_certificate.decode(),
         secrets=issued.secrets,
@@ -93,36 +93,36 @@ async def join_cluster(ctx: Request, request: r.JoinClusterRequest) -> r.JoinClu
 
 
 async def renew_certificate(
-    ctx: Request, request: r.RenewCertificateRequest
+    ctx: CallContext, request: r.RenewCertificateRequest
 ) -> r.RenewCertificateReply:
     """Issue a new certificate to the calling member."""
-    member = ctx.core.state.members.get(ctx.call.asked)
+    member = ctx.node_ctx.state.members.get(ctx.call.entry_node)
     if member is None:
         raise BlixardError(
             Code.PERMISSION_DENIED, "only nodes of the cluster can renew a certificate"
         )
-    issued = await _issue(ctx.core, request.certificate_request, member)
+    issued = await _issue_certificate(ctx.node_ctx, request.certificate_request, member)
     return r.RenewCertificateReply(certificate=issued.certificate.decode(), secrets=issued.secrets)
 
 
-async def enter_cluster(ctx: Request, request: r.EnterClusterRequest) -> r.EnterClusterReply:
+async def enter_cluster(ctx: CallContext, request: r.EnterClusterRequest) -> r.EnterClusterReply:
     """Make this node join another cluster. The node must be empty and its cluster's only node.
 
     That condition does not apply to rejoining its own cluster, which removed the node or was
     recovered without it.
     """
-    again = enrolment.parse(request.enrolment_token).pins(ctx.core.ca_sha256)
-    if not again and (why := why_not_entered(ctx.core.state, ctx.core.node)):
+    again = enrolment.parse(request.enrolment_token).pins(ctx.node_ctx.ca_sha256)
+    if not again and (why := join_blocker(ctx.node_ctx.state, ctx.node_ctx.node)):
         raise BlixardError(Code.FAILED_PRECONDITION, why)
-    return await entered(ctx.core.cluster_ports.moves, request)
+    return await join_unchecked(ctx.node_ctx.cluster_ports.cluster_switch, request)
 
 
-async def entered(moves: Moves, request: r.EnterClusterRequest) -> r.EnterClusterReply:
+async def join_unchecked(cluster_switch: ClusterSwitch, request: r.EnterClusterRequest) -> r.EnterClusterReply:
     """Join a cluster without checking for data loss. :raises BlixardError: if joining fails."""
     try:
-        identity = await moves.enter(request.addresses, request.enrolment_token)
+        identity = await cluster_switch.join(request.addresses, request.enrolment_token)
     except BlixardError as error:
-        if error.code not in _ABOUT_THE_CALL:
+        if error.code not in _CALL_ERROR_CODES:
             raise
         # The error concerns this node's call. With its code, the client would misread it as
         # concerning the client's own call.
@@ -132,32 +132,32 @@ async def entered(moves: Moves, request: r.EnterClusterRequest) -> r.EnterCluste
     )
 
 
-async def leave_cluster(ctx: Request, request: r.LeaveClusterRequest) -> r.LeaveClusterReply:
+async def leave_cluster(ctx: CallContext, request: r.LeaveClusterRequest) -> r.LeaveClusterReply:
     """Make this node, which its cluster has removed, start a new single-node cluster."""
-    core, state = ctx.core, ctx.core.state
-    if list(state.members) == [core.node]:
-        raise BlixardError(Code.FAILED_PRECONDITION, f"{core.node} is the only node of its cluster")
-    if core.node in state.members and not request.removed:
+    node_ctx, state = ctx.node_ctx, ctx.node_ctx.state
+    if list(state.members) == [node_ctx.node]:
+        raise BlixardError(Code.FAILED_PRECONDITION, f"{node_ctx.node} is the only node of its cluster")
+    if node_ctx.node in state.members and not request.removed:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{core.node} is still a member according to its own state: first remove it by using "
+            f"{node_ctx.node} is still a member according to its own state: first remove it by using "
             "another node",
             field="removed",
         )
     if not request.data_lost:
-        check_before_leaving(state, core.node)
-    if not request.data_lost and (contents := removal.described(state, core.node)):
+        check_before_leaving(state, node_ctx.node)
+    if not request.data_lost and (contents := removal.describe_data_loss(state, node_ctx.node)):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{core.node} still has {contents}",
+            f"{node_ctx.node} still has {contents}",
             field="data_lost",
-            reason=Reason.NODE_HAS_VMS if state.residents.get(core.node) else "",
+            reason=Reason.NODE_HAS_VMS if state.vms_by_node.get(node_ctx.node) else "",
         )
-    await core.cluster_ports.moves.leave()
+    await node_ctx.cluster_ports.cluster_switch.leave()
     return r.LeaveClusterReply()
 
 
-def why_not_entered(state: ClusterState, node: str) -> str:
+def join_blocker(state: ClusterState, node: str) -> str:
     """Describe what a node would lose by joining another cluster; return '' if nothing."""
     if others := [name for name in (*state.members, *state.nodes) if name != node]:
         return (
@@ -165,21 +165,21 @@ def why_not_entered(state: ClusterState, node: str) -> str:
             "another cluster, remove it from that cluster, and run blixard cluster leave on this "
             "node"
         )
-    if contents := removal.described(state, node):
+    if contents := removal.describe_data_loss(state, node):
         return f"{node} has {contents}: delete them before the node joins another cluster"
     return ""
 
 
-async def _issue(core: Core, certificate_request: str, member: MemberRecord) -> Issued:
-    identity = NodeIdentity(cluster_id=core.state.cluster_id, name=member.name, number=member.id)
+async def _issue_certificate(node_ctx: NodeContext, certificate_request: str, member: MemberRecord) -> IssuedCredentials:
+    identity = NodeIdentity(cluster_id=node_ctx.state.cluster_id, name=member.name, number=member.id)
     requested = read_request(certificate_request.encode())
     voter = member.role is MemberRole.VOTER
     return await in_thread(
-        partial(core.cluster_ports.issuer.issue, requested, identity, voter=voter, now=_now(core))
+        partial(node_ctx.cluster_ports.issuer.issue, requested, identity, voter=voter, now=_now(node_ctx))
     )
 
 
-def _examine(core: Core, request: r.JoinClusterRequest) -> None:
+def _validate_join(node_ctx: NodeContext, request: r.JoinClusterRequest) -> None:
     """Run the checks that need no state. :raises BlixardError: for a bad name, key or clock."""
     requested = read_request(request.certificate_request.encode())
     if requested.name != request.name:
@@ -187,7 +187,7 @@ def _examine(core: Core, request: r.JoinClusterRequest) -> None:
             "certificate_request",
             f"is for {requested.name!r}, but the joining node is {request.name!r}",
         )
-    ahead_ms = request.now_ms - core.now_ms()
+    ahead_ms = request.now_ms - node_ctx.now_ms()
     if abs(ahead_ms) > FUTURE_SLACK_MS:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -198,13 +198,13 @@ def _examine(core: Core, request: r.JoinClusterRequest) -> None:
         )
 
 
-def _draw(core: Core, state: ClusterState) -> int:
+def _generate_member_id(node_ctx: NodeContext, state: ClusterState) -> int:
     """Return a random member number that has never been used in this cluster."""
     while True:
-        number = int.from_bytes(core.random(8), "big") % MEMBER_ID_MAX + 1
-        if state.member_of(number) is None and number not in state.removed_members:
+        number = int.from_bytes(node_ctx.random(8), "big") % MEMBER_ID_MAX + 1
+        if state.member_by_id(number) is None and number not in state.removed_members:
             return number
 
 
-def _now(core: Core) -> datetime:
-    return datetime.fromtimestamp(core.now_ms() / 1000, UTC)
+def _now(node_ctx: NodeContext) -> datetime:
+    return datetime.fromtimestamp(node_ctx.now_ms() / 1000, UTC)

@@ -13,90 +13,90 @@ from blixard.model import requests as r
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
-from blixard.reconcile.cluster.members import why_undecided
+from blixard.reconcile.cluster.members import no_quorum_reason
 from blixard.scheduler.placement import replica_warnings
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.node_context import Core
-from blixard.services.cluster.reachability import as_heard_here
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.node_context import NodeContext
+from blixard.services.cluster.reachability import with_probed_reachability
 from blixard.services.replication.last_copies import check_before_removal
 from blixard.services.views.members import member_views
 from blixard.state.cluster import ClusterState
 
-HEARING_SECONDS = 3.0
-LOOK_SECONDS = 0.1
+QUORUM_WAIT_SECONDS = 3.0
+POLL_SECONDS = 0.1
 
 
-def membership(core: Core) -> Membership:
+def require_membership(node_ctx: NodeContext) -> Membership:
     """Return the membership interface. :raises BlixardError: UNSUPPORTED if the engine has none."""
-    if core.cluster_ports.membership is None:
+    if node_ctx.cluster_ports.membership is None:
         raise BlixardError(
             Code.UNSUPPORTED, "the consensus engine of this cluster does not manage membership"
         )
-    return core.cluster_ports.membership
+    return node_ctx.cluster_ports.membership
 
 
 class MemberService:
     """The membership handlers. Requests identify members by name."""
 
-    async def list_members(self, ctx: Request, request: r.ListMembersRequest) -> r.ListMembersReply:
+    async def list_members(self, ctx: CallContext, request: r.ListMembersRequest) -> r.ListMembersReply:
         """List the members by name, as this node sees them. Works without a leader."""
-        state, log = ctx.core.state, membership(ctx.core)
-        leader = state.member_of(log.standing().leader)
-        members = member_views(state, log.standing(), log.following(), ctx.core.clocks)
+        state, log = ctx.node_ctx.state, require_membership(ctx.node_ctx)
+        leader = state.member_by_id(log.status().leader)
+        members = member_views(state, log.status(), log.member_progress(), ctx.node_ctx.clocks)
         if leader is None:
-            members = await as_heard_here(ctx.core, members)
+            members = await with_probed_reachability(ctx.node_ctx, members)
         return r.ListMembersReply(
             members=members,
             leader="" if leader is None else leader.name,
             level=state.level,
         )
 
-    async def set_member_role(self, ctx: Request, request: r.SetMemberRoleRequest) -> r.MemberReply:
+    async def set_member_role(self, ctx: CallContext, request: r.SetMemberRoleRequest) -> r.MemberReply:
         """Set a member's role to voter, learner or agent. The change takes effect later."""
         role = request.role
         assert role is not None, "validation requires a role"
-        log = membership(ctx.core)
-        if role is not MemberRole.VOTER and ctx.repeated() is None:
-            await check_not_needed(log, known(ctx.core.state, request.name))
+        log = require_membership(ctx.node_ctx)
+        if role is not MemberRole.VOTER and ctx.stored_outcome() is None:
+            await check_quorum_without(log, require_member(ctx.node_ctx.state, request.name))
 
         def decide(state: ClusterState) -> Decision:
-            member = known(state, request.name)
+            member = require_member(state, request.name)
             if member.role is role:
                 return Decision(body=None)
             return Decision(body=c.ChangeMember(name=member.name, role=role))
 
         await ctx.commit(decide)
-        return _reply(ctx.core, request.name)
+        return _reply(ctx.node_ctx, request.name)
 
-    async def remove_member(self, ctx: Request, request: r.RemoveMemberRequest) -> r.MemberReply:
+    async def remove_member(self, ctx: CallContext, request: r.RemoveMemberRequest) -> r.MemberReply:
         """Remove a member. A voter is first demoted to learner.
 
         After the removal the other nodes ignore the member. If Raft still counted its vote at that
         point, the cluster could lose quorum.
         """
-        if ctx.repeated() is None and not request.data_lost:
-            await check_before_removal(ctx.core, request.name)
-        if ctx.repeated() is None and request.name in ctx.core.state.members:
-            await self._take_vote(ctx, request)
+        if ctx.stored_outcome() is None and not request.data_lost:
+            await check_before_removal(ctx.node_ctx, request.name)
+        if ctx.stored_outcome() is None and request.name in ctx.node_ctx.state.members:
+            await self._demote_for_removal(ctx, request)
 
         def decide(state: ClusterState) -> Decision:
             member = state.members.get(request.name)
             number = 0 if member is None else member.id
             return Decision(
                 body=c.RemoveMember(name=request.name, id=number, data_lost=request.data_lost),
-                memo="\n".join(replica_warnings.on_removal(state, request.name)).encode(),
+                memo="\n".join(replica_warnings.removal_warnings(state, request.name)).encode(),
             )
 
         outcome = await ctx.commit(decide)
         assert outcome is not None, "decide always returns a command"
         return r.MemberReply(warnings=tuple(outcome.memo.decode().splitlines()))
 
-    async def _take_vote(self, ctx: Request, request: r.RemoveMemberRequest) -> None:
-        log, member = membership(ctx.core), known(ctx.core.state, request.name)
+    async def _demote_for_removal(self, ctx: CallContext, request: r.RemoveMemberRequest) -> None:
+        log, member = require_membership(ctx.node_ctx), require_member(ctx.node_ctx.state, request.name)
         demoted = c.ChangeMember(name=member.name, role=MemberRole.LEARNER)
         removed = c.RemoveMember(name=member.name, id=member.id, data_lost=request.data_lost)
-        ctx.rehearse(demoted, removed)
-        if member.name == (ctx.call.asked or ctx.core.node):
+        ctx.dry_run(demoted, removed)
+        if member.name == (ctx.call.entry_node or ctx.node_ctx.node):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{member.name} cannot remove itself, because it would not learn the result: send "
@@ -104,12 +104,12 @@ class MemberService:
                 field="name",
             )
         if member.role is MemberRole.VOTER:
-            await check_not_needed(log, member)
-            await ctx.note(demoted)
-        async for standing in log.standings():
+            await check_quorum_without(log, member)
+            await ctx.commit_preliminary(demoted)
+        async for standing in log.watch_status():
             if member.id not in standing.configuration.voters:
                 break
-        if member.name == ctx.core.node and not log.standing().leads:
+        if member.name == ctx.node_ctx.node and not log.status().is_leader:
             raise BlixardError(
                 Code.UNAVAILABLE,
                 f"{member.name} has transferred leadership so that the next leader can remove it",
@@ -117,41 +117,41 @@ class MemberService:
             )
 
     async def transfer_leadership(
-        self, ctx: Request, request: r.TransferLeadershipRequest
+        self, ctx: CallContext, request: r.TransferLeadershipRequest
     ) -> r.MemberReply:
         """Transfer leadership to a voter, and return once that voter is the leader."""
-        log, member = membership(ctx.core), known(ctx.core.state, request.name)
-        if member.id not in log.standing().configuration.voters:
+        log, member = require_membership(ctx.node_ctx), require_member(ctx.node_ctx.state, request.name)
+        if member.id not in log.status().configuration.voters:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{member.name} is not a voter and cannot become the leader: promote it first",
                 field="name",
             )
-        if log.standing().leader != member.id:
-            await log.transfer(member.id)
-        return _reply(ctx.core, request.name)
+        if log.status().leader != member.id:
+            await log.transfer_leadership(member.id)
+        return _reply(ctx.node_ctx, request.name)
 
     async def locate_member(
-        self, ctx: Request, request: r.LocateMemberRequest
+        self, ctx: CallContext, request: r.LocateMemberRequest
     ) -> r.LocateMemberReply:
         """Try a new address for a member. Once reached, the member informs the other nodes."""
-        core, member = ctx.core, known(ctx.core.state, request.name)
-        if member.name == core.node:
+        node_ctx, member = ctx.node_ctx, require_member(ctx.node_ctx.state, request.name)
+        if member.name == node_ctx.node:
             raise BlixardError(
                 Code.INVALID_ARGUMENT,
-                f"{core.node} takes its own address from its settings: give it the addresses of "
+                f"{node_ctx.node} takes its own address from its settings: give it the addresses of "
                 "the other nodes instead",
                 field="name",
             )
-        core.cluster_ports.peers.locate(member.id, request.address)
+        node_ctx.cluster_ports.peers.set_peer_address(member.id, request.address)
         try:
-            await core.ask(member.name, r.HealthCheckRequest())
+            await node_ctx.call_peer(member.name, r.HealthCheckRequest())
         except BlixardError as error:
             return r.LocateMemberReply(error=error.message)
         return r.LocateMemberReply()
 
 
-def known(state: ClusterState, name: str) -> MemberRecord:
+def require_member(state: ClusterState, name: str) -> MemberRecord:
     """Return the member with the given name. :raises BlixardError: NOT_FOUND."""
     member = state.members.get(name)
     if member is None:
@@ -159,26 +159,26 @@ def known(state: ClusterState, name: str) -> MemberRecord:
     return member
 
 
-def check_here(core: Core, name: str) -> None:
+def check_local_node(node_ctx: NodeContext, name: str) -> None:
     """Check that `name` is empty or this node; the router forwards calls for other members.
 
     :raises BlixardError: NOT_FOUND if there is no such member; UNAVAILABLE for another member.
     """
-    if name not in ("", core.node):
-        member = known(core.state, name)
+    if name not in ("", node_ctx.node):
+        member = require_member(node_ctx.state, name)
         raise BlixardError(
-            Code.UNAVAILABLE, f"the request for {member.name} reached {core.node}: try again"
+            Code.UNAVAILABLE, f"the request for {member.name} reached {node_ctx.node}: try again"
         )
 
 
-async def check_not_needed(log: Membership, member: MemberRecord) -> None:
+async def check_quorum_without(raft: Membership, member: MemberRecord) -> None:
     """Reject demoting a voter if the remaining reachable voters would not form a quorum.
 
-    :raises BlixardError: FAILED_PRECONDITION, but only after `HEARING_SECONDS`, because a newly
+    :raises BlixardError: FAILED_PRECONDITION, but only after `QUORUM_WAIT_SECONDS`, because a newly
         elected leader has not had responses from its followers yet.
     """
-    until = asyncio.get_running_loop().time() + HEARING_SECONDS
-    while reason := _why_needed(log, member):
+    until = asyncio.get_running_loop().time() + QUORUM_WAIT_SECONDS
+    while reason := _quorum_loss_reason(raft, member):
         if asyncio.get_running_loop().time() > until:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -186,20 +186,20 @@ async def check_not_needed(log: Membership, member: MemberRecord) -> None:
                 "voters back online, or remove them first",
                 field="name",
             )
-        await asyncio.sleep(LOOK_SECONDS)  # follower activity has no change notification
+        await asyncio.sleep(POLL_SECONDS)  # follower activity has no change notification
 
 
-def _why_needed(log: Membership, member: MemberRecord) -> str:
-    standing = log.standing()
-    if not standing.leads or member.id not in standing.configuration.voters:
+def _quorum_loss_reason(raft: Membership, member: MemberRecord) -> str:
+    standing = raft.status()
+    if not standing.is_leader or member.id not in standing.configuration.voters:
         return ""
-    answering = {node for node, seen in log.following().items() if seen.active} | {standing.node}
+    answering = {node for node, seen in raft.member_progress().items() if seen.active} | {standing.node}
     left = [node for node in standing.configuration.voters if node != member.id]
-    return why_undecided(left, answering) if left else ""
+    return no_quorum_reason(left, answering) if left else ""
 
 
-def _reply(core: Core, name: str) -> r.MemberReply:
-    log = membership(core)
-    views = member_views(core.state, log.standing(), log.following(), core.clocks)
+def _reply(node_ctx: NodeContext, name: str) -> r.MemberReply:
+    log = require_membership(node_ctx)
+    views = member_views(node_ctx.state, log.status(), log.member_progress(), node_ctx.clocks)
     found: dict[str, Member] = {view.name: view for view in views}
     return r.MemberReply(member=found.get(name))

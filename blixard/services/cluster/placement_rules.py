@@ -9,26 +9,26 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.placement import PlacementRules
-from blixard.services.base.context import Decision, Request
+from blixard.services.base.context import Decision, CallContext
 from blixard.state.cluster import ClusterState
 from blixard.state.placement import capacity
 
-LIMITS = frozenset({"memory_per_mille", "cpus_per_mille", "host_memory_mib", "free_disk_per_mille"})
+LIMIT_FIELDS = frozenset({"memory_per_mille", "cpus_per_mille", "host_memory_mib", "free_disk_per_mille"})
 
 
 async def get_placement_rules(
-    ctx: Request, request: r.GetPlacementRulesRequest
+    ctx: CallContext, request: r.GetPlacementRulesRequest
 ) -> r.PlacementRulesReply:
     """Return the rules, with a warning for each node that exceeds them."""
-    return _reply(ctx.core.state, changed=False)
+    return _reply(ctx.node_ctx.state, changed=False)
 
 
 async def set_placement_rules(
-    ctx: Request, request: r.SetPlacementRulesRequest
+    ctx: CallContext, request: r.SetPlacementRulesRequest
 ) -> r.PlacementRulesReply:
     """Change the masked rules. Setting a limit enables enforcement, unless `enforced` is given."""
     given = {name: getattr(request.rules, name) for name in request.update_mask}
-    if LIMITS & given.keys():
+    if LIMIT_FIELDS & given.keys():
         given.setdefault("enforced", True)
 
     def decide(state: ClusterState) -> Decision:
@@ -38,7 +38,7 @@ async def set_placement_rules(
         return Decision(body=None if same else c.SetPlacementRules(rules=rules))
 
     outcome = await ctx.commit(decide)
-    return _reply(ctx.core.state, changed=outcome is not None)
+    return _reply(ctx.node_ctx.state, changed=outcome is not None)
 
 
 def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
@@ -46,11 +46,11 @@ def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
     if state.level < c.PLACEMENT_LEVEL:  # not enforced until all nodes support the rules
         rules = replace(rules, enforced=False)
     return r.PlacementRulesReply(
-        rules=rules, changed=changed, warnings=tuple(_too_full(state, rules))
+        rules=rules, changed=changed, warnings=tuple(_overcommit_warnings(state, rules))
     )
 
 
-def _too_full(state: ClusterState, rules: PlacementRules) -> Iterator[str]:
+def _overcommit_warnings(state: ClusterState, rules: PlacementRules) -> Iterator[str]:
     """Yield a warning for each exceeded limit. Running guests are never stopped for this."""
     then = (
         "no more VMs can start on the node"
@@ -58,7 +58,7 @@ def _too_full(state: ClusterState, rules: PlacementRules) -> Iterator[str]:
         else "VMs that start on the node get a warning"
     )
     for name in sorted(state.nodes):
-        load = capacity.load(state, name)
+        load = capacity.node_capacity(state, name)
         if load.memory_mib > load.most_memory_mib:
             yield (
                 f"guests use {load.memory_mib} MiB of memory on node {name}, whose capacity is "

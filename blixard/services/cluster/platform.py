@@ -11,47 +11,47 @@ from blixard.model.platform import Platform
 from blixard.model.record import NodeRecord
 from blixard.scheduler.placement import platform as platforms
 from blixard.scheduler.placement.cpu_baseline import common_machine
-from blixard.services.base.context import Decision, Request
+from blixard.services.base.context import Decision, CallContext
 from blixard.state.cluster import ClusterState
 
 
-async def get_platform(ctx: Request, request: r.GetPlatformRequest) -> r.PlatformReply:
+async def get_platform(ctx: CallContext, request: r.GetPlatformRequest) -> r.PlatformReply:
     """Return the current and the newest possible baseline, node capabilities and usage by VMs."""
-    return _reply(ctx.core.state, changed=False)
+    return _reply(ctx.node_ctx.state, changed=False)
 
 
-async def raise_platform(ctx: Request, request: r.RaisePlatformRequest) -> r.PlatformReply:
+async def raise_platform(ctx: CallContext, request: r.RaisePlatformRequest) -> r.PlatformReply:
     """Give new VMs the newest baseline that all nodes support."""
 
     def decide(state: ClusterState) -> Decision:
         ctx.check_level(c.PLATFORM_LEVEL)
-        found = platforms.newest(state)
+        found = platforms.newest_common_platform(state)
         if found is None:
-            raise BlixardError(Code.FAILED_PRECONDITION, platforms.why_none(state))
+            raise BlixardError(Code.FAILED_PRECONDITION, platforms.no_platform_reason(state))
         current = state.platform
-        same = current is not None and platforms.same(current, found)
+        same = current is not None and platforms.is_same_hardware(current, found)
         return Decision(body=None if same else c.PutPlatform(platform=found))
 
     if request.dry_run:
-        ctx.repeated()  # a dry run also rejects an ID that another request has used
-        body = decide(ctx.core.state).body
-        ctx.rehearse(body)
-        return _reply(ctx.core.state, changed=body is not None)
+        ctx.stored_outcome()  # a dry run also rejects an ID that another request has used
+        body = decide(ctx.node_ctx.state).body
+        ctx.dry_run(body)
+        return _reply(ctx.node_ctx.state, changed=body is not None)
     outcome = await ctx.commit(decide)
-    return _reply(ctx.core.state, changed=outcome is not None)
+    return _reply(ctx.node_ctx.state, changed=outcome is not None)
 
 
 def _reply(state: ClusterState, *, changed: bool) -> r.PlatformReply:
-    current, newest = state.platform, platforms.newest(state)
-    nothing_new = newest is None or (current is not None and platforms.same(current, newest))
-    counts = Counter(vm.platform or 0 for vm in state.vms_seen())
+    current, newest = state.platform, platforms.newest_common_platform(state)
+    nothing_new = newest is None or (current is not None and platforms.is_same_hardware(current, newest))
+    counts = Counter(vm.platform or 0 for vm in state.visible_vms())
     nodes = sorted(state.nodes.values(), key=lambda node: node.name)
     return r.PlatformReply(
         changed=changed,
         current=current,
         newest=None if nothing_new else newest,
-        why_none="" if newest is not None else platforms.why_none(state),
-        members=tuple(_member(node, current) for node in nodes),
+        why_none="" if newest is not None else platforms.no_platform_reason(state),
+        members=tuple(_node_capabilities(node, current) for node in nodes),
         used=tuple(
             r.PlatformUse(
                 number=number,
@@ -63,8 +63,8 @@ def _reply(state: ClusterState, *, changed: bool) -> r.PlatformReply:
     )
 
 
-def _member(node: NodeRecord, current: Platform | None) -> r.PlatformMember:
-    lacks = "" if current is None else platforms.why_not_given(current, node)
+def _node_capabilities(node: NodeRecord, current: Platform | None) -> r.PlatformMember:
+    lacks = "" if current is None else platforms.platform_blocker(current, node)
     return r.PlatformMember(
         node=node.name,
         accelerator=node.accelerator,

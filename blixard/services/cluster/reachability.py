@@ -9,27 +9,27 @@ from msgspec.structs import replace
 from blixard.model.cluster import Member, MemberState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import HealthCheckRequest
-from blixard.services.base.node_context import Core
+from blixard.services.base.node_context import NodeContext
 
-SECONDS = 3.0
+PROBE_TIMEOUT_SECONDS = 3.0
 """The probe timeout, short because the caller is diagnosing a current problem."""
 
 
-async def as_heard_here(core: Core, members: tuple[Member, ...]) -> tuple[Member, ...]:
+async def with_probed_reachability(node_ctx: NodeContext, members: tuple[Member, ...]) -> tuple[Member, ...]:
     """Return the members, marking each that does not respond to this node as unreachable."""
 
-    async def asked(member: Member) -> Member:
-        if member.name == core.node or await _answers(core, member.name):
+    async def probe(member: Member) -> Member:
+        if member.name == node_ctx.node or await _is_reachable(node_ctx, member.name):
             return member
         return replace(member, state=MemberState.UNREACHABLE)
 
-    return tuple(await asyncio.gather(*map(asked, members)))
+    return tuple(await asyncio.gather(*map(probe, members)))
 
 
-async def _answers(core: Core, node: str) -> bool:
+async def _is_reachable(node_ctx: NodeContext, node: str) -> bool:
     try:
-        async with asyncio.timeout(SECONDS):
-            await core.ask(node, HealthCheckRequest())
+        async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
+            await node_ctx.call_peer(node, HealthCheckRequest())
     except TimeoutError:
         return False
     except BlixardError as error:

@@ -16,18 +16,18 @@ from blixard.services.cluster.state_backup import backup_state
 from blixard.services.cluster.transports import get_transport_status
 from blixard.services.validation import join as join_checks
 from blixard.services.validation import placement as placement_checks
-from blixard.services.validation.fields import DAY, NAME, SECRET, required, seconds
+from blixard.services.validation.fields import DAY_SECONDS, NAME, SECRET, required, seconds
 
-ENROLMENT_SECONDS_MAX = 30 * DAY
+ENROLMENT_SECONDS_MAX = 30 * DAY_SECONDS
 ENROLMENT_USES_MAX = 1000
 
 
-def _uses(value: int, field: str) -> None:
+def _check_uses(value: int, field: str) -> None:
     if value > ENROLMENT_USES_MAX:
         raise invalid(field, f"{value} is out of range: 1 to {ENROLMENT_USES_MAX}")
 
 
-_MEMBER_OR_ASKED = {"name": optional(VM_NAME)}
+_OPTIONAL_MEMBER = {"name": optional(VM_NAME)}
 
 _members = MemberService()
 
@@ -47,7 +47,7 @@ RPCS = (
             ),
             "rules": placement_checks.PLACEMENT_RULES,
         },
-        check=placement_checks.placement_rules,
+        check=placement_checks.check_placement_rules,
     ),
     Rpc(r.GetClusterStatusRequest, bound(ClusterService, lambda s: s.get_cluster_status)),
     Rpc(r.HealthCheckRequest, bound(ClusterService, lambda s: s.health_check)),
@@ -85,13 +85,13 @@ RPCS = (
         {
             **SECRET,
             "ttl_seconds": seconds(ENROLMENT_SECONDS_MAX),
-            "uses": Rule(_uses, {"maximum": ENROLMENT_USES_MAX}),
+            "uses": Rule(_check_uses, {"maximum": ENROLMENT_USES_MAX}),
         },
     ),
     Rpc(r.ListEnrolmentsRequest, enrolments.list_enrolments),
     Rpc(r.RevokeEnrolmentRequest, enrolments.revoke_enrolment, {"id": TOKEN_ID}),
     Rpc(r.BackupStateRequest, backup_state),
-    Rpc(r.GetMemberCertificateRequest, certificates.get_member_certificate, _MEMBER_OR_ASKED),
-    Rpc(r.RenewMemberCertificateRequest, certificates.renew_member_certificate, _MEMBER_OR_ASKED),
-    Rpc(r.GetTransportStatusRequest, get_transport_status, _MEMBER_OR_ASKED),
+    Rpc(r.GetMemberCertificateRequest, certificates.get_member_certificate, _OPTIONAL_MEMBER),
+    Rpc(r.RenewMemberCertificateRequest, certificates.renew_member_certificate, _OPTIONAL_MEMBER),
+    Rpc(r.GetTransportStatusRequest, get_transport_status, _OPTIONAL_MEMBER),
 )

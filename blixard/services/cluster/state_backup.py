@@ -7,14 +7,14 @@ from functools import partial
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
-from blixard.services.base.context import Request
+from blixard.services.base.context import CallContext
 from blixard.state.nodes.state_backup import pack
 
 PART_BYTES = 256 * 1024
 
 
-async def backup_state(ctx: Request, request: r.BackupStateRequest) -> AsyncIterator[r.BackupPart]:
+async def backup_state(ctx: CallContext, request: r.BackupStateRequest) -> AsyncIterator[r.BackupPart]:
     """Stream a backup file of the current state."""
-    content = memoryview(await in_thread(partial(pack, ctx.core.state)))
+    content = memoryview(await in_thread(partial(pack, ctx.node_ctx.state)))
     for at in range(0, len(content), PART_BYTES):
         yield r.BackupPart(data=bytes(content[at : at + PART_BYTES]))

@@ -16,32 +16,32 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
-from blixard.services.base.context import Request
-from blixard.services.guest.migrated_sessions import minding_moves
+from blixard.services.base.context import CallContext
+from blixard.services.guest.migrated_sessions import migration_errors
 
-EXEC_SECONDS = 60
-FILE_MODE = 0o644
+DEFAULT_EXEC_SECONDS = 60
+DEFAULT_FILE_MODE = 0o644
 SUBJECT_CHARACTERS_MAX = 256
 
 _OFF = {VmState.CREATING, VmState.STOPPED, VmState.FAILED, VmState.DELETING}
 
 
-async def exec_in_vm(ctx: Request, request: r.ExecInVmRequest) -> AsyncIterator[r.ExecInVmReply]:
+async def exec_in_vm(ctx: CallContext, request: r.ExecInVmRequest) -> AsyncIterator[r.ExecInVmReply]:
     """Run a program in the guest, and stream its output followed by its exit status.
 
-    :raises BlixardError: see GuestAgents.run_in_guest.
+    :raises BlixardError: see GuestAgentBackend.run_in_guest.
     """
-    record = await _begin(ctx, request.name, f"command={request.command[0]}")
+    record = await _begin_guest_access(ctx, request.name, f"command={request.command[0]}")
     command = GuestCommand(
         argv=request.command,
         stdin=request.stdin,
         environment=request.environment,
-        timeout_seconds=float(request.timeout_seconds or EXEC_SECONDS),
+        timeout_seconds=float(request.timeout_seconds or DEFAULT_EXEC_SECONDS),
     )
     lost = f"the result of {command.argv[0]!r} is unknown, and it may still run there"
     async with (
-        minding_moves(ctx.core, record, lost, Reason.EXEC_INTERRUPTED),
-        aclosing(ctx.core.hypervisor().run_in_guest(record.uuid, command)) as outputs,
+        migration_errors(ctx.node_ctx, record, lost, Reason.EXEC_INTERRUPTED),
+        aclosing(ctx.node_ctx.hypervisor().run_in_guest(record.uuid, command)) as outputs,
     ):
         async for output in outputs:
             yield exec_item(output)
@@ -59,22 +59,22 @@ def exec_item(output: GuestOutput | GuestExit) -> r.ExecInVmReply:
     )
 
 
-async def copy_to_vm(ctx: Request, request: r.CopyToVmRequest) -> r.CopyToVmReply:
+async def copy_to_vm(ctx: CallContext, request: r.CopyToVmRequest) -> r.CopyToVmReply:
     """Write the call's body to a file in the guest, or unpack it into a directory.
 
-    :raises BlixardError: see GuestAgents.write_to_guest; INVALID_ARGUMENT if the body does not
+    :raises BlixardError: see GuestAgentBackend.write_to_guest; INVALID_ARGUMENT if the body does not
         have the declared size or hash.
     """
     body = ctx.call.body
     assert body is not None
-    record = await _begin(ctx, request.name, _subject(request))
+    record = await _begin_guest_access(ctx, request.name, _audit_subject(request))
     lost = f"{request.path or request.directory} may be incomplete in the guest; copy it again"
-    guests, body = ctx.core.hypervisor(), _as_declared(request, body)
-    async with minding_moves(ctx.core, record, lost):
+    guests, body = ctx.node_ctx.hypervisor(), _verified_body(request, body)
+    async with migration_errors(ctx.node_ctx, record, lost):
         if request.directory:
-            file = await guests.write_directory(record.uuid, _directory(request), body)
+            file = await guests.write_directory(record.uuid, _normalized_directory(request), body)
         else:
-            mode = request.mode or FILE_MODE
+            mode = request.mode or DEFAULT_FILE_MODE
             file = await guests.write_to_guest(record.uuid, request.path, mode, body)
     return r.CopyToVmReply(
         size_bytes=file.size_bytes, mode=file.mode, sha256=file.sha256, verified=file.verified
@@ -82,29 +82,29 @@ async def copy_to_vm(ctx: Request, request: r.CopyToVmRequest) -> r.CopyToVmRepl
 
 
 async def copy_from_vm(
-    ctx: Request, request: r.CopyFromVmRequest
+    ctx: CallContext, request: r.CopyFromVmRequest
 ) -> AsyncIterator[r.CopyFromVmReply]:
     """Stream a guest file or directory: first its metadata, then its bytes, then its hash.
 
-    :raises BlixardError: see GuestAgents.read_from_guest.
+    :raises BlixardError: see GuestAgentBackend.read_from_guest.
     """
-    record = await _begin(ctx, request.name, _subject(request))
-    guests = ctx.core.hypervisor()
+    record = await _begin_guest_access(ctx, request.name, _audit_subject(request))
+    guests = ctx.node_ctx.hypervisor()
     read = guests.read_directory if request.directory else guests.read_from_guest
-    path = request.path or _directory(request)
+    path = request.path or _normalized_directory(request)
     async with (
-        minding_moves(ctx.core, record, f"{path} was not copied completely; copy it again"),
+        migration_errors(ctx.node_ctx, record, f"{path} was not copied completely; copy it again"),
         aclosing(read(record.uuid, path)) as parts,
     ):
         async for part in parts:
             yield copy_item(part)
 
 
-def _subject(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
+def _audit_subject(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
     return f"directory={request.directory}" if request.directory else f"path={request.path}"
 
 
-def _directory(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
+def _normalized_directory(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
     """Return the normalized directory: ``/etc/`` and ``/etc/.`` become ``/etc``."""
     return str(PurePosixPath(request.directory))
 
@@ -122,9 +122,9 @@ def copy_item(part: GuestFile | bytes) -> r.CopyFromVmReply:
     )
 
 
-async def _begin(ctx: Request, name: str, subject: str) -> VmRecord:
+async def _begin_guest_access(ctx: CallContext, name: str, subject: str) -> VmRecord:
     """Check that the VM is on, record the guest access in the audit log, and return the VM."""
-    record = ctx.core.vm(name)
+    record = ctx.node_ctx.vm(name)
     if record.state in _OFF:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -133,11 +133,11 @@ async def _begin(ctx: Request, name: str, subject: str) -> VmRecord:
             field="name",
         )
     subject = subject[:SUBJECT_CHARACTERS_MAX]
-    await ctx.note(c.NoteGuestAccess(uuid=record.uuid, subject=subject))
+    await ctx.commit_preliminary(c.NoteGuestAccess(uuid=record.uuid, subject=subject))
     return record
 
 
-async def _as_declared(
+async def _verified_body(
     request: r.CopyToVmRequest, body: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
     """Yield the body, and raise if its size or hash differs from the request."""

@@ -10,11 +10,11 @@ from pathlib import Path
 from blixard.aiokit.filewatch import FileWatch
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.services.base.node_context import Core
+from blixard.services.base.node_context import NodeContext
 from blixard.services.guest.console_log import CHUNK_BYTES, LogReader, newest_start, tail_start
-from blixard.services.guest.migrated_sessions import leaves, was_live
+from blixard.services.guest.migrated_sessions import wait_until_vm_leaves, was_live_migration
 
-QUIET_SECONDS = 0.2
+FINAL_OUTPUT_SECONDS = 0.2
 """How long to wait for a guest's final output to reach its log."""
 
 
@@ -34,7 +34,7 @@ class LineSearch:
         """Close the log."""
         self._reader.close()
 
-    def look(self) -> str:
+    def find_line(self) -> str:
         """Return the first line, possibly still incomplete, that contains the text, or ''."""
         while data := self._reader.read():
             self._carry += data
@@ -48,7 +48,7 @@ class LineSearch:
 
 
 async def read_console(
-    core: Core, uuid: str, request: r.ReadVmConsoleRequest
+    node_ctx: NodeContext, uuid: str, request: r.ReadVmConsoleRequest
 ) -> AsyncIterator[r.ConsoleChunk]:
     """Stream the log from the requested position, in chunks of at most 64 KiB.
 
@@ -57,7 +57,7 @@ async def read_console(
 
     :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left for following.
     """
-    log = core.console_log(uuid)
+    log = node_ctx.console_log(uuid)
     if request.from_byte:
         start = await asyncio.to_thread(newest_start, log, request.from_byte)
     else:
@@ -68,9 +68,9 @@ async def read_console(
             while data := await asyncio.to_thread(reader.read):
                 yield r.ConsoleChunk(data=data)
             return
-        if not await _directory_made(core, uuid):
+        if not await _wait_for_directory(node_ctx, uuid):
             return
-        leaving = asyncio.get_running_loop().create_task(leaves(core, uuid))
+        leaving = asyncio.get_running_loop().create_task(wait_until_vm_leaves(node_ctx, uuid))
         try:
             async with aclosing(follow_log(reader, log.parent, leaving)) as printed:
                 async for data in printed:
@@ -78,10 +78,10 @@ async def read_console(
         finally:
             leaving.cancel()
             await asyncio.gather(leaving, return_exceptions=True)
-        vm = core.state.vms.get(uuid)
-        if vm is not None and vm.node != core.node:
+        vm = node_ctx.state.vms.get(uuid)
+        if vm is not None and vm.node != node_ctx.node:
             # An offline migration continues the same log file; a live migration starts a new file.
-            next_byte = 1 if was_live(core, uuid) else reader.offset + 1
+            next_byte = 1 if was_live_migration(node_ctx, uuid) else reader.offset + 1
             yield r.ConsoleChunk(moved_to=vm.node, next_byte=next_byte)
     finally:
         await asyncio.to_thread(reader.close)
@@ -95,7 +95,7 @@ async def follow_log(
     :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left.
     """
     async with AsyncExitStack() as stack:
-        if (watch := await enter_watch(stack, directory)) is None:
+        if (watch := await watch_directory(stack, directory)) is None:
             return
         until.add_done_callback(lambda _: watch.wake())
         changed = True
@@ -103,13 +103,13 @@ async def follow_log(
             while data := await asyncio.to_thread(reader.read):
                 yield data
             try:
-                async with asyncio.timeout(QUIET_SECONDS if until.done() else None):
+                async with asyncio.timeout(FINAL_OUTPUT_SECONDS if until.done() else None):
                     changed = await watch.changed()
             except TimeoutError:
                 return
 
 
-async def enter_watch(stack: AsyncExitStack, directory: Path) -> FileWatch | None:
+async def watch_directory(stack: AsyncExitStack, directory: Path) -> FileWatch | None:
     """Watch a VM's directory until `stack` exits. Return None if the directory does not exist.
 
     :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left.
@@ -127,11 +127,11 @@ async def enter_watch(stack: AsyncExitStack, directory: Path) -> FileWatch | Non
         ) from error
 
 
-async def _directory_made(core: Core, uuid: str) -> bool:
+async def _wait_for_directory(node_ctx: NodeContext, uuid: str) -> bool:
     """Wait until the VM has a directory. Return False if the VM is deleted or the node stops."""
-    async for _ in core.consensus.watch():
-        if await asyncio.to_thread(core.vm_directory(uuid).is_dir):
+    async for _ in node_ctx.consensus.watch():
+        if await asyncio.to_thread(node_ctx.vm_directory(uuid).is_dir):
             return True
-        if uuid not in core.state.vms:
+        if uuid not in node_ctx.state.vms:
             return False
     return False

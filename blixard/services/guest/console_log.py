@@ -32,25 +32,25 @@ class LogReader:
         self._offset = offset
         self._inode = inode
         self._file: FileIO | None = None
-        self._turn = threading.Lock()  # the thread of a cancelled call may still be reading
+        self._lock = threading.Lock()  # the thread of a cancelled call may still be reading
 
     def read(self) -> bytes:
         """Return up to 64 KiB; empty at the end of the log or if there is no log."""
-        with self._turn:
+        with self._lock:
             if self._file is None:
-                self._file = self._first()
+                self._file = self._open_first()
             while self._file is not None:
-                if data := _next(self._file):
+                if data := _read_chunk(self._file):
                     return data
                 inode = os.fstat(self._file.fileno()).st_ino
-                newer = self._newer(inode)
+                newer = self._open_next(inode)
                 if newer is None:
                     kept = inode in log_files(self._log)
                     self._offset, self._inode = (self._file.tell(), inode) if kept else (0, 0)
-                    self._put_down()
+                    self._close_file()
                     return b""
                 # The file has been rotated and cannot grow any more, so one last read suffices.
-                rest = _next(self._file)
+                rest = _read_chunk(self._file)
                 if rest:
                     newer.close()
                     return rest
@@ -65,34 +65,34 @@ class LogReader:
 
     def close(self) -> None:
         """Close the file. Idempotent."""
-        with self._turn:
-            self._put_down()
+        with self._lock:
+            self._close_file()
 
-    def _put_down(self) -> None:
+    def _close_file(self) -> None:
         if self._file is not None:
             self._file.close()
             self._file = None
 
-    def _first(self) -> FileIO | None:
+    def _open_first(self) -> FileIO | None:
         while files := log_files(self._log):
             inode = self._inode if self._inode in files else next(iter(files))
             if not self._inode and self._offset:
                 inode = next(reversed(files))
-            if (file := _opened(files[inode], inode)) is not None:
+            if (file := _open_if_same_inode(files[inode], inode)) is not None:
                 if inode == self._inode or not self._inode:
                     size = os.fstat(file.fileno()).st_size
                     file.seek(self._offset if self._offset <= size else 0)
                 return file
         return None
 
-    def _newer(self, inode: int) -> FileIO | None:
+    def _open_next(self, inode: int) -> FileIO | None:
         """Open the file that follows the file with the given inode, if there is any."""
         while files := log_files(self._log):
             numbers = list(files)
             after = numbers.index(inode) + 1 if inode in files else 0
             if after == len(numbers):
                 return None
-            if (file := _opened(files[numbers[after]], numbers[after])) is not None:
+            if (file := _open_if_same_inode(files[numbers[after]], numbers[after])) is not None:
                 return file
         return None
 
@@ -136,7 +136,7 @@ def newest_start(log: Path, first_byte: int) -> tuple[int, int]:
     return first_byte - 1, next(reversed(log_files(log)), 0)
 
 
-def _opened(path: Path, inode: int) -> FileIO | None:
+def _open_if_same_inode(path: Path, inode: int) -> FileIO | None:
     """Open a file. Return None if the path no longer refers to that inode."""
     try:
         file = FileIO(path)
@@ -148,7 +148,7 @@ def _opened(path: Path, inode: int) -> FileIO | None:
     return None
 
 
-def _next(file: FileIO) -> bytes:
+def _read_chunk(file: FileIO) -> bytes:
     if os.fstat(file.fileno()).st_size < file.tell():
         file.seek(0)  # the file was truncated
     return file.read(CHUNK_BYTES) or b""

@@ -14,41 +14,41 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
-from blixard.services.base.context import Request
+from blixard.services.base.context import CallContext
 from blixard.services.guest.console import follow_log
 from blixard.services.guest.console_log import LogReader, newest_start
-from blixard.services.guest.migrated_sessions import went_to
+from blixard.services.guest.migrated_sessions import migrated_to
 
 _log = structlog.get_logger(__name__)
 
-OFF = {VmState.CREATING, VmState.STOPPED, VmState.FAILED, VmState.DELETING}
+OFF_STATES = {VmState.CREATING, VmState.STOPPED, VmState.FAILED, VmState.DELETING}
 
 
 class _Session:
     """A caller's session on a console."""
 
-    def __init__(self, holder: str) -> None:
-        self.holder = holder
+    def __init__(self, owner: str) -> None:
+        self.owner = owner
         self.successor = ""
         self.stream: ConsoleStream | None = None
         self.read_bytes = 0
         self.written_bytes = 0
 
-    async def give_way(self, successor: str) -> None:
+    async def hand_over(self, successor: str) -> None:
         """End this session because `successor` takes over the console."""
         self.successor = successor
         if self.stream is not None:
             await self.stream.close()
 
 
-class Consoles:
+class ConsoleSessions:
     """The open console sessions of this node, by VM UUID."""
 
     def __init__(self) -> None:
-        self._open: dict[str, _Session] = {}
+        self._sessions: dict[str, _Session] = {}
 
-    async def converse(
-        self, ctx: Request, request: r.ConsoleInput
+    async def relay(
+        self, ctx: CallContext, request: r.ConsoleInput
     ) -> AsyncIterator[r.ConsoleChunk]:
         """Stream the guest's output while forwarding the caller's input.
 
@@ -59,19 +59,19 @@ class Consoles:
             CONFLICT if another caller takes it over; INVALID_ARGUMENT if a later input item sets
             `name` or `force`.
         """
-        record = ctx.core.vm(request.name)
-        if record.state in OFF:
+        record = ctx.node_ctx.vm(request.name)
+        if record.state in OFF_STATES:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"VM {record.name} is {record.state}: the console is available only while the VM "
                 "is running",
                 field="name",
             )
-        async with self._session(ctx, record, request.force) as (session, stream):
+        async with self._open_session(ctx, record, request.force) as (session, stream):
             # Use a plain task, because a generator must not be suspended inside a TaskGroup.
-            typing = asyncio.get_running_loop().create_task(_type(ctx, request, session, stream))
+            typing = asyncio.get_running_loop().create_task(_forward_input(ctx, request, session, stream))
             try:
-                async with aclosing(_printed(ctx, record, request, stream)) as printed:
+                async with aclosing(_guest_output(ctx, record, request, stream)) as printed:
                     async for data in printed:
                         session.read_bytes += len(data)
                         yield r.ConsoleChunk(data=data)
@@ -84,34 +84,34 @@ class Consoles:
             )
         if isinstance(ended, BlixardError) and ended.code is Code.INVALID_ARGUMENT:
             raise ended
-        if node := await went_to(ctx.core, record.uuid):
+        if node := await migrated_to(ctx.node_ctx, record.uuid):
             yield r.ConsoleChunk(moved_to=node, next_byte=1)
         elif isinstance(ended, Exception):
             raise ended
 
     @asynccontextmanager
-    async def _session(
-        self, ctx: Request, record: VmRecord, force: bool
+    async def _open_session(
+        self, ctx: CallContext, record: VmRecord, force: bool
     ) -> AsyncIterator[tuple[_Session, ConsoleStream]]:
         session = _Session(ctx.call.principal.describe())
-        before = self._open.get(record.uuid)
+        before = self._sessions.get(record.uuid)
         if before is not None and not force:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{before.holder} has the console of {record.name} open: end that session, or use "
+                f"{before.owner} has the console of {record.name} open: end that session, or use "
                 "force to take it over",
             )
         # Register before the first await, so that only one of two concurrent callers succeeds.
-        self._open[record.uuid] = session
-        log = _log.bind(vm=record.name, principal=session.holder, wire=ctx.call.wire)
+        self._sessions[record.uuid] = session
+        log = _log.bind(vm=record.name, principal=session.owner, wire=ctx.call.transport)
         try:
             if before is not None:
-                await before.give_way(session.holder)
-            stream = session.stream = await ctx.core.hypervisor().console(record.uuid, force=force)
+                await before.hand_over(session.owner)
+            stream = session.stream = await ctx.node_ctx.hypervisor().console(record.uuid, force=force)
             try:
                 if session.successor:  # taken over while the stream was being opened
                     await stream.close()
-                log.info("console opened", force=force, taken_from=before.holder if before else "")
+                log.info("console opened", force=force, taken_from=before.owner if before else "")
                 yield session, stream
             finally:
                 await stream.close()
@@ -122,21 +122,21 @@ class Consoles:
                     taken_by=session.successor,
                 )
         finally:
-            if self._open.get(record.uuid) is session:
-                del self._open[record.uuid]
+            if self._sessions.get(record.uuid) is session:
+                del self._sessions[record.uuid]
 
 
-async def _printed(
-    ctx: Request, record: VmRecord, request: r.ConsoleInput, stream: ConsoleStream
+async def _guest_output(
+    ctx: CallContext, record: VmRecord, request: r.ConsoleInput, stream: ConsoleStream
 ) -> AsyncGenerator[bytes, None]:
     """Yield the guest's live output, or its output since `from_byte`, read from the log."""
     if not request.from_byte:
         while data := await stream.read():
             yield data
         return
-    log = ctx.core.console_log(record.uuid)
+    log = ctx.node_ctx.console_log(record.uuid)
     reader = LogReader(log, *await asyncio.to_thread(newest_start, log, request.from_byte))
-    ending = asyncio.get_running_loop().create_task(_end_of(stream))
+    ending = asyncio.get_running_loop().create_task(_read_until_closed(stream))
     try:
         async with aclosing(follow_log(reader, log.parent, ending)) as printed:
             async for data in printed:
@@ -147,20 +147,20 @@ async def _printed(
         await asyncio.to_thread(reader.close)
 
 
-async def _end_of(stream: ConsoleStream) -> None:
+async def _read_until_closed(stream: ConsoleStream) -> None:
     while await stream.read():
         continue
 
 
-async def _type(
-    ctx: Request, request: r.ConsoleInput, session: _Session, stream: ConsoleStream
+async def _forward_input(
+    ctx: CallContext, request: r.ConsoleInput, session: _Session, stream: ConsoleStream
 ) -> None:
     """Write the caller's input to the console. A failure ends the session."""
     assert ctx.call.inputs is not None
     try:
         await _write(session, stream, request.data)
         async for item in ctx.call.inputs:
-            await _write(session, stream, _data(item))
+            await _write(session, stream, _input_data(item))
     except Exception:
         # Closing the stream wakes the reader, which then collects the error from this task.
         await stream.close()
@@ -173,7 +173,7 @@ async def _write(session: _Session, stream: ConsoleStream, data: bytes) -> None:
         session.written_bytes += len(data)
 
 
-def _data(item: Value) -> bytes:
+def _input_data(item: Value) -> bytes:
     assert isinstance(item, r.ConsoleInput)
     if item.name or item.force:
         raise invalid("name", "only the first item may name the VM; later items carry only data")

@@ -14,9 +14,9 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import VmRecord
 from blixard.model.vm import Graphics
-from blixard.services.base.context import Request
-from blixard.services.guest.console_session import OFF
-from blixard.services.guest.migrated_sessions import went_to
+from blixard.services.base.context import CallContext
+from blixard.services.guest.console_session import OFF_STATES
+from blixard.services.guest.migrated_sessions import migrated_to
 
 _log = structlog.get_logger(__name__)
 
@@ -29,23 +29,23 @@ class _Session:
         self.written_bytes = 0
 
 
-async def converse(ctx: Request, request: r.DisplayInput) -> AsyncIterator[r.DisplayChunk]:
+async def relay_display(ctx: CallContext, request: r.DisplayInput) -> AsyncIterator[r.DisplayChunk]:
     """Relay data between the caller and the display, until the display disconnects.
 
     :raises BlixardError: FAILED_PRECONDITION if the VM is off or has no display; INVALID_ARGUMENT
         if a later input item sets `name`; CONFLICT if the VM has migrated.
     """
-    record = ctx.core.vm(request.name)
-    if record.state in OFF:
+    record = ctx.node_ctx.vm(request.name)
+    if record.state in OFF_STATES:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"VM {record.name} is {record.state}: the display is available only while the VM is "
             "running",
             field="name",
         )
-    async with _session(ctx, record) as (session, stream):
+    async with _open_session(ctx, record) as (session, stream):
         # Use a plain task, because a generator must not be suspended inside a TaskGroup.
-        sending = asyncio.get_running_loop().create_task(_send(ctx, request, session, stream))
+        sending = asyncio.get_running_loop().create_task(_forward_input(ctx, request, session, stream))
         try:
             while data := await stream.read():
                 session.read_bytes += len(data)
@@ -53,7 +53,7 @@ async def converse(ctx: Request, request: r.DisplayInput) -> AsyncIterator[r.Dis
         finally:
             sending.cancel()
             (ended,) = await asyncio.gather(sending, return_exceptions=True)
-    if node := await went_to(ctx.core, record.uuid):
+    if node := await migrated_to(ctx.node_ctx, record.uuid):
         # A viewer cannot switch servers, because compressed frames depend on earlier frames.
         raise BlixardError(
             Code.CONFLICT, f"VM {record.name} migrated to {node}: reconnect to its display"
@@ -63,14 +63,14 @@ async def converse(ctx: Request, request: r.DisplayInput) -> AsyncIterator[r.Dis
 
 
 @asynccontextmanager
-async def _session(ctx: Request, record: VmRecord) -> AsyncIterator[tuple[_Session, DisplayStream]]:
+async def _open_session(ctx: CallContext, record: VmRecord) -> AsyncIterator[tuple[_Session, DisplayStream]]:
     session = _Session()
     principal = ctx.call.principal.describe()
-    log = _log.bind(vm=record.name, principal=principal, wire=ctx.call.wire)
+    log = _log.bind(vm=record.name, principal=principal, wire=ctx.call.transport)
     try:
-        stream = await ctx.core.hypervisor().display(record.uuid)
+        stream = await ctx.node_ctx.hypervisor().display(record.uuid)
     except BlixardError as error:
-        raise _explained(record, error) from error
+        raise _with_display_hint(record, error) from error
     try:
         log.info("display opened")
         yield session, stream
@@ -81,7 +81,7 @@ async def _session(ctx: Request, record: VmRecord) -> AsyncIterator[tuple[_Sessi
         )
 
 
-def _explained(record: VmRecord, error: BlixardError) -> BlixardError:
+def _with_display_hint(record: VmRecord, error: BlixardError) -> BlixardError:
     """Add advice to the error for a guest that runs without a display."""
     if error.field != "graphics":
         return error
@@ -93,15 +93,15 @@ def _explained(record: VmRecord, error: BlixardError) -> BlixardError:
     )
 
 
-async def _send(
-    ctx: Request, request: r.DisplayInput, session: _Session, stream: DisplayStream
+async def _forward_input(
+    ctx: CallContext, request: r.DisplayInput, session: _Session, stream: DisplayStream
 ) -> None:
     """Forward the caller's input to the display. A failure ends the session."""
     assert ctx.call.inputs is not None
     try:
         await _write(session, stream, request.data)
         async for item in ctx.call.inputs:
-            await _write(session, stream, _data(item))
+            await _write(session, stream, _input_data(item))
     except Exception:
         # Closing the stream wakes the reader, which then collects the error from this task.
         await stream.close()
@@ -114,7 +114,7 @@ async def _write(session: _Session, stream: DisplayStream, data: bytes) -> None:
         session.written_bytes += len(data)
 
 
-def _data(item: Value) -> bytes:
+def _input_data(item: Value) -> bytes:
     assert isinstance(item, r.DisplayInput)
     if item.name:
         raise invalid("name", "only the first item may name the VM; later items carry only data")

@@ -11,87 +11,87 @@ from msgspec import UNSET
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, OperationRecord
 from blixard.model.record import VmRecord
-from blixard.services.base.node_context import Core
+from blixard.services.base.node_context import NodeContext
 
-DECIDED_SECONDS = 10.0
+STATE_WAIT_SECONDS = 10.0
 """How long to wait for the state to record that a guest has migrated."""
 
-_ANSWERS = {"command", "path", "timeout_seconds", "size_bytes", "sha256"}
+_GUEST_ERROR_FIELDS = {"command", "path", "timeout_seconds", "size_bytes", "sha256"}
 """Error fields which show that the guest itself responded, and so had not migrated."""
 
 
-async def leaves(core: Core, uuid: str) -> None:
+async def wait_until_vm_leaves(node_ctx: NodeContext, uuid: str) -> None:
     """Wait until a local VM has moved to another node or is deleted."""
-    async for _ in core.consensus.watch():
-        if _gone_to(core, uuid) is not None:
+    async for _ in node_ctx.consensus.watch():
+        if _new_node(node_ctx, uuid) is not None:
             return
 
 
-async def went_to(core: Core, uuid: str) -> str:
+async def migrated_to(node_ctx: NodeContext, uuid: str) -> str:
     """Return the node to which a disconnected guest was live-migrated, or '' if it was not.
 
     Waits while the outcome is open, because the guest leaves this node before the state changes.
     """
-    async for _ in core.consensus.watch():
-        if (node := _gone_to(core, uuid)) is not None:
-            return node if was_live(core, uuid) else ""
-        if not _may_be_gone(core, core.state.vms[uuid]):
+    async for _ in node_ctx.consensus.watch():
+        if (node := _new_node(node_ctx, uuid)) is not None:
+            return node if was_live_migration(node_ctx, uuid) else ""
+        if not _may_have_migrated(node_ctx, node_ctx.state.vms[uuid]):
             return ""
     return ""
 
 
-def was_live(core: Core, uuid: str) -> bool:
+def was_live_migration(node_ctx: NodeContext, uuid: str) -> bool:
     """Return whether the VM's latest migration was live. True if no migration is recorded."""
-    last = _last_move(core, uuid)
+    last = _latest_migration(node_ctx, uuid)
     return last is None or last.way is MigrationWay.LIVE
 
 
 @asynccontextmanager
-async def minding_moves(
-    core: Core, vm: VmRecord, lost: str, reason: Reason = Reason.VM_MIGRATED
+async def migration_errors(
+    node_ctx: NodeContext, vm: VmRecord, consequence: str, reason: Reason = Reason.VM_MIGRATED
 ) -> AsyncIterator[None]:
     """Enclose a guest operation, and report a failure caused by live migration as such.
 
-    :param lost: the part of the message that tells the caller the consequences and what to do.
+    :param consequence: the part of the message that tells the caller the consequences and what to do.
     :param reason: the reason of the error that is raised.
     """
     try:
         yield
     except BlixardError as error:
-        answered = error.field in _ANSWERS or error.code is Code.RESOURCE_EXHAUSTED
+        answered = error.field in _GUEST_ERROR_FIELDS or error.code is Code.RESOURCE_EXHAUSTED
         node = ""
         if not answered:
             with suppress(TimeoutError):  # the failure may be unrelated to a long migration
-                async with asyncio.timeout(DECIDED_SECONDS):
-                    node = await went_to(core, vm.uuid)
+                async with asyncio.timeout(STATE_WAIT_SECONDS):
+                    node = await migrated_to(node_ctx, vm.uuid)
         if not node:
             raise
         # Not UNAVAILABLE, which would tell the client that a retry is safe.
         raise BlixardError(
             Code.DEADLINE_EXCEEDED,
-            f"VM {vm.name} migrated to {node} during the call: {lost}",
+            f"VM {vm.name} migrated to {node} during the call: {consequence}",
             reason=reason,
         ) from error
 
 
-def _gone_to(core: Core, uuid: str) -> str | None:
+def _new_node(node_ctx: NodeContext, uuid: str) -> str | None:
     """Return the other node that now has the VM; '' if it is deleted, None if it is still here."""
-    vm = core.state.vms.get(uuid)
+    vm = node_ctx.state.vms.get(uuid)
     if vm is None:
         return ""
-    return None if vm.node == core.node else vm.node
+    return None if vm.node == node_ctx.node else vm.node
 
 
-def _may_be_gone(core: Core, vm: VmRecord) -> bool:
+def _may_have_migrated(node_ctx: NodeContext, vm: VmRecord) -> bool:
     """Return whether the guest may already run on another node before the state records it."""
     if vm.moving is UNSET:
         return False
-    operation = core.state.operations.get(vm.moving)
+    operation = node_ctx.state.operations.get(vm.moving)
     return (
         operation is not None and operation.sending is True and operation.way is MigrationWay.LIVE
     )
 
 
-def _last_move(core: Core, uuid: str) -> OperationRecord | None:
-    migrations = [operation for operation in core.state.operations.values() if operation.vm == uuid]
+def _latest_migration(node_ctx: NodeContext, uuid: str) -> OperationRecord | None:
+    migrations = [operation for operation in node_ctx.state.operations.values() if operation.vm == uuid]
     return max(migrations, key=lambda operation: operation.created_at_ms, default=None)

@@ -11,69 +11,69 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
 from blixard.model.record import ImageRecord
-from blixard.services.base.context import Decision, Request
+from blixard.services.base.context import Decision, CallContext
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import selects
-from blixard.state.images.sources import sources_of_image
+from blixard.state.images.replicas import matching_selector
+from blixard.state.images.sources import source_nodes_of_record
 
 
-async def prefetch_vm_image(ctx: Request, request: r.PrefetchVmImageRequest) -> r.ImageReply:
+async def prefetch_vm_image(ctx: CallContext, request: r.PrefetchVmImageRequest) -> r.ImageReply:
     """Request or cancel a prefetch. Nodes that already have a replica are skipped."""
 
     def change(state: ClusterState, image: ImageRecord) -> Placing:
         old = image.placed
         if request.cancel:
-            on = _known(state, request.on)
+            on = _check_selectors(state, request.on)
             left = set(old.prefetch) - set(on) if on else set[str]()
             return replace(old, prefetch=tuple(sorted(left)))
-        on = _able(state, image, request.on)
-        return replace(old, prefetch=ordered(state, image, (*old.prefetch, *on)))
+        on = _check_can_fetch(state, image, request.on)
+        return replace(old, prefetch=prefetch_selectors(state, image, (*old.prefetch, *on)))
 
-    return await _place(ctx, request.name, request.version, change)
+    return await _change_placement(ctx, request.name, request.version, change)
 
 
-async def pin_vm_image(ctx: Request, request: r.PinVmImageRequest) -> r.ImageReply:
+async def pin_vm_image(ctx: CallContext, request: r.PinVmImageRequest) -> r.ImageReply:
     """Pin an image to nodes, or remove pins."""
 
     def change(state: ClusterState, image: ImageRecord) -> Placing:
         old, on = image.placed, set(request.on)
         if request.unpin:
             return replace(old, pins=tuple(sorted(set(old.pins) - on)) if on else ())
-        return replace(old, pins=tuple(sorted({*old.pins, *_able(state, image, request.on)})))
+        return replace(old, pins=tuple(sorted({*old.pins, *_check_can_fetch(state, image, request.on)})))
 
-    return await _place(ctx, request.name, request.version, change)
+    return await _change_placement(ctx, request.name, request.version, change)
 
 
-async def replicate_vm_image(ctx: Request, request: r.ReplicateVmImageRequest) -> r.ImageReply:
+async def replicate_vm_image(ctx: CallContext, request: r.ReplicateVmImageRequest) -> r.ImageReply:
     """Set the minimum number of replicas of an image."""
 
     def change(state: ClusterState, image: ImageRecord) -> Placing:
-        return replace(image.placed, replicas=possible(state, request.replicas))
+        return replace(image.placed, replicas=check_replica_count(state, request.replicas))
 
-    return await _place(ctx, request.name, request.version, change)
+    return await _change_placement(ctx, request.name, request.version, change)
 
 
-async def get_image_rules(ctx: Request, request: r.GetImageRulesRequest) -> r.ImageRulesReply:
+async def get_image_rules(ctx: CallContext, request: r.GetImageRulesRequest) -> r.ImageRulesReply:
     """Return the cluster's default rules for images."""
-    return r.ImageRulesReply(rules=ctx.core.state.image_rules)
+    return r.ImageRulesReply(rules=ctx.node_ctx.state.image_rules)
 
 
-async def set_image_rules(ctx: Request, request: r.SetImageRulesRequest) -> r.ImageRulesReply:
+async def set_image_rules(ctx: CallContext, request: r.SetImageRulesRequest) -> r.ImageRulesReply:
     """Change the image rules named in the update mask."""
     given = {name: getattr(request.rules, name) for name in request.update_mask}
 
     def decide(state: ClusterState) -> Decision:
         rules = replace(state.image_rules, **given)
-        possible(state, rules.replicas, "rules.replicas")
+        check_replica_count(state, rules.replicas, "rules.replicas")
         same = rules == state.image_rules
         return Decision(body=None if same else c.SetImageRules(rules=rules))
 
     outcome = await ctx.commit(decide)
-    return r.ImageRulesReply(rules=ctx.core.state.image_rules, changed=outcome is not None)
+    return r.ImageRulesReply(rules=ctx.node_ctx.state.image_rules, changed=outcome is not None)
 
 
-def declared(
+def merge_placement(
     state: ClusterState, image: ImageRecord, given: Placing | None, mask: Iterable[str]
 ) -> Placing:
     """Return an image's placement with the masked fields taken from `given`.
@@ -83,21 +83,21 @@ def declared(
     wanted = given or Placing()
     values = {name: getattr(wanted, name) for name in mask}
     if "pins" in values:
-        values["pins"] = tuple(sorted({*_able(state, image, wanted.pins, "placing.pins")}))
+        values["pins"] = tuple(sorted({*_check_can_fetch(state, image, wanted.pins, "placing.pins")}))
     if "prefetch" in values:
-        on = _able(state, image, wanted.prefetch, "placing.prefetch")
-        values["prefetch"] = ordered(state, image, on)
+        on = _check_can_fetch(state, image, wanted.prefetch, "placing.prefetch")
+        values["prefetch"] = prefetch_selectors(state, image, on)
     if "replicas" in values:
-        possible(state, wanted.replicas, "placing.replicas")
+        check_replica_count(state, wanted.replicas, "placing.replicas")
     return replace(image.placed, **values)
 
 
-def ordered(state: ClusterState, image: ImageRecord, on: Iterable[str]) -> tuple[str, ...]:
+def prefetch_selectors(state: ClusterState, image: ImageRecord, node_selectors: Iterable[str]) -> tuple[str, ...]:
     """Return the prefetch selectors, without the nodes that already have the image."""
-    return tuple(sorted({*on} - sources_of_image(state, image)))
+    return tuple(sorted({*node_selectors} - source_nodes_of_record(state, image)))
 
 
-def possible(state: ClusterState, replicas: int, field: str = "replicas") -> int:
+def check_replica_count(state: ClusterState, replicas: int, field: str = "replicas") -> int:
     """Return `replicas` unchanged. :raises BlixardError: if the cluster has too few nodes."""
     if replicas > len(state.nodes):
         raise BlixardError(
@@ -108,13 +108,13 @@ def possible(state: ClusterState, replicas: int, field: str = "replicas") -> int
     return replicas
 
 
-async def _place(
-    ctx: Request, name: str, version: str, change: Callable[[ClusterState, ImageRecord], Placing]
+async def _change_placement(
+    ctx: CallContext, name: str, version: str, change: Callable[[ClusterState, ImageRecord], Placing]
 ) -> r.ImageReply:
     key = f"{name}:{version}"
 
     def decide(state: ClusterState) -> Decision:
-        image = find(state, name, version)
+        image = require_image(state, name, version)
         after = change(state, image)
         if after == image.placed:
             return Decision(body=None)
@@ -122,12 +122,12 @@ async def _place(
         return Decision(body=body)
 
     outcome = await ctx.commit(decide)
-    record = ctx.core.state.images.get(key)
-    shown = None if record is None else views.image(record, ctx.core.state)
+    record = ctx.node_ctx.state.images.get(key)
+    shown = None if record is None else views.image(record, ctx.node_ctx.state)
     return r.ImageReply(image=shown, changed=outcome is not None)
 
 
-def find(state: ClusterState, name: str, version: str) -> ImageRecord:
+def require_image(state: ClusterState, name: str, version: str) -> ImageRecord:
     """Return an image by name and version. :raises BlixardError: NOT_FOUND."""
     image = state.images.get(f"{name}:{version}")
     if image is None:
@@ -135,13 +135,13 @@ def find(state: ClusterState, name: str, version: str) -> ImageRecord:
     return image
 
 
-def _known(state: ClusterState, on: tuple[str, ...], field: str = "on") -> tuple[str, ...]:
+def _check_selectors(state: ClusterState, on: tuple[str, ...], field: str = "on") -> tuple[str, ...]:
     """Return the selectors after checking that named nodes exist. A label may match no node yet."""
     for selector in on:
         known = (
             "=" in selector
             or selector == "*"
-            or any(selects((selector,), node) for node in state.nodes.values())
+            or any(matching_selector((selector,), node) for node in state.nodes.values())
         )
         if not known:
             names = ", ".join(sorted(state.nodes))
@@ -153,12 +153,12 @@ def _known(state: ClusterState, on: tuple[str, ...], field: str = "on") -> tuple
     return on
 
 
-def _able(
+def _check_can_fetch(
     state: ClusterState, image: ImageRecord, on: tuple[str, ...], field: str = "on"
 ) -> tuple[str, ...]:
-    """Like `_known`, but also reject a named node that cannot fetch the image."""
-    have = sources_of_image(state, image)
-    for selector in _known(state, on, field):
+    """Like `_check_selectors`, but also reject a named node that cannot fetch the image."""
+    have = source_nodes_of_record(state, image)
+    for selector in _check_selectors(state, on, field):
         if (
             selector in state.nodes
             and selector not in have

@@ -10,18 +10,18 @@ from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.read import ExtentReader
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.services.base.context import Request
+from blixard.services.base.context import CallContext
 
 
 async def export_vm_image(
-    ctx: Request, request: r.ExportVmImageRequest
+    ctx: CallContext, request: r.ExportVmImageRequest
 ) -> AsyncIterator[r.ImageExtent]:
     """Stream an image's extents in order. The client verifies the SHA-256 from the image record.
 
     The file cannot be deleted during the export. A slow client does not block other callers.
     """
-    images = ctx.core.images
-    record = ctx.core.state.images.get(f"{request.name}:{request.version}")
+    images = ctx.node_ctx.images
+    record = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
     if record is None:
         raise BlixardError(
             Code.NOT_FOUND, f"there is no image {request.name}:{request.version}", field="name"

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.importing.checksums import Published
-from blixard.images.importing.partial import not_kept
-from blixard.images.importing.resume import Kept
+from blixard.images.importing.checksums import ImportOptions
+from blixard.images.importing.partial import no_saved_prefix_error
+from blixard.images.importing.resume import SavedPrefix
 from blixard.images.importing.source import open_beneath
-from blixard.images.remote.urls import parse_url, same_origin
+from blixard.images.remote.urls import parse_url, have_same_origin
 from blixard.model import checksums
 from blixard.model import command as c
 from blixard.model import requests as r
@@ -23,130 +23,130 @@ from blixard.model.errors import BlixardError, invalid
 from blixard.model.image import ImageFormat, SourceFile
 from blixard.model.record import ImageRecord
 from blixard.security.policy import Resource
-from blixard.services.authz.actions import SEE_IMAGE
-from blixard.services.base.context import Request
-from blixard.services.base.node_context import Core
+from blixard.services.authz.actions import GET_IMAGE
+from blixard.services.base.context import CallContext
+from blixard.services.base.node_context import NodeContext
 from blixard.services.images import sources as image_sources
-from blixard.services.images.orphan_sweep import Arrivals
-from blixard.services.images.progress import follow, last_item
+from blixard.services.images.orphan_sweep import ImportTracker
+from blixard.services.images.progress import stream_import, last_item
 from blixard.services.images.records import (
     ImportRequest,
     check_same_source,
     decide_put,
     image_record,
-    is_made_of,
-    same_content,
+    matches_checksums,
+    find_same_content,
 )
 from blixard.services.views import records as views
 
 
-class ImageImports:
+class ImageImportService:
     """The VmImageService handlers that add content to this node's store."""
 
-    def __init__(self, arrivals: Arrivals) -> None:
-        self._arrivals = arrivals
-        self._steps: dict[str, r.GetVmImageUploadReply] = {}
+    def __init__(self, import_tracker: ImportTracker) -> None:
+        self._import_tracker = import_tracker
+        self._upload_progress: dict[str, r.GetVmImageUploadReply] = {}
 
-    async def upload_vm_image(self, ctx: Request, request: r.UploadVmImageRequest) -> r.ImageReply:
+    async def upload_vm_image(self, ctx: CallContext, request: r.UploadVmImageRequest) -> r.ImageReply:
         """Import the call's body."""
-        sums = image_sources.expected(request)
-        if (known := await self._known(ctx, request, sums)) is not None:
+        sums = image_sources.expected_checksums(request)
+        if (known := await self._reply_without_transfer(ctx, request, sums)) is not None:
             return known
         body, key = ctx.call.body, _upload_key(ctx, request)
         assert body is not None
 
-        def stepped(step: str, done: int, total: int) -> None:
-            self._steps[key] = r.GetVmImageUploadReply(
+        def on_step(step: str, done: int, total: int) -> None:
+            self._upload_progress[key] = r.GetVmImageUploadReply(
                 step=step, done_bytes=done, total_bytes=total
             )
 
-        published = Published(
-            progress=stepped,
+        published = ImportOptions(
+            progress=on_step,
             sha512=sums.sha512,
-            keep_as=key if request.resumable else "",
-            kept=await _beginning(ctx.core, key, request),
+            resume_key=key if request.resumable else "",
+            saved_prefix=await _partial_upload(ctx.node_ctx, key, request),
         )
-        with fields(size="size_bytes", source=""), ExitStack() as ending:
-            ending.callback(self._steps.pop, key, None)
-            async with self._arrivals.importing():
-                upload = await ctx.core.images.begin(
+        with rename_error_fields(size="size_bytes", source=""), ExitStack() as ending:
+            ending.callback(self._upload_progress.pop, key, None)
+            async with self._import_tracker.track_import():
+                upload = await ctx.node_ctx.images.begin(
                     size=request.size_bytes or None,
-                    declared_format=_format(request.format),
+                    declared_format=_format_name(request.format),
                     expected_sha256=sums.sha256,
-                    published=published,
+                    options=published,
                 )
                 async with upload:
                     async for data in body:
                         await upload.write(data)
                     stored = await upload.commit()
-                return await self._record(ctx, request, stored)
+                return await self._commit_record(ctx, request, stored)
 
     async def get_vm_image_upload(
-        self, ctx: Request, request: r.GetVmImageUploadRequest
+        self, ctx: CallContext, request: r.GetVmImageUploadRequest
     ) -> r.GetVmImageUploadReply:
         """Return the progress of the caller's own upload, whether running or interrupted."""
         key = _upload_key(ctx, request)
-        if (kept := await ctx.core.images.kept(key)) is not None:
+        if (kept := await ctx.node_ctx.images.saved_prefix(key)) is not None:
             return r.GetVmImageUploadReply(kept_bytes=kept.size_bytes, kept_sha256=kept.sha256)
-        return self._steps.get(key, r.GetVmImageUploadReply())
+        return self._upload_progress.get(key, r.GetVmImageUploadReply())
 
     async def share_vm_image(
-        self, ctx: Request, request: r.ShareVmImageRequest
+        self, ctx: CallContext, request: r.ShareVmImageRequest
     ) -> AsyncIterator[r.ImportProgress]:
         """Import a file on this node, and report progress several times per second."""
-        sums = image_sources.expected(request)
-        if (known := await self._known(ctx, request, sums)) is not None:
+        sums = image_sources.expected_checksums(request)
+        if (known := await self._reply_without_transfer(ctx, request, sums)) is not None:
             yield last_item(known)
             return
-        with fields(source="path"):
-            async with self._arrivals.importing(), open_source(ctx.core, request.path) as fd:
+        with rename_error_fields(source="path"):
+            async with self._import_tracker.track_import(), open_source(ctx.node_ctx, request.path) as fd:
                 facts = await in_thread(lambda: os.fstat(fd))  # the mount may hang
-                items = follow(
-                    lambda progress, stepped: ctx.core.images.import_fd(
+                items = stream_import(
+                    lambda progress, stepped: ctx.node_ctx.images.import_fd(
                         fd,
-                        declared_format=_format(request.format),
+                        declared_format=_format_name(request.format),
                         expected_sha256=sums.sha256,
                         progress=progress,
-                        published=Published(progress=stepped, sha512=sums.sha512),
+                        options=ImportOptions(progress=stepped, sha512=sums.sha512),
                     ),
                     name=f"import {request.path}",
                     total_bytes=facts.st_size,
                 )
-                async with aclosing(self._recorded(ctx, request, items)) as updates:
+                async with aclosing(self._stream_and_record(ctx, request, items)) as updates:
                     async for item in updates:
                         yield item
 
     async def fetch_vm_image(
-        self, ctx: Request, request: r.FetchVmImageRequest
+        self, ctx: CallContext, request: r.FetchVmImageRequest
     ) -> AsyncIterator[r.ImportProgress]:
         """Import an image from a URL, and report progress several times per second."""
-        sums = image_sources.expected(request, await _listed(ctx.core, request))
-        if (known := await self._known(ctx, request, sums)) is not None:
+        sums = image_sources.expected_checksums(request, await _fetch_checksum_list(ctx.node_ctx, request))
+        if (known := await self._reply_without_transfer(ctx, request, sums)) is not None:
             yield last_item(known)
             return
         # Resume by checksum if possible, because a signed URL changes for the same file.
-        key = _key(ctx, "fetch", str(sums) if sums else request.url)
-        with fields(source="url", size="url"):
-            async with self._arrivals.importing():
-                items = follow(
-                    lambda progress, stepped: ctx.core.image_ports.fetcher.fetch(
+        key = _resume_key(ctx, "fetch", str(sums) if sums else request.url)
+        with rename_error_fields(source="url", size="url"):
+            async with self._import_tracker.track_import():
+                items = stream_import(
+                    lambda progress, stepped: ctx.node_ctx.image_ports.fetcher.fetch(
                         request.url,
-                        declared_format=_format(request.format),
+                        declared_format=_format_name(request.format),
                         expected_sha256=sums.sha256,
                         progress=progress,
-                        published=Published(progress=stepped, sha512=sums.sha512, keep_as=key),
-                        headers=image_sources.headers(request),
+                        options=ImportOptions(progress=stepped, sha512=sums.sha512, resume_key=key),
+                        headers=image_sources.request_headers(request),
                     ),
                     name=f"fetch {request.name}:{request.version}",
                     total_bytes=0,
                 )
-                async with aclosing(self._recorded(ctx, request, items)) as updates:
+                async with aclosing(self._stream_and_record(ctx, request, items)) as updates:
                     async for item in updates:
                         yield item
 
-    async def _recorded(
+    async def _stream_and_record(
         self,
-        ctx: Request,
+        ctx: CallContext,
         request: ImportRequest,
         items: AsyncGenerator[r.ImportProgress | StoredImage, None],
     ) -> AsyncGenerator[r.ImportProgress, None]:
@@ -154,138 +154,138 @@ class ImageImports:
         async with aclosing(items):
             async for item in items:
                 if isinstance(item, StoredImage):
-                    yield last_item(await self._record(ctx, request, item))
+                    yield last_item(await self._commit_record(ctx, request, item))
                 else:
                     yield item
 
-    async def _known(
-        self, ctx: Request, request: ImportRequest, sums: Checksums
+    async def _reply_without_transfer(
+        self, ctx: CallContext, request: ImportRequest, sums: Checksums
     ) -> r.ImageReply | None:
         """Return a reply if no transfer is needed: for a retry, or if the image has this content.
 
         For a new name or version, the source is always read and must match the checksum.
         """
-        outcome = ctx.repeated()
-        record = ctx.core.state.images.get(f"{request.name}:{request.version}")
+        outcome = ctx.stored_outcome()
+        record = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
         if outcome is not None:
-            image = None if record is None else views.image(record, ctx.core.state)
+            image = None if record is None else views.image(record, ctx.node_ctx.state)
             return r.ImageReply(image=image, changed=True)
         if record is None:
             return None
         check_same_source(record, sums)
-        if not is_made_of(record, sums):
+        if not matches_checksums(record, sums):
             return None
-        async with self._arrivals.importing():
-            stored = await content(ctx, record.sha256)
+        async with self._import_tracker.track_import():
+            stored = await visible_stored_image(ctx, record.sha256)
             if stored is None:
-                return _elsewhere(ctx, request, record)
+                return _reply_if_on_other_nodes(ctx, request, record)
             if request.format not in {None, stored.format}:
                 raise invalid(
                     "format", f"does not match the content, which is {stored.format.value}"
                 )
-            return await self._record(ctx, request, stored)
+            return await self._commit_record(ctx, request, stored)
 
-    async def _record(
+    async def _commit_record(
         self,
-        ctx: Request,
+        ctx: CallContext,
         request: ImportRequest,
         stored: StoredImage,
     ) -> r.ImageReply:
         if stored.source is not None:
-            stored = await self._as_before(ctx, request, stored, stored.source)
+            stored = await self._reuse_existing_content(ctx, request, stored, stored.source)
         if stored.source is not None:
             ctx.check_level(c.SOURCE_LEVEL)
         record = image_record(ctx, request, stored)
-        same_as = same_content(ctx.core.state, record)
-        async with ctx.core.image_ports.copies.keep(stored.sha256):
+        same_as = find_same_content(ctx.node_ctx.state, record)
+        async with ctx.node_ctx.image_ports.image_replicas.hold_imported(stored.sha256):
             outcome = await ctx.commit(lambda state: decide_put(state, record))
-        healed = await ctx.core.image_ports.health.report(stored.sha256, damaged=False)
+        healed = await ctx.node_ctx.image_ports.health.report(stored.sha256, damaged=False)
         # The image may have been deleted again in the meantime.
-        image = ctx.core.state.images.get(record.key, record)
+        image = ctx.node_ctx.state.images.get(record.key, record)
         return r.ImageReply(
-            image=views.image(image, ctx.core.state),
+            image=views.image(image, ctx.node_ctx.state),
             changed=outcome is not None or healed,
             same_as=same_as,
-            warnings=await _warnings(ctx.core, request, stored) if outcome is not None else (),
+            warnings=await _import_warnings(ctx.node_ctx, request, stored) if outcome is not None else (),
         )
 
-    async def _as_before(
-        self, ctx: Request, request: ImportRequest, stored: StoredImage, source: SourceFile
+    async def _reuse_existing_content(
+        self, ctx: CallContext, request: ImportRequest, stored: StoredImage, source: SourceFile
     ) -> StoredImage:
         """Return the existing content if the same source file produced different bytes earlier.
 
         This happens with another qemu-img version, or if an older release treated the file as raw.
         """
-        old = ctx.core.state.images.get(f"{request.name}:{request.version}")
+        old = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
         if old is None or old.sha256 == stored.sha256 or old.made_of.sha256 != source.sha256:
             return stored
-        if (existing := await content(ctx, old.sha256)) is None:
+        if (existing := await visible_stored_image(ctx, old.sha256)) is None:
             return stored
-        await self._arrivals.forgotten()
+        await self._import_tracker.on_record_deleted()
         return replace(
             existing, source=replace(old.made_of, sha512=source.sha512) if source.sha512 else None
         )
 
 
-def _elsewhere(ctx: Request, request: ImportRequest, record: ImageRecord) -> r.ImageReply | None:
+def _reply_if_on_other_nodes(ctx: CallContext, request: ImportRequest, record: ImageRecord) -> r.ImageReply | None:
     """Return a no-change reply if other nodes have the image and its checksum came from a URL.
 
     Such a caller could not check with ApplyVmImage first, because only the node reads the checksum
     list. Any other import of an existing image is a request for a replica on this node.
     """
-    has_intact_replica = bool({*record.holders} - {*record.damaged_on, ctx.core.node})
+    has_intact_replica = bool({*record.holders} - {*record.damaged_on, ctx.node_ctx.node})
     same = request.metadata in ({}, record.metadata) and request.tenant in {"", record.owner}
-    if image_sources.list_url(request) and has_intact_replica and same:
-        return r.ImageReply(image=views.image(record, ctx.core.state))
+    if image_sources.checksum_list_url(request) and has_intact_replica and same:
+        return r.ImageReply(image=views.image(record, ctx.node_ctx.state))
     return None
 
 
-def _key(ctx: Request, way: str, what: str) -> str:
+def _resume_key(ctx: CallContext, kind: str, subject: str) -> str:
     """Return the key for resuming an import. It includes the caller, so others cannot resume it."""
     principal = ctx.call.principal
-    return "\0".join((principal.describe(), *principal.tenants, way, what))
+    return "\0".join((principal.describe(), *principal.tenants, kind, subject))
 
 
-def _upload_key(ctx: Request, request: r.UploadVmImageRequest | r.GetVmImageUploadRequest) -> str:
-    return _key(ctx, "upload", f"{request.name}:{request.version}")
+def _upload_key(ctx: CallContext, request: r.UploadVmImageRequest | r.GetVmImageUploadRequest) -> str:
+    return _resume_key(ctx, "upload", f"{request.name}:{request.version}")
 
 
-async def _beginning(core: Core, key: str, request: r.UploadVmImageRequest) -> Kept | None:
+async def _partial_upload(node_ctx: NodeContext, key: str, request: r.UploadVmImageRequest) -> SavedPrefix | None:
     """Return the partial upload to resume. :raises BlixardError: if this node does not have it."""
     if not request.offset_bytes:
         return None
-    kept = await core.images.kept(key)
+    kept = await node_ctx.images.saved_prefix(key)
     if kept is None or (kept.size_bytes, kept.sha256) != (
         request.offset_bytes,
         request.offset_sha256,
     ):
-        raise not_kept()
+        raise no_saved_prefix_error()
     return kept
 
 
-async def _listed(core: Core, request: r.FetchVmImageRequest) -> str | None:
+async def _fetch_checksum_list(node_ctx: NodeContext, request: r.FetchVmImageRequest) -> str | None:
     """Download the checksum list, if the request gives a URL for it."""
-    if not (address := image_sources.list_url(request)):
+    if not (address := image_sources.checksum_list_url(request)):
         return None
-    is_same_origin = same_origin(parse_url(address), parse_url(request.url))
-    headers = image_sources.headers(request) if is_same_origin else {}
-    with fields(url="checksum"):
-        data = await core.image_ports.fetcher.read(
+    is_same_origin = have_same_origin(parse_url(address), parse_url(request.url))
+    headers = image_sources.request_headers(request) if is_same_origin else {}
+    with rename_error_fields(url="checksum"):
+        data = await node_ctx.image_ports.fetcher.read(
             address, headers, max_bytes=checksums.TEXT_BYTES_MAX
         )
     return checksums.decoded(data)
 
 
-async def _warnings(core: Core, request: ImportRequest, stored: StoredImage) -> tuple[str, ...]:
+async def _import_warnings(node_ctx: NodeContext, request: ImportRequest, stored: StoredImage) -> tuple[str, ...]:
     """Return warnings about options that were honoured but may be unintended."""
     found = []
     if (
         isinstance(request, r.FetchVmImageRequest)
-        and image_sources.headers(request)
+        and image_sources.request_headers(request)
         and parse_url(request.url).scheme == "http"
     ):
         found.append("the password and headers are sent unencrypted over http: use https")
-    if request.format is ImageFormat.RAW and await core.images.is_archive(stored.sha256):
+    if request.format is ImageFormat.RAW and await node_ctx.images.is_archive(stored.sha256):
         found.append(
             "the archive itself was imported as a raw disk, as declared: to use the disk inside "
             "the archive, delete the image and import it without a format"
@@ -294,7 +294,7 @@ async def _warnings(core: Core, request: ImportRequest, stored: StoredImage) -> 
 
 
 @contextmanager
-def fields(**names: str) -> Iterator[None]:
+def rename_error_fields(**names: str) -> Iterator[None]:
     """Translate the field names in the image store's errors to the request's field names."""
     try:
         yield
@@ -304,29 +304,29 @@ def fields(**names: str) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def open_source(core: Core, path: str) -> AsyncIterator[int]:
+async def open_source(node_ctx: NodeContext, path: str) -> AsyncIterator[int]:
     """Open a file on this node for import. :raises BlixardError: see `open_beneath`."""
-    fd = await in_thread(lambda: open_beneath(core.image_ports.import_dirs, path), undo=os.close)
+    fd = await in_thread(lambda: open_beneath(node_ctx.image_ports.import_dirs, path), undo=os.close)
     try:
         yield fd
     finally:
         await in_thread(lambda: os.close(fd))
 
 
-async def content(ctx: Request, sha256: str) -> StoredImage | None:
+async def visible_stored_image(ctx: CallContext, sha256: str) -> StoredImage | None:
     """Return the stored image with this hash, if the caller may see an image with that content.
 
     Knowing a hash must not grant access to the data. A caller whose tenants or policies hide all
     such images has to upload the content.
     """
-    named = ctx.core.state.images_of_content(sha256)
+    named = ctx.node_ctx.state.images_by_content(sha256)
     if not named and ctx.call.principal.tenants:
         return None
     about = (Resource(kind="image", name=image.key, tenant=image.owner) for image in named)
-    if named and all(ctx.forbidden(SEE_IMAGE, resource) for resource in about):
+    if named and all(ctx.is_forbidden(GET_IMAGE, resource) for resource in about):
         return None
-    return await ctx.core.images.get(sha256)
+    return await ctx.node_ctx.images.get(sha256)
 
 
-def _format(declared: ImageFormat | None) -> str:
+def _format_name(declared: ImageFormat | None) -> str:
     return "" if declared is None else declared.value

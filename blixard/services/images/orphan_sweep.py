@@ -21,7 +21,7 @@ from blixard.state.cluster import ClusterState
 _log = structlog.get_logger(__name__)
 
 
-class Arrivals:
+class ImportTracker:
     """Tracks the imports in progress on this node, and sweeps orphans once none is running.
 
     :param needed: returns the images to keep although they have no record. Blocking.
@@ -36,46 +36,46 @@ class Arrivals:
         self._images = images
         self._state = state
         self._needed = needed
-        self._under_way = 0
-        self._doubtful = False
-        self._sweeping = asyncio.Lock()
+        self._active_imports = 0
+        self._needs_sweep = False
+        self._sweep_lock = asyncio.Lock()
 
     @asynccontextmanager
-    async def importing(self) -> AsyncIterator[None]:
+    async def track_import(self) -> AsyncIterator[None]:
         """Enclose an import until its record is committed. Sweeps orphans if the import fails."""
-        async with self._sweeping:
-            self._under_way += 1
+        async with self._sweep_lock:
+            self._active_imports += 1
         recorded = False
         try:
             yield
             recorded = True
         finally:
-            self._under_way -= 1
-            self._doubtful |= not recorded
-            await self._sweep_if_doubtful()
+            self._active_imports -= 1
+            self._needs_sweep |= not recorded
+            await self._sweep_if_needed()
 
-    async def forgotten(self) -> None:
+    async def on_record_deleted(self) -> None:
         """Sweep after a record was deleted, removing its file unless another record uses it."""
-        self._doubtful = True
-        await self._sweep_if_doubtful()
+        self._needs_sweep = True
+        await self._sweep_if_needed()
 
-    async def follow(self, watch: Watch) -> None:
+    async def watch_deletions(self, watch: Watch) -> None:
         """Watch the state and remove the files of images that were deleted on any node."""
         images = self._state().images
         async for _ in watch(lambda: (self._state().images,)):
             before, images = images, self._state().images
             if any(key not in images for key in before):
-                await self.forgotten()
+                await self.on_record_deleted()
 
     async def sweep(self) -> None:
         """Remove files that have no record. Does nothing while an import is running.
 
         :raises BlixardError: INTERNAL when the store cannot be listed.
         """
-        async with self._sweeping:
-            if self._under_way:
+        async with self._sweep_lock:
+            if self._active_imports:
                 return
-            self._doubtful = False
+            self._needs_sweep = False
             nameless = [
                 stored.sha256
                 for stored in await self._images.list()
@@ -86,13 +86,13 @@ class Arrivals:
                 if sha256 not in needed:
                     await self._remove(sha256)
 
-    async def _sweep_if_doubtful(self) -> None:
-        if not self._doubtful:
+    async def _sweep_if_needed(self) -> None:
+        if not self._needs_sweep:
             return
         try:
             await self.sweep()
         except BlixardError as error:
-            self._doubtful = True
+            self._needs_sweep = True
             _log.error("failed to scan for orphaned images", error=str(error))
 
     async def _remove(self, sha256: str) -> None:
@@ -102,7 +102,7 @@ class Arrivals:
                 if self._state().image_by_content(sha256) is None:
                     await remove()
         except BlixardError as error:
-            self._doubtful = True  # the file is in use; the next sweep removes it
+            self._needs_sweep = True  # the file is in use; the next sweep removes it
             _log.warning(
                 "failed to remove orphaned image, will retry", sha256=sha256, error=str(error)
             )

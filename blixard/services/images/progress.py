@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.blobs.verify import Progress
+from blixard.images.blobs.verify import ProgressListener
 from blixard.images.importing.checksums import StepProgress
 from blixard.model import requests as r
 from blixard.model.image import ImportPhase
@@ -25,15 +25,15 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True)
-class Finished(Generic[T]):
-    """The last item of `watched`, which holds the task's result."""
+class TaskResult(Generic[T]):
+    """The last item of `run_with_progress`, which holds the task's result."""
 
     result: T
 
 
-async def watched(
-    start: Callable[[Progress], Coroutine[Any, Any, T]], *, name: str, total_bytes: int
-) -> AsyncGenerator[tuple[int, int] | Finished[T], None]:
+async def run_with_progress(
+    start: Callable[[ProgressListener], Coroutine[Any, Any, T]], *, name: str, total_bytes: int
+) -> AsyncGenerator[tuple[int, int] | TaskResult[T], None]:
     """Run a task, yield (bytes done, total bytes) several times per second, then its result.
 
     Closing the generator cancels the task and waits for it to end.
@@ -44,11 +44,11 @@ async def watched(
     """
     done = (0, total_bytes)
 
-    def progress(done_bytes: int, of_bytes: int | None) -> None:
+    def on_progress(done_bytes: int, of_bytes: int | None) -> None:
         nonlocal done
         done = (done_bytes, of_bytes or total_bytes)
 
-    work = spawn(start(progress), name=name, on_failure=_seen_where_awaited)
+    work = spawn(start(on_progress), name=name, on_failure=_ignore_failure)
     try:
         while not (await asyncio.wait({work}, timeout=PROGRESS_SECONDS))[0]:
             yield done
@@ -57,29 +57,29 @@ async def watched(
         if not work.done():
             work.cancel()
             await asyncio.wait({work})
-    yield Finished(result)
+    yield TaskResult(result)
 
 
-async def follow(
-    start: Callable[[Progress, StepProgress], Coroutine[Any, Any, StoredImage]],
+async def stream_import(
+    start: Callable[[ProgressListener, StepProgress], Coroutine[Any, Any, StoredImage]],
     *,
     name: str,
     total_bytes: int,
 ) -> AsyncGenerator[r.ImportProgress | StoredImage, None]:
-    """Run an import with `watched`. The last item is the stored image."""
+    """Run an import with `run_with_progress`. The last item is the stored image."""
     step = ""
 
-    def started(progress: Progress) -> Coroutine[Any, Any, StoredImage]:
-        def stepped(now: str, done_bytes: int, of_bytes: int | None) -> None:
+    def run_import(progress: ProgressListener) -> Coroutine[Any, Any, StoredImage]:
+        def on_step(now: str, done_bytes: int, of_bytes: int | None) -> None:
             nonlocal step
             step = now
             progress(done_bytes, of_bytes)
 
-        return start(partial(stepped, ""), stepped)
+        return start(partial(on_step, ""), on_step)
 
-    async with aclosing(watched(started, name=name, total_bytes=total_bytes)) as items:
+    async with aclosing(run_with_progress(run_import, name=name, total_bytes=total_bytes)) as items:
         async for item in items:
-            if isinstance(item, Finished):
+            if isinstance(item, TaskResult):
                 size = item.result.size_bytes
                 yield progress_item(ImportPhase.RECORDING, (size, size))
                 yield item.result
@@ -106,5 +106,5 @@ def last_item(reply: r.ImageReply) -> r.ImportProgress:
     )
 
 
-def _seen_where_awaited(_: BaseException) -> None:
+def _ignore_failure(_: BaseException) -> None:
     """Ignore a task's failure, which is raised where the task is awaited."""

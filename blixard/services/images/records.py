@@ -17,7 +17,7 @@ from blixard.model.image import Placing
 from blixard.model.record import ImageRecord, Outcome
 from blixard.model.tenant import SHARED
 from blixard.services.base import yaml_text
-from blixard.services.base.context import Decision, Request
+from blixard.services.base.context import Decision, CallContext
 from blixard.services.images import sources as image_sources
 from blixard.state.cluster import ClusterState
 
@@ -32,7 +32,7 @@ class ApplyMemo(Value, frozen=True):
 
 
 def image_record(
-    ctx: Request,
+    ctx: CallContext,
     request: ImportRequest | r.ApplyVmImageRequest,
     stored: StoredImage,
 ) -> ImageRecord:
@@ -45,9 +45,9 @@ def image_record(
         size_bytes=stored.size_bytes,
         virtual_size_bytes=stored.virtual_size_bytes,
         metadata=request.metadata,
-        holders=(ctx.core.node,),
-        tenant=_tenant(ctx, request),
-        manifest=recorded_manifest(ctx.core.state, stored),
+        holders=(ctx.node_ctx.node,),
+        tenant=_record_tenant(ctx, request),
+        manifest=recorded_manifest(ctx.node_ctx.state, stored),
         source=stored.source or UNSET,
     )
 
@@ -58,16 +58,16 @@ def recorded_manifest(state: ClusterState, stored: StoredImage) -> str | UnsetTy
     return digest or UNSET if state.level >= c.PLACING_LEVEL else UNSET
 
 
-def _tenant(ctx: Request, request: ImportRequest | r.ApplyVmImageRequest) -> str | UnsetType:
+def _record_tenant(ctx: CallContext, request: ImportRequest | r.ApplyVmImageRequest) -> str | UnsetType:
     """Return the tenant for the record, or UNSET to keep its current tenant."""
-    exists = f"{request.name}:{request.version}" in ctx.core.state.images
+    exists = f"{request.name}:{request.version}" in ctx.node_ctx.state.images
     if exists and not request.tenant:
         return UNSET
     new = ctx.new_owner()
     return request.tenant or new
 
 
-def leaves_shared(request: Value, state: ClusterState) -> bool:
+def leaves_shared_image_unchanged(request: Value, state: ClusterState) -> bool:
     """Return whether a call exports a shared image, or declares it exactly as it already is.
 
     Neither changes anything, so both are allowed for callers who cannot change shared images. Such
@@ -76,16 +76,16 @@ def leaves_shared(request: Value, state: ClusterState) -> bool:
     if isinstance(request, r.ExportVmImageRequest):
         existing = state.images.get(f"{request.name}:{request.version}")
         return existing is not None and existing.owner == SHARED
-    return isinstance(request, r.ApplyVmImageRequest) and shared_as_it_is(request, state)
+    return isinstance(request, r.ApplyVmImageRequest) and is_shared_image_unchanged(request, state)
 
 
-def shared_as_it_is(request: r.ApplyVmImageRequest, state: ClusterState) -> bool:
+def is_shared_image_unchanged(request: r.ApplyVmImageRequest, state: ClusterState) -> bool:
     """Return whether the request declares a shared image exactly as it already is."""
     existing = state.images.get(f"{request.name}:{request.version}")
     if request.absent or existing is None or existing.owner != SHARED:
         return False
     try:
-        if not is_made_of(existing, image_sources.expected(request)):
+        if not matches_checksums(existing, image_sources.expected_checksums(request)):
             return False
     except BlixardError:  # this also runs before the request is validated
         return False
@@ -93,18 +93,18 @@ def shared_as_it_is(request: r.ApplyVmImageRequest, state: ClusterState) -> bool
     return (
         request.tenant in {"", SHARED}
         and request.metadata in ({}, existing.metadata)
-        and all(_same(getattr(wanted, f), getattr(placed, f)) for f in request.placing_mask)
+        and all(_is_equal_unordered(getattr(wanted, f), getattr(placed, f)) for f in request.placing_mask)
     )
 
 
-def _same(wanted: int | tuple[str, ...], placed: int | tuple[str, ...]) -> bool:
+def _is_equal_unordered(wanted: int | tuple[str, ...], placed: int | tuple[str, ...]) -> bool:
     """Return whether two values are equal, ignoring the order of tuples."""
     if isinstance(wanted, int) or isinstance(placed, int):
         return wanted == placed
     return set(wanted) == set(placed)
 
 
-def memo_of(outcome: Outcome) -> ApplyMemo:
+def decode_memo(outcome: Outcome) -> ApplyMemo:
     """Return the memo stored with an ApplyVmImage result."""
     return msgspec.msgpack.decode(outcome.memo, type=ApplyMemo)
 
@@ -117,7 +117,7 @@ def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None 
     old = state.images.get(record.key)
     if old is not None:
         check_same_content(old, record.sha256)
-        record = kept(record, old)
+        record = merge_record(record, old)
         same = (old.metadata, old.owner, old.source) == (
             record.metadata,
             record.owner,
@@ -133,7 +133,7 @@ def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None 
     return Decision(body=c.PutImage(image=record, owner=owner), memo=encoded)
 
 
-def decide_place(state: ClusterState, record: ImageRecord, memo: ApplyMemo) -> Decision:
+def decide_placement(state: ClusterState, record: ImageRecord, memo: ApplyMemo) -> Decision:
     """Decide to change an existing image's placement. A new record includes its placement."""
     old = state.images.get(record.key)
     if old is None or old.placed == record.placed:
@@ -142,7 +142,7 @@ def decide_place(state: ClusterState, record: ImageRecord, memo: ApplyMemo) -> D
     return Decision(body=body, memo=msgspec.msgpack.encode(memo))
 
 
-def kept(new: ImageRecord, old: ImageRecord | None) -> ImageRecord:
+def merge_record(new: ImageRecord, old: ImageRecord | None) -> ImageRecord:
     """Return the new record, with omitted fields taken from the old record."""
     if old is None:
         return new
@@ -155,7 +155,7 @@ def kept(new: ImageRecord, old: ImageRecord | None) -> ImageRecord:
     return replace(new, metadata=metadata, tenant=tenant, placing=placing, source=source)
 
 
-def same_content(state: ClusterState, new: ImageRecord) -> str:
+def find_same_content(state: ClusterState, new: ImageRecord) -> str:
     """Return ``NAME:VERSION`` of an existing image with a new image's content, or ''."""
     existing = None if new.key in state.images else state.image_by_content(new.sha256)
     return "" if existing is None else existing.key
@@ -172,7 +172,7 @@ def check_same_content(record: ImageRecord, sha256: str) -> None:
         )
 
 
-def is_made_of(record: ImageRecord, sums: Checksums) -> bool:
+def matches_checksums(record: ImageRecord, sums: Checksums) -> bool:
     """Return whether the checksums are known to match an image or its source file."""
     source = record.made_of
     known = sums.sha256 in {"", record.sha256, source.sha256} and sums.sha512 in {"", source.sha512}
@@ -198,7 +198,7 @@ def check_same_source(record: ImageRecord, sums: Checksums) -> None:
     )
 
 
-def wanted_text(request: r.ApplyVmImageRequest, sums: Checksums) -> str:
+def declared_image_yaml(request: r.ApplyVmImageRequest, sums: Checksums) -> str:
     """Return the declared image as YAML, for use before its content is stored."""
     placing = request.placing or Placing()
     return yaml_text.dump(

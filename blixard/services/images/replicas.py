@@ -9,79 +9,79 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import ImageRecord
-from blixard.reconcile.images.plan import asked_for, contents, predicted, user_named
-from blixard.services.base.context import Request
-from blixard.services.base.node_context import Ask, Core
-from blixard.services.images.distribution import find
+from blixard.reconcile.images.plan import explicit_demand, records_by_sha256, predict_images, describe_vm
+from blixard.services.base.context import CallContext
+from blixard.services.base.node_context import PeerCaller, NodeContext
+from blixard.services.images.distribution import require_image
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import users_on
+from blixard.state.images.replicas import image_users_on
 
 
 async def list_vm_image_copies(
-    ctx: Request, request: r.ListVmImageCopiesRequest
+    ctx: CallContext, request: r.ListVmImageCopiesRequest
 ) -> r.ListVmImageCopiesReply:
     """List this node's image replicas that the caller can see, with the reason each is kept."""
-    core = ctx.core
-    check_here(core, request.node)
-    known = contents(core.state)
-    used, free = await core.images.room()
+    node_ctx = ctx.node_ctx
+    check_local_node(node_ctx, request.node)
+    known = records_by_sha256(node_ctx.state)
+    used, free = await node_ctx.images.usage()
     copies = [
-        await _copy(core, image, known[image.sha256])
-        for image in await core.images.list()
+        await _replica_view(node_ctx, image, known[image.sha256])
+        for image in await node_ctx.images.list()
         if image.sha256 in known and request.sha256 in {"", image.sha256}
     ]
     return r.ListVmImageCopiesReply(
-        node=core.node, used_bytes=used, free_bytes=free, copies=tuple(copies)
+        node=node_ctx.node, used_bytes=used, free_bytes=free, copies=tuple(copies)
     )
 
 
-async def drop_vm_image_copy(ctx: Request, request: r.DropVmImageCopyRequest) -> r.ImageReply:
+async def drop_vm_image_copy(ctx: CallContext, request: r.DropVmImageCopyRequest) -> r.ImageReply:
     """Remove this node's replica of an image, unless the cluster still needs it."""
-    core = ctx.core
-    check_here(core, request.node)
-    image = find(core.state, request.name, request.version)
-    present = core.node in image.holders or await core.images.is_sound(image.sha256)
+    node_ctx = ctx.node_ctx
+    check_local_node(node_ctx, request.node)
+    image = require_image(node_ctx.state, request.name, request.version)
+    present = node_ctx.node in image.holders or await node_ctx.images.is_intact(image.sha256)
     if present:
-        await core.image_ports.copies.give_up(image.sha256)
-    image = core.state.images.get(image.key, image)
-    return r.ImageReply(image=views.image(image, core.state), changed=present)
+        await node_ctx.image_ports.image_replicas.drop(image.sha256)
+    image = node_ctx.state.images.get(image.key, image)
+    return r.ImageReply(image=views.image(image, node_ctx.state), changed=present)
 
 
-async def whole_on(ask: Ask, sha256: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
+async def nodes_with_intact_replica(call_peer: PeerCaller, sha256: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
     """Return the subset of `nodes` that report an intact replica of the content."""
 
-    async def says_so(node: str) -> bool:
+    async def confirms(node: str) -> bool:
         try:
-            reply = await ask(node, r.ListVmImageCopiesRequest(node=node, sha256=sha256))
+            reply = await call_peer(node, r.ListVmImageCopiesRequest(node=node, sha256=sha256))
         except BlixardError:
             return False
         assert isinstance(reply, r.ListVmImageCopiesReply)
         return any(replica.sha256 == sha256 and not replica.damaged for replica in reply.copies)
 
-    answers = await asyncio.gather(*map(says_so, nodes))
+    answers = await asyncio.gather(*map(confirms, nodes))
     return tuple(node for node, intact in zip(nodes, answers, strict=True) if intact)
 
 
-def check_here(core: Core, node: str) -> None:
+def check_local_node(node_ctx: NodeContext, node: str) -> None:
     """Check that `node` is empty or this node; the router forwards calls for other nodes.
 
     :raises BlixardError: NOT_FOUND if there is no such node; UNAVAILABLE for another node.
     """
-    if node in {"", core.node}:
+    if node in {"", node_ctx.node}:
         return
-    if node not in core.state.nodes:
-        names = ", ".join(sorted(core.state.nodes))
+    if node not in node_ctx.state.nodes:
+        names = ", ".join(sorted(node_ctx.state.nodes))
         raise BlixardError(
             Code.NOT_FOUND, f"there is no node {node} (nodes: {names})", field="node"
         )
     raise BlixardError(
-        Code.UNAVAILABLE, f"the request for {node} reached {core.node}: try again", retry_after=0.1
+        Code.UNAVAILABLE, f"the request for {node} reached {node_ctx.node}: try again", retry_after=0.1
     )
 
 
-async def _copy(core: Core, image: StoredImage, records: list[ImageRecord]) -> r.ImageCopy:
-    path = core.images.path(image.sha256)
+async def _replica_view(node_ctx: NodeContext, image: StoredImage, records: list[ImageRecord]) -> r.ImageCopy:
+    path = node_ctx.images.path(image.sha256)
     try:
         since = await in_thread(lambda: path.stat().st_mtime_ns // 1_000_000)
     except FileNotFoundError:  # removed since it was listed
@@ -91,15 +91,15 @@ async def _copy(core: Core, image: StoredImage, records: list[ImageRecord]) -> r
         images=tuple(record.key for record in records),
         allocated_bytes=image.allocated_bytes,
         since_ms=since,
-        damaged=not await core.images.is_sound(image.sha256),
-        reason=_reason(core.state, core.node, records),
+        damaged=not await node_ctx.images.is_intact(image.sha256),
+        reason=_retention_reason(node_ctx.state, node_ctx.node, records),
     )
 
 
-def _reason(state: ClusterState, node: str, records: list[ImageRecord]) -> str:
+def _retention_reason(state: ClusterState, node: str, records: list[ImageRecord]) -> str:
     """Return why a node must keep a replica, or '' if the replica may be evicted."""
     sha256 = records[0].sha256
-    if (vm := users_on(state, node).get(sha256)) is not None:
-        return f"{user_named(state, vm)} needs the image"
-    asked = asked_for(records, state.nodes[node]) if node in state.nodes else None
-    return predicted(state, node).get(sha256, "") if asked is None else asked[1]
+    if (vm := image_users_on(state, node).get(sha256)) is not None:
+        return f"{describe_vm(state, vm)} needs the image"
+    asked = explicit_demand(records, state.nodes[node]) if node in state.nodes else None
+    return predict_images(state, node).get(sha256, "") if asked is None else asked[1]

@@ -9,12 +9,12 @@ from blixard.model.errors import invalid
 from blixard.model.image import ImageRules
 from blixard.model.rule import Rule, optional
 from blixard.model.validate import IMAGE_NAME, IMAGE_VERSION, SHA256
-from blixard.services.base.pages import PAGED
+from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc, bound
 from blixard.services.images import distribution, replicas, transfers
 from blixard.services.images import sources as image_sources
 from blixard.services.images.export import export_vm_image
-from blixard.services.images.imports import ImageImports
+from blixard.services.images.imports import ImageImportService
 from blixard.services.images.service import ImageService
 from blixard.services.validation import images as image_checks
 from blixard.services.validation.fields import (
@@ -29,7 +29,7 @@ from blixard.services.validation.fields import (
 PATH_MAX = 4096
 
 
-def _path(value: str, field: str) -> None:
+def _check_path(value: str, field: str) -> None:
     if not value.startswith("/"):
         raise invalid(field, f"{v.shown(value)} is not an absolute path on the node")
     v.text(field, value, PATH_MAX)
@@ -38,7 +38,7 @@ def _path(value: str, field: str) -> None:
 _IMAGE = {"name": IMAGE_NAME, "version": IMAGE_VERSION}
 _IMPORT = {**IMAGE_OWNER, **_IMAGE, "metadata": image_checks.METADATA}
 _IMPORT |= dict.fromkeys(("sha256", "checksum"), image_sources.CHECKSUM)
-_MAYBE_IMAGE = {"name": optional(IMAGE_NAME), "version": optional(IMAGE_VERSION)}
+_OPTIONAL_IMAGE = {"name": optional(IMAGE_NAME), "version": optional(IMAGE_VERSION)}
 
 
 def _check_apply_image(request: r.ApplyVmImageRequest) -> None:
@@ -55,23 +55,23 @@ def _check_get_image(request: r.GetVmImageRequest) -> None:
 RPCS = (
     Rpc(
         r.ShareVmImageRequest,
-        bound(ImageImports, lambda s: s.share_vm_image),
-        {**_IMPORT, "path": Rule(_path, v.absolute(PATH_MAX), required=True)},
+        bound(ImageImportService, lambda s: s.share_vm_image),
+        {**_IMPORT, "path": Rule(_check_path, v.absolute(PATH_MAX), required=True)},
         check=image_sources.check_import,
     ),
     Rpc(
         r.UploadVmImageRequest,
-        bound(ImageImports, lambda s: s.upload_vm_image),
+        bound(ImageImportService, lambda s: s.upload_vm_image),
         {**_IMPORT, "size_bytes": SIZE, "offset_bytes": SIZE, "offset_sha256": optional(SHA256)},
         check=image_sources.check_upload,
     ),
-    Rpc(r.GetVmImageUploadRequest, bound(ImageImports, lambda s: s.get_vm_image_upload), _IMAGE),
+    Rpc(r.GetVmImageUploadRequest, bound(ImageImportService, lambda s: s.get_vm_image_upload), _IMAGE),
     Rpc(
         r.FetchVmImageRequest,
-        bound(ImageImports, lambda s: s.fetch_vm_image),
+        bound(ImageImportService, lambda s: s.fetch_vm_image),
         {
             **_IMPORT,
-            **image_sources.LOGIN,
+            **image_sources.CREDENTIAL_RULES,
             "url": Rule(
                 lambda value, field: parse_url(value), {"maxLength": URL_MAX}, required=True
             ),
@@ -84,21 +84,21 @@ RPCS = (
         {
             "size_bytes": SIZE,
             **_IMPORT,
-            "placing_mask": image_checks.PLACING_MASK,
-            "placing": image_checks.WHERE,
+            "placing_mask": image_checks.PLACEMENT_MASK,
+            "placing": image_checks.PLACEMENT,
         },
         check=_check_apply_image,
     ),
     Rpc(
         r.GetVmImageRequest,
         bound(ImageService, lambda s: s.get_vm_image),
-        {**_MAYBE_IMAGE, "sha256": optional(SHA256)},
+        {**_OPTIONAL_IMAGE, "sha256": optional(SHA256)},
         check=_check_get_image,
     ),
     Rpc(
         r.ListVmImagesRequest,
         bound(ImageService, lambda s: s.list_vm_images),
-        {**IMAGE_OWNER, **PAGED},
+        {**IMAGE_OWNER, **PAGE_RULES},
     ),
     Rpc(r.DeleteVmImageRequest, bound(ImageService, lambda s: s.delete_vm_image), _IMAGE),
     Rpc(r.VerifyVmImageRequest, bound(ImageService, lambda s: s.verify_vm_image), _IMAGE),
@@ -107,18 +107,18 @@ RPCS = (
         r.PrefetchVmImageRequest,
         distribution.prefetch_vm_image,
         {**_IMAGE, "on": image_checks.SELECTORS},
-        check=image_checks.some_nodes,
+        check=image_checks.check_has_selectors,
     ),
     Rpc(
         r.PinVmImageRequest,
         distribution.pin_vm_image,
         {**_IMAGE, "on": image_checks.SELECTORS},
-        check=image_checks.some_nodes,
+        check=image_checks.check_has_selectors,
     ),
     Rpc(
         r.ReplicateVmImageRequest,
         distribution.replicate_vm_image,
-        {**_IMAGE, "replicas": image_checks.COPIES},
+        {**_IMAGE, "replicas": image_checks.REPLICA_COUNT},
     ),
     Rpc(r.GetImageRulesRequest, distribution.get_image_rules),
     Rpc(
@@ -132,7 +132,7 @@ RPCS = (
             ),
             "rules": image_checks.RULES,
         },
-        check=image_checks.rules,
+        check=image_checks.check_image_rules,
     ),
     Rpc(r.DropVmImageCopyRequest, replicas.drop_vm_image_copy, {**_IMAGE, **NODE}),
     Rpc(
@@ -143,14 +143,14 @@ RPCS = (
     Rpc(
         r.ListImageTransfersRequest,
         transfers.list_image_transfers,
-        {**_MAYBE_IMAGE, **NODE},
-        check=image_checks.transfers,
+        {**_OPTIONAL_IMAGE, **NODE},
+        check=image_checks.check_transfer_filter,
     ),
     Rpc(
         r.WatchImageTransfersRequest,
         transfers.watch_image_transfers,
-        {**_MAYBE_IMAGE, **NODE, "timeout_seconds": seconds(WAIT_SECONDS_MAX)},
-        check=image_checks.transfers,
+        {**_OPTIONAL_IMAGE, **NODE, "timeout_seconds": seconds(WAIT_SECONDS_MAX)},
+        check=image_checks.check_transfer_filter,
     ),
     Rpc(r.CancelImageTransferRequest, transfers.cancel_image_transfer, {**_IMAGE, **NODE}),
 )

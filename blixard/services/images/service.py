@@ -15,27 +15,27 @@ from blixard.model.image import Image
 from blixard.model.record import Outcome
 from blixard.model.tenant import named
 from blixard.security.policy import Resource
-from blixard.services.authz.actions import UPLOAD
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.node_context import Core
-from blixard.services.base.pages import page
+from blixard.services.authz.actions import UPLOAD_IMAGE
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.pages import paginate
 from blixard.services.images import sources as image_sources
-from blixard.services.images.distribution import declared
-from blixard.services.images.imports import content
-from blixard.services.images.orphan_sweep import Arrivals
-from blixard.services.images.progress import Finished, watched
+from blixard.services.images.distribution import merge_placement
+from blixard.services.images.imports import visible_stored_image
+from blixard.services.images.orphan_sweep import ImportTracker
+from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.images.records import (
     ApplyMemo,
     check_same_source,
-    decide_place,
+    decide_placement,
     decide_put,
     image_record,
-    is_made_of,
-    kept,
-    memo_of,
-    same_content,
-    shared_as_it_is,
-    wanted_text,
+    matches_checksums,
+    merge_record,
+    decode_memo,
+    find_same_content,
+    is_shared_image_unchanged,
+    declared_image_yaml,
 )
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
@@ -44,32 +44,32 @@ from blixard.state.cluster import ClusterState
 class ImageService:
     """The handlers for image records and for their files in this node's store."""
 
-    def __init__(self, arrivals: Arrivals) -> None:
-        self._arrivals = arrivals
+    def __init__(self, import_tracker: ImportTracker) -> None:
+        self._import_tracker = import_tracker
 
     async def verify_vm_image(
-        self, ctx: Request, request: r.VerifyVmImageRequest
+        self, ctx: CallContext, request: r.VerifyVmImageRequest
     ) -> AsyncIterator[r.VerifyProgress]:
         """Verify this node's replica of an image against its hash, and stream the progress."""
-        record = ctx.core.state.images.get(f"{request.name}:{request.version}")
+        record = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
         if record is None:
             raise BlixardError(
                 Code.NOT_FOUND,
                 f"there is no image {request.name}:{request.version}",
                 field="name",
             )
-        items = watched(
-            lambda progress: ctx.core.images.verify(record.sha256, progress=progress),
+        items = run_with_progress(
+            lambda progress: ctx.node_ctx.images.verify(record.sha256, progress=progress),
             name=f"verify {record.key}",
             total_bytes=record.size_bytes,
         )
         size = record.size_bytes
         async with aclosing(items):
             async for item in items:
-                if isinstance(item, Finished):
+                if isinstance(item, TaskResult):
                     # Query the store again, because an import may have replaced the file meanwhile.
-                    sound = await ctx.core.images.is_sound(record.sha256)
-                    await ctx.core.image_ports.health.report(record.sha256, damaged=not sound)
+                    sound = await ctx.node_ctx.images.is_intact(record.sha256)
+                    await ctx.node_ctx.image_ports.health.report(record.sha256, damaged=not sound)
                     yield r.VerifyProgress(
                         done_bytes=size, total_bytes=size, done=True, problem=item.result
                     )
@@ -77,78 +77,78 @@ class ImageService:
                     yield r.VerifyProgress(done_bytes=item[0], total_bytes=item[1])
 
     async def apply_vm_image(
-        self, ctx: Request, request: r.ApplyVmImageRequest
+        self, ctx: CallContext, request: r.ApplyVmImageRequest
     ) -> r.ApplyVmImageReply:
         """Bring an image record to the declared state, or reply that the content is needed."""
         key = f"{request.name}:{request.version}"
-        if (known := ctx.repeated()) is not None:
-            return _applied(ctx.core, key, memo_of(known), True)
+        if (known := ctx.stored_outcome()) is not None:
+            return _apply_reply(ctx.node_ctx, key, decode_memo(known), True)
         if request.absent:
             return await self._apply_absent(ctx, request)
-        if ctx.call.principal.tenants and shared_as_it_is(request, ctx.core.state):
-            text = views.image_text(ctx.core.state.images[key])
-            return _applied(ctx.core, key, ApplyMemo(before=text, after=text), False)
-        async with self._arrivals.importing():
+        if ctx.call.principal.tenants and is_shared_image_unchanged(request, ctx.node_ctx.state):
+            text = views.image_yaml(ctx.node_ctx.state.images[key])
+            return _apply_reply(ctx.node_ctx, key, ApplyMemo(before=text, after=text), False)
+        async with self._import_tracker.track_import():
             return await self._apply_present(ctx, request, key)
 
     async def _apply_present(
-        self, ctx: Request, request: r.ApplyVmImageRequest, key: str
+        self, ctx: CallContext, request: r.ApplyVmImageRequest, key: str
     ) -> r.ApplyVmImageReply:
-        core = ctx.core
-        sums, stored = image_sources.expected(request), None
-        old = core.state.images.get(key)
+        node_ctx = ctx.node_ctx
+        sums, stored = image_sources.expected_checksums(request), None
+        old = node_ctx.state.images.get(key)
         if old is not None:
             check_same_source(old, sums)
-            if is_made_of(old, sums):
-                stored = await content(ctx, old.sha256)
+            if matches_checksums(old, sums):
+                stored = await visible_stored_image(ctx, old.sha256)
         elif not sums.sha512:
-            stored = await content(ctx, sums.sha256)
-            if self._no_upload(ctx, key):
+            stored = await visible_stored_image(ctx, sums.sha256)
+            if self._is_upload_forbidden(ctx, key):
                 stored = None  # the caller must import it, and that call is authorized separately
-        before = "" if old is None else views.image_text(old)
+        before = "" if old is None else views.image_yaml(old)
         if stored is None:
-            after = wanted_text(request, sums)
+            after = declared_image_yaml(request, sums)
             return r.ApplyVmImageReply(changed=True, needs_content=True, before=before, after=after)
-        new = kept(image_record(ctx, request, stored), old)
-        placing = declared(core.state, new, request.placing, request.placing_mask)
+        new = merge_record(image_record(ctx, request, stored), old)
+        placing = merge_placement(node_ctx.state, new, request.placing, request.placing_mask)
         if placing != new.placed:
             new = replace(new, placing=placing)
-        same_as = same_content(core.state, new)
-        memo = ApplyMemo(before=before, after=views.image_text(new))
-        put, place = decide_put(core.state, new).body, decide_place(core.state, new, memo).body
+        same_as = find_same_content(node_ctx.state, new)
+        memo = ApplyMemo(before=before, after=views.image_yaml(new))
+        put, place = decide_put(node_ctx.state, new).body, decide_placement(node_ctx.state, new, memo).body
         if request.dry_run:
-            ctx.rehearse(put, place)
-            return _applied(core, key, memo, put is not None or place is not None, same_as)
+            ctx.dry_run(put, place)
+            return _apply_reply(node_ctx, key, memo, put is not None or place is not None, same_as)
         if put is not None and place is not None:
-            await ctx.note(place)
+            await ctx.commit_preliminary(place)
             place = None
-        decide = decide_put if place is None else decide_place
-        async with ctx.core.image_ports.copies.keep(stored.sha256):
+        decide = decide_put if place is None else decide_placement
+        async with ctx.node_ctx.image_ports.image_replicas.hold_imported(stored.sha256):
             outcome = await ctx.commit(lambda state: decide(state, new, memo))
-        done = memo if outcome is None else memo_of(outcome)
-        return _applied(core, key, done, outcome is not None, same_as)
+        done = memo if outcome is None else decode_memo(outcome)
+        return _apply_reply(node_ctx, key, done, outcome is not None, same_as)
 
     @staticmethod
-    def _no_upload(ctx: Request, key: str) -> bool:
+    def _is_upload_forbidden(ctx: CallContext, key: str) -> bool:
         tenant = named(ctx.new_owner())
-        return ctx.forbidden(UPLOAD, Resource(kind="image", name=key, tenant=tenant))
+        return ctx.is_forbidden(UPLOAD_IMAGE, Resource(kind="image", name=key, tenant=tenant))
 
     async def _apply_absent(
-        self, ctx: Request, request: r.ApplyVmImageRequest
+        self, ctx: CallContext, request: r.ApplyVmImageRequest
     ) -> r.ApplyVmImageReply:
-        old = ctx.core.state.images.get(f"{request.name}:{request.version}")
+        old = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
         if old is None:
             return r.ApplyVmImageReply()
-        memo = ApplyMemo(before=views.image_text(old), after="")
+        memo = ApplyMemo(before=views.image_yaml(old), after="")
         if request.dry_run:
-            ctx.rehearse(c.DropImage(name=request.name, version=request.version))
+            ctx.dry_run(c.DropImage(name=request.name, version=request.version))
         else:
-            await self._drop(ctx, request.name, request.version, msgspec.msgpack.encode(memo))
+            await self._delete_record(ctx, request.name, request.version, msgspec.msgpack.encode(memo))
         return r.ApplyVmImageReply(changed=True, before=memo.before)
 
-    async def get_vm_image(self, ctx: Request, request: r.GetVmImageRequest) -> r.ImageReply:
+    async def get_vm_image(self, ctx: CallContext, request: r.GetVmImageRequest) -> r.ImageReply:
         """Return an image by name (its newest version), by name and version, or by hash."""
-        state = ctx.core.state
+        state = ctx.node_ctx.state
         if not request.name:
             record = state.image_by_content(request.sha256)
         elif request.version:
@@ -167,30 +167,30 @@ class ImageService:
         return r.ImageReply(image=views.image(record, state))
 
     async def list_vm_images(
-        self, ctx: Request, request: r.ListVmImagesRequest
+        self, ctx: CallContext, request: r.ListVmImagesRequest
     ) -> r.ListVmImagesReply:
         """List all images, or all versions of one image, sorted by name and creation time."""
-        state = ctx.core.state
+        state = ctx.node_ctx.state
         found = (
             record
             for record in state.images_sorted()
             if request.name in {"", record.name} and request.tenant in {"", record.owner}
         )
-        shown, token = page(
+        shown, token = paginate(
             found, request, lambda image: (image.name, image.created_at_ms, image.version)
         )
         images = tuple(views.image(record, state) for record in shown)
         return r.ListVmImagesReply(images=images, next_page_token=token)
 
-    async def delete_vm_image(self, ctx: Request, request: r.DeleteVmImageRequest) -> r.ImageReply:
+    async def delete_vm_image(self, ctx: CallContext, request: r.DeleteVmImageRequest) -> r.ImageReply:
         """Delete an image record, and its file unless another record has the same content."""
-        old = ctx.core.state.images.get(f"{request.name}:{request.version}")
-        image = Image() if old is None else views.image(old, ctx.core.state)
+        old = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
+        image = Image() if old is None else views.image(old, ctx.node_ctx.state)
         memo = msgspec.msgpack.encode(image)
-        outcome = await self._drop(ctx, request.name, request.version, memo)
+        outcome = await self._delete_record(ctx, request.name, request.version, memo)
         return r.ImageReply(image=msgspec.msgpack.decode(outcome.memo, type=Image), changed=True)
 
-    async def _drop(self, ctx: Request, name: str, version: str, memo: bytes) -> Outcome:
+    async def _delete_record(self, ctx: CallContext, name: str, version: str, memo: bytes) -> Outcome:
         def decide(state: ClusterState) -> Decision:
             key = f"{name}:{version}"
             if key not in state.images:
@@ -199,18 +199,18 @@ class ImageService:
 
         outcome = await ctx.commit(decide)
         assert outcome is not None
-        await self._arrivals.forgotten()
+        await self._import_tracker.on_record_deleted()
         return outcome
 
 
-def _applied(
-    core: Core, key: str, memo: ApplyMemo, changed: bool, same_as: str = ""
+def _apply_reply(
+    node_ctx: NodeContext, key: str, memo: ApplyMemo, changed: bool, same_as: str = ""
 ) -> r.ApplyVmImageReply:
-    record = core.state.images.get(key)
+    record = node_ctx.state.images.get(key)
     return r.ApplyVmImageReply(
         changed=changed,
         before=memo.before,
         after=memo.after,
-        image=None if record is None else views.image(record, core.state),
+        image=None if record is None else views.image(record, node_ctx.state),
         same_as=same_as,
     )

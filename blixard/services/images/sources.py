@@ -6,7 +6,7 @@ import base64
 import re
 from collections.abc import Mapping
 
-from blixard.images.remote.urls import WEB, parse_url
+from blixard.images.remote.urls import WEB_SCHEMES, parse_url
 from blixard.model import checksums
 from blixard.model import requests as r
 from blixard.model import validate as v
@@ -14,7 +14,7 @@ from blixard.model.checksums import Checksums
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.rule import Rule
 
-Declaring = (
+SourceRequest = (
     r.UploadVmImageRequest | r.ShareVmImageRequest | r.FetchVmImageRequest | r.ApplyVmImageRequest
 )
 
@@ -23,25 +23,25 @@ SECRET_BYTES_MAX = 8192
 
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}")
 _HEADER_VALUE = re.compile(r"[\t -~]*")
-_OWN_HEADERS = frozenset(
+_RESERVED_HEADERS = frozenset(
     {"accept-encoding", "connection", "content-length", "expect", "host", "if-range", "range"}
     | {"te", "transfer-encoding", "upgrade"}
 )
 
 
-def expected(request: Declaring, listed: str | None = None) -> Checksums:
+def expected_checksums(request: SourceRequest, checksum_list: str | None = None) -> Checksums:
     """Return the checksums that the source must have.
 
-    :param listed: the downloaded checksum list, if `checksum` is a URL and has been read.
+    :param checksum_list: the downloaded checksum list, if `checksum` is a URL and has been read.
     :raises BlixardError: INVALID_ARGUMENT.
     """
     name = _file_name(request)
     first = checksums.parse(request.sha256, name, "sha256")
     if first.sha512:
         raise invalid("sha256", "a value with 128 digits is a SHA-512: pass it as checksum")
-    if listed is None and list_url(request):
+    if checksum_list is None and checksum_list_url(request):
         return first
-    second = checksums.parse(request.checksum if listed is None else listed or " ", name)
+    second = checksums.parse(request.checksum if checksum_list is None else checksum_list or " ", name)
     if first.sha256 and second.sha256 not in {"", first.sha256}:
         raise invalid(
             "checksum", "is a SHA-256 that differs from sha256: set only one of the two fields"
@@ -49,13 +49,13 @@ def expected(request: Declaring, listed: str | None = None) -> Checksums:
     return Checksums(sha256=first.sha256 or second.sha256, sha512=second.sha512)
 
 
-def list_url(request: Declaring) -> str:
+def checksum_list_url(request: SourceRequest) -> str:
     """Return the URL of the checksum list that the node must download, or ''."""
     fetches = isinstance(request, r.FetchVmImageRequest) and checksums.is_url(request.checksum)
     return checksums.list_url(request.checksum) if fetches else ""
 
 
-def headers(request: r.FetchVmImageRequest) -> dict[str, str]:
+def request_headers(request: r.FetchVmImageRequest) -> dict[str, str]:
     """Return the HTTP headers for the source's server, including basic authentication."""
     if not request.username and not request.password:
         return request.headers
@@ -63,11 +63,11 @@ def headers(request: r.FetchVmImageRequest) -> dict[str, str]:
     return {**request.headers, "Authorization": f"Basic {login}"}
 
 
-def check_import(request: Declaring) -> None:
+def check_import(request: SourceRequest) -> None:
     """Raise INVALID_ARGUMENT if the checksums cannot be parsed."""
-    if checksums.is_url(request.checksum) and not list_url(request):
+    if checksums.is_url(request.checksum) and not checksum_list_url(request):
         raise invalid("checksum", "a checksum list URL is supported only when importing from a URL")
-    expected(request)
+    expected_checksums(request)
 
 
 def check_upload(request: r.UploadVmImageRequest) -> None:
@@ -82,7 +82,7 @@ def check_upload(request: r.UploadVmImageRequest) -> None:
 def check_fetch(request: r.FetchVmImageRequest) -> None:
     """Validate a fetch's checksums and credentials. Plain HTTP requires a checksum."""
     scheme = parse_url(request.url).scheme
-    if address := list_url(request):
+    if address := checksum_list_url(request):
         if not address.lower().startswith("https:"):
             raise invalid(
                 "checksum",
@@ -93,13 +93,13 @@ def check_fetch(request: r.FetchVmImageRequest) -> None:
             parse_url(address)
         except BlixardError as error:
             raise invalid("checksum", error.message) from None
-    if not expected(request) and not address and scheme == "http":
+    if not expected_checksums(request) and not address and scheme == "http":
         raise invalid(
             "sha256",
             "missing: a checksum is required over http, because nothing else protects the content "
             "from tampering",
         )
-    if scheme not in WEB and (request.username or request.password or request.headers):
+    if scheme not in WEB_SCHEMES and (request.username or request.password or request.headers):
         raise invalid(
             "url", "a username, password and headers are supported only for http and https"
         )
@@ -122,7 +122,7 @@ def _check_headers(given: Mapping[str, str], field: str) -> None:
             raise invalid(
                 field, "contains an invalid header name (a valid example is Authorization)"
             )
-        if name.lower() in _OWN_HEADERS:
+        if name.lower() in _RESERVED_HEADERS:
             raise invalid(field, f"{v.shown(name)} is reserved: the node sets this header")
         if len(value) > SECRET_BYTES_MAX or not _HEADER_VALUE.fullmatch(value):
             raise invalid(
@@ -132,7 +132,7 @@ def _check_headers(given: Mapping[str, str], field: str) -> None:
             )
 
 
-def _at_most(length: int) -> Rule:
+def _max_length(length: int) -> Rule:
     def check(value: str, field: str) -> None:
         if len(value) > length:
             raise invalid(field, f"too long ({len(value)} characters): the maximum is {length}")
@@ -140,17 +140,17 @@ def _at_most(length: int) -> Rule:
     return Rule(check, {"maxLength": length})
 
 
-def _file_name(request: Declaring) -> str:
+def _file_name(request: SourceRequest) -> str:
     if isinstance(request, r.FetchVmImageRequest):
         return checksums.name_in(request.url)
     return request.path.rpartition("/")[2] if isinstance(request, r.ShareVmImageRequest) else ""
 
 
-CHECKSUM = Rule(_at_most(checksums.TEXT_BYTES_MAX).check, {"pattern": "^$|[0-9A-Fa-f]{64}|://"})
+CHECKSUM = Rule(_max_length(checksums.TEXT_BYTES_MAX).check, {"pattern": "^$|[0-9A-Fa-f]{64}|://"})
 """Checks only the length. `check_import` parses the text together with the other fields."""
-LOGIN = {
-    "username": _at_most(SECRET_BYTES_MAX),
-    "password": _at_most(SECRET_BYTES_MAX),
+CREDENTIAL_RULES = {
+    "username": _max_length(SECRET_BYTES_MAX),
+    "password": _max_length(SECRET_BYTES_MAX),
     "headers": Rule(
         _check_headers,
         {

@@ -20,76 +20,76 @@ from blixard.model.image import ImageFormat
 from blixard.model.vm import VmSpec
 from blixard.model.vm_archive import DISKS
 from blixard.scheduler.vm import nics
-from blixard.services.base.context import Request
-from blixard.services.base.node_context import Core
-from blixard.services.images.imports import fields
-from blixard.services.images.orphan_sweep import Arrivals
+from blixard.services.base.context import CallContext
+from blixard.services.base.node_context import NodeContext
+from blixard.services.images.imports import rename_error_fields
+from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.archive_reader import ArchiveReader
-from blixard.services.importing.extra_disks import Cargo, loading
-from blixard.services.importing.foreign import import_machine
-from blixard.services.importing.foreign_upload import receive
-from blixard.services.importing.register import Landing, made_by
-from blixard.services.validation.clone import import_changes
+from blixard.services.importing.extra_disks import ExtraDisks, stage_extra_disks
+from blixard.services.importing.foreign import import_foreign_vm
+from blixard.services.importing.foreign_upload import open_archive
+from blixard.services.importing.register import VmRegistration, created_vm
+from blixard.services.validation.clone import import_overrides
 
 
 def import_vm(
-    arrivals: Arrivals,
-) -> Callable[[Request, r.ImportVmRequest], Awaitable[r.VmReply]]:
+    import_tracker: ImportTracker,
+) -> Callable[[CallContext, r.ImportVmRequest], Awaitable[r.VmReply]]:
     """Return the ImportVm handler. The call's body is the archive."""
     unpackers = asyncio.Semaphore(CONCURRENCY)
 
-    async def handle(ctx: Request, request: r.ImportVmRequest) -> r.VmReply:
-        if (known := ctx.repeated()) is not None:
-            return r.VmReply(vm=made_by(ctx.core, known, request.name))
+    async def handle(ctx: CallContext, request: r.ImportVmRequest) -> r.VmReply:
+        if (known := ctx.stored_outcome()) is not None:
+            return r.VmReply(vm=created_vm(ctx.node_ctx, known, request.name))
         body = ctx.call.body
         assert body is not None
         async with (
-            arrivals.importing(),
-            loading(ctx.core) as cargo,
-            receive(ctx.core, body, unpackers) as (reader, description),
+            import_tracker.track_import(),
+            stage_extra_disks(ctx.node_ctx) as cargo,
+            open_archive(ctx.node_ctx, body, unpackers) as (reader, description),
         ):
             if description is None:
                 return await _import_archive(ctx, request, reader, cargo)
-            await arrivals.forgotten()  # sweep later: some disks only pass through the store
-            return await import_machine(ctx, request, description, reader, cargo)
+            await import_tracker.on_record_deleted()  # sweep later: some disks only pass through the store
+            return await import_foreign_vm(ctx, request, description, reader, cargo)
 
     return handle
 
 
 async def _import_archive(
-    ctx: Request, request: r.ImportVmRequest, reader: ArchiveReader, cargo: Cargo
+    ctx: CallContext, request: r.ImportVmRequest, reader: ArchiveReader, extra_disks: ExtraDisks
 ) -> r.VmReply:
     """Import an ExportVm archive, with the caller's overrides and new identities for the NICs."""
-    manifest = await reader.head()
+    manifest = await reader.read_manifest()
     if request.root_disk:
         raise invalid("root_disk", "an archive from vm export has only one disk: omit root_disk")
-    spec = _named(manifest.spec, request.name or manifest.spec.name)
-    spec = replace(spec, nics=fitting.on_networks(nics.anew(spec.nics), request.networks))
-    spec = replace(spec, **import_changes(request))
-    cargo.boot_state = manifest.boot_state or cargo.boot_state
-    landing = Landing(ctx, spec, request.power, had=manifest.spec.nics)
+    spec = _with_name(manifest.spec, request.name or manifest.spec.name)
+    spec = replace(spec, nics=fitting.assign_networks(nics.fresh_nics(spec.nics), request.networks))
+    spec = replace(spec, **import_overrides(request))
+    extra_disks.boot_state = manifest.boot_state or extra_disks.boot_state
+    landing = VmRegistration(ctx, spec, request.power, original_nics=manifest.spec.nics)
     if request.dry_run:
-        return r.VmReply(vm=landing.foresee(cargo))
-    outcome = await landing.commit(await _store(ctx.core, reader), cargo)
-    return r.VmReply(vm=made_by(ctx.core, outcome, spec.name))
+        return r.VmReply(vm=landing.preview(extra_disks))
+    outcome = await landing.commit(await _store_root_disk(ctx.node_ctx, reader), extra_disks)
+    return r.VmReply(vm=created_vm(ctx.node_ctx, outcome, spec.name))
 
 
-def _named(spec: VmSpec, name: str) -> VmSpec:
+def _with_name(spec: VmSpec, name: str) -> VmSpec:
     """Rename a spec. A hostname that equals the old name follows the new name."""
     hostname = "" if spec.hostname == spec.name else spec.hostname
     return replace(spec, name=name, hostname=hostname)
 
 
-async def _store(core: Core, reader: ArchiveReader) -> StoredImage:
+async def _store_root_disk(node_ctx: NodeContext, reader: ArchiveReader) -> StoredImage:
     format_: ImageFormat = DISKS[reader.disk_name]
-    with fields(**dict.fromkeys(("size", "source", "sha256", "format"), reader.disk_name)):
-        upload = await core.images.begin(
+    with rename_error_fields(**dict.fromkeys(("size", "source", "sha256", "format"), reader.disk_name)):
+        upload = await node_ctx.images.begin(
             size=reader.disk_bytes,
             declared_format=format_.value,
             expected_sha256=reader.disk_sha256,
         )
         async with upload:
-            async for data in reader.disk():
+            async for data in reader.read_disk():
                 await upload.write(data)
-            await reader.end()
+            await reader.check_end()
             return await upload.commit()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import AsyncIterator
 
-from blixard.foreign_vms.machine import words
+from blixard.foreign_vms.machine import sanitize
 from blixard.foreign_vms.tar_headers import HeaderParser, Kind
 from blixard.model.validate import shown
 from blixard.model.vm_archive import (
@@ -26,14 +26,14 @@ from blixard.model.vm_archive import (
 
 RECORD_BYTES = 20 * BLOCK_BYTES
 """tar(1) fills its last record of this size with zeros."""
-FILLING_MAX = 4 << 20
+PADDING_BYTES_MAX = 4 << 20
 
 
 class ArchiveReader:
     """A sequential reader for tar archives.
 
-    For a Blixard archive, call `head`, `disk` and `end`, once each and in this order. For another
-    hypervisor's archive, call `member` and then `whole` or `content` per file, and finally `drain`.
+    For a Blixard archive, call `read_manifest`, `read_disk` and `check_end`, once each and in this order. For another
+    hypervisor's archive, call `next_member` and then `read_member` or `stream_member` per file, and finally `skip_trailer`.
 
     Every method raises INVALID_ARGUMENT for unexpected content.
     """
@@ -41,109 +41,109 @@ class ArchiveReader:
     def __init__(self, body: AsyncIterator[bytes]) -> None:
         self._body = body
         self._buffer = bytearray()
-        self._done = 0
-        self._ended = False
+        self._bytes_read = 0
+        self._at_eof = False
         self._headers = HeaderParser()
         self.disk_name = ""
         self.disk_bytes = 0
         self.disk_sha256 = ""
 
-    async def head(self) -> Manifest:
+    async def read_manifest(self) -> Manifest:
         """Read and return the manifest, and set the `disk_*` attributes."""
-        sums = read_sums(await self._small(SUMS, SUMS_MAX))
-        data = await self._small(MANIFEST, MANIFEST_MAX)
+        sums = read_sums(await self._read_small_member(SUMS, SUMS_MAX))
+        data = await self._read_small_member(MANIFEST, MANIFEST_MAX)
         if hashlib.sha256(data).hexdigest() != sums[MANIFEST]:
             raise refused(f"is damaged: the SHA-256 of {MANIFEST} does not match {SUMS}")
         manifest = read_manifest(data)
-        self.disk_name, self.disk_bytes = await self._header(*DISKS)
+        self.disk_name, self.disk_bytes = await self._expect_header(*DISKS)
         if self.disk_name not in sums:
             raise refused(f"has no checksum for {self.disk_name} in {SUMS}")
         self.disk_sha256 = sums[self.disk_name]
         return manifest
 
-    def disk(self) -> AsyncIterator[bytes]:
+    def read_disk(self) -> AsyncIterator[bytes]:
         """Yield the disk's bytes in order."""
-        return self.content(self.disk_name, self.disk_bytes)
+        return self.stream_member(self.disk_name, self.disk_bytes)
 
     async def peek(self, count: int) -> bytes:
         """Return the next `count` bytes without consuming them; fewer only at the body's end."""
-        while len(self._buffer) < count and (piece := await self._next()) is not None:
+        while len(self._buffer) < count and (piece := await self._next_part()) is not None:
             self._buffer += piece
         return bytes(self._buffer[:count])
 
-    async def unparsed(self) -> AsyncIterator[bytes]:
+    async def read_remaining(self) -> AsyncIterator[bytes]:
         """Yield all bytes that have not been consumed yet."""
         yield bytes(self._buffer)
         self._buffer.clear()
-        while (piece := await self._next()) is not None:
+        while (piece := await self._next_part()) is not None:
             yield piece
 
-    async def member(self) -> tuple[str, int] | None:
+    async def next_member(self) -> tuple[str, int] | None:
         """Return the next file's name and size, or None at the end. Skips directories and links."""
         # Some exporters leave out the blocks of zeros that end an archive.
         while any(await self.peek(BLOCK_BYTES)):
-            kind, name, size = self._headers.parse(await self._take(BLOCK_BYTES, "a header"))
+            kind, name, size = self._headers.parse(await self._read_exactly(BLOCK_BYTES, "a header"))
             if kind is Kind.FILE:
                 return name, size
             if kind is Kind.EXTENSION:
-                self._headers.extend(await self.whole(name, size, size))
+                self._headers.add_extension(await self.read_member(name, size, size))
             else:
-                async for _ in self.content(words(name), size):
+                async for _ in self.stream_member(sanitize(name), size):
                     pass
         return None
 
-    async def content(self, name: str, size: int) -> AsyncIterator[bytes]:
+    async def stream_member(self, name: str, size: int) -> AsyncIterator[bytes]:
         """Yield the bytes of the member whose header was just read."""
         left = size
         while left:
             if not self._buffer:
-                await self._more(1, name)
+                await self._fill_buffer(1, name)
             piece = bytes(self._buffer[:left])
             del self._buffer[: len(piece)]
             left -= len(piece)
             yield piece
         await self._skip_padding(size)
 
-    async def whole(self, name: str, size: int, limit: int) -> bytes:
+    async def read_member(self, name: str, size: int, limit: int) -> bytes:
         """Return the complete content of a member, which may have at most `limit` bytes."""
         if size > limit:
             raise refused(f"contains {name} with {size} bytes: the maximum is {limit}")
-        data = await self._take(size, name)
+        data = await self._read_exactly(size, name)
         await self._skip_padding(size)
         return data
 
-    async def drain(self) -> None:
+    async def skip_trailer(self) -> None:
         """Consume the padding that some programs append to an archive."""
         extra = 0
-        while (piece := await self._next()) is not None:
+        while (piece := await self._next_part()) is not None:
             extra += len(piece)
-            if extra > FILLING_MAX:
+            if extra > PADDING_BYTES_MAX:
                 raise refused("has trailing data after its end")
 
-    async def end(self) -> None:
+    async def check_end(self) -> None:
         """Check that only the end-of-archive marker follows the disk."""
-        if await self._take(len(END), "the end-of-archive marker") != END:
+        if await self._read_exactly(len(END), "the end-of-archive marker") != END:
             raise refused(f"contains files other than {SUMS}, {MANIFEST} and {self.disk_name}")
         extra = bytes(self._buffer)
-        while (piece := await self._next()) is not None:
+        while (piece := await self._next_part()) is not None:
             extra += piece
             if len(extra) > RECORD_BYTES:
                 break
         if extra.strip(b"\0") or len(extra) > RECORD_BYTES:
             raise refused("has trailing data after its end")
 
-    async def _next(self) -> bytes | None:
+    async def _next_part(self) -> bytes | None:
         """Return the next part of the body, or None at its end. Never reads past the end."""
-        piece = None if self._ended else await anext(self._body, None)
-        self._ended = piece is None
-        self._done += len(piece or b"")
+        piece = None if self._at_eof else await anext(self._body, None)
+        self._at_eof = piece is None
+        self._bytes_read += len(piece or b"")
         return piece
 
-    async def _small(self, name: str, limit: int) -> bytes:
-        return await self.whole(*await self._header(name), limit)
+    async def _read_small_member(self, name: str, limit: int) -> bytes:
+        return await self.read_member(*await self._expect_header(name), limit)
 
-    async def _header(self, *due: str) -> tuple[str, int]:
-        name, size = read_header(await self._take(BLOCK_BYTES, " or ".join(due)))
+    async def _expect_header(self, *due: str) -> tuple[str, int]:
+        name, size = read_header(await self._read_exactly(BLOCK_BYTES, " or ".join(due)))
         if name not in due:
             printable = shown(name.encode("utf-8", "replace").decode())
             raise refused(f"contains {printable} where {' or '.join(due)} is expected")
@@ -153,13 +153,13 @@ class ArchiveReader:
         await self.peek(padding(size))
         del self._buffer[: padding(size)]
 
-    async def _take(self, count: int, name: str) -> bytes:
-        await self._more(count, name)
+    async def _read_exactly(self, count: int, name: str) -> bytes:
+        await self._fill_buffer(count, name)
         taken = bytes(self._buffer[:count])
         del self._buffer[:count]
         return taken
 
-    async def _more(self, count: int, name: str) -> None:
+    async def _fill_buffer(self, count: int, name: str) -> None:
         """Buffer at least `count` bytes."""
         if len(self._buffer) < count and len(await self.peek(count)) < count:
-            raise refused(f"is truncated: it ends after {self._done} bytes, in {name}")
+            raise refused(f"is truncated: it ends after {self._bytes_read} bytes, in {name}")

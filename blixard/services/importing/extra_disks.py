@@ -26,19 +26,19 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
-from blixard.services.base.generated_values import draw_uuid
-from blixard.services.base.node_context import Core
+from blixard.services.base.generated_values import generate_uuid
+from blixard.services.base.node_context import NodeContext
 
-_UNSURE = {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
+_UNKNOWN_OUTCOME_CODES = {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
 """Errors after which a proposed command may still be applied."""
 
 
-class Cargo:
-    """The extra files of one VM. Create an instance with `loading`."""
+class ExtraDisks:
+    """The extra files of one VM. Create an instance with `stage_extra_disks`."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
-        self._uuid = draw_uuid(core.random)
+    def __init__(self, node_ctx: NodeContext) -> None:
+        self._node_ctx = node_ctx
+        self._uuid = generate_uuid(node_ctx.random)
         self._files: dict[str, PendingFile] = {}
         self._sizes: dict[str, int] = {}
         self.boot_state = BootState()
@@ -49,9 +49,9 @@ class Cargo:
         return not self._files and self.boot_state == BootState()
 
     @asynccontextmanager
-    async def volume(self, name: str) -> AsyncIterator[int]:
+    async def create_volume(self, name: str) -> AsyncIterator[int]:
         """Provide an empty file, to which the block writes a volume in qcow2 format."""
-        path = self._core.files.volume(draw_uuid(self._core.random))
+        path = self._node_ctx.files.volume(generate_uuid(self._node_ctx.random))
         with storage_errors(path.parent, f"create volume {name}"):
             file = await in_thread(partial(PendingFile, path), undo=PendingFile.close)
         self._files[name] = file
@@ -60,13 +60,13 @@ class Cargo:
             await in_thread(file.flush)
             header = await in_thread(partial(read_header, Path(f"/proc/self/fd/{file.fd}")))
         assert header is not None, "the file is open"
-        self.note_size(name, header.size_bytes)
+        self.set_size(name, header.size_bytes)
 
-    def note_size(self, name: str, size_bytes: int) -> None:
+    def set_size(self, name: str, size_bytes: int) -> None:
         """Record a volume's real size, which replaces the size in the description."""
         self._sizes[name] = max(1, -(-size_bytes // MIB))
 
-    def sized(self, spec: VmSpec) -> VmSpec:
+    def with_actual_sizes(self, spec: VmSpec) -> VmSpec:
         """Return the spec with the real sizes of the volumes."""
         sizes = self._sizes
         disks = (
@@ -74,7 +74,7 @@ class Cargo:
         )
         return replace(spec, disks=tuple(disks))
 
-    def named_in(self, body: c.ImportVm) -> c.ImportVm:
+    def with_uuids(self, body: c.ImportVm) -> c.ImportVm:
         """Return the command with the UUIDs under which the files are stored."""
         volumes = tuple(
             replace(volume, uuid=self._files[volume.name].path.stem)
@@ -84,22 +84,22 @@ class Cargo:
         )
         return replace(body, vm=replace(body.vm, uuid=self._uuid), volumes=volumes)
 
-    async def deliver(self, spec: VmSpec, commit: Callable[[], Awaitable[Outcome]]) -> Outcome:
+    async def publish_and_commit(self, spec: VmSpec, commit: Callable[[], Awaitable[Outcome]]) -> Outcome:
         """Put the files in place and commit. Remove them if the VM was certainly not created."""
         try:
-            with storage_errors(self._core.files.vms, f"store the files of {spec.name}"):
-                await in_thread(partial(self._place, spec))
+            with storage_errors(self._node_ctx.files.vms, f"store the files of {spec.name}"):
+                await in_thread(partial(self._publish_files, spec))
         except BaseException:
-            await in_thread(self._remove)
+            await in_thread(self._remove_files)
             raise
         try:
             outcome = await commit()
         except BlixardError as error:
-            if error.code not in _UNSURE:
-                await in_thread(self._remove)
+            if error.code not in _UNKNOWN_OUTCOME_CODES:
+                await in_thread(self._remove_files)
             raise
         if outcome.key != self._uuid:  # a concurrent duplicate of this call committed first
-            await in_thread(self._remove)
+            await in_thread(self._remove_files)
         return outcome
 
     def close(self) -> None:
@@ -107,22 +107,22 @@ class Cargo:
         for file in self._files.values():
             file.close()
 
-    def _place(self, spec: VmSpec) -> None:
+    def _publish_files(self, spec: VmSpec) -> None:
         for file in self._files.values():
             file.publish()
         state = self.boot_state if spec.tpm else replace(self.boot_state, tpm=b"")
-        nvram_tpm.write(self._core.files.vm(self._uuid), state, secure_boot=spec.secure_boot)
+        nvram_tpm.write(self._node_ctx.files.vm(self._uuid), state, secure_boot=spec.secure_boot)
 
-    def _remove(self) -> None:
+    def _remove_files(self) -> None:
         for file in self._files.values():
             remove_volume(file.path)
-        remove_directory(self._core.vm_directory(self._uuid))
+        remove_directory(self._node_ctx.vm_directory(self._uuid))
 
 
 @asynccontextmanager
-async def loading(core: Core) -> AsyncIterator[Cargo]:
-    """Provide an empty `Cargo`. Files that were not delivered are discarded on exit."""
-    cargo = Cargo(core)
+async def stage_extra_disks(node_ctx: NodeContext) -> AsyncIterator[ExtraDisks]:
+    """Provide an empty `ExtraDisks`. Files that were not delivered are discarded on exit."""
+    cargo = ExtraDisks(node_ctx)
     try:
         yield cargo
     finally:

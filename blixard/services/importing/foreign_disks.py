@@ -7,23 +7,23 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from blixard.foreign_vms.machine import Part, words
+from blixard.foreign_vms.machine import MachineFile, sanitize
 from blixard.foreign_vms.upload import DiskSample
 from blixard.hypervisor.disks.flatten import flatten
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.formats import containers, foreign
 from blixard.images.formats import detect as formats
-from blixard.images.formats.containers import Form
-from blixard.images.importing.checksums import Published
+from blixard.images.formats.containers import SourceFormat
+from blixard.images.importing.checksums import ImportOptions
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
-from blixard.services.base.node_context import Core
-from blixard.services.importing.spool import spool
+from blixard.services.base.node_context import NodeContext
+from blixard.services.importing.spool import open_spool
 
-_READABLE = 0o644
+_READABLE_MODE = 0o644
 
 
-def apparent_format(part: Part, head: bytes) -> str:
+def apparent_format(part: MachineFile, head: bytes) -> str:
     """Return the format that a disk declared as raw appears to have; '' for any other disk.
 
     A guest can write any bytes to the start of its raw disk, so this never decides how the disk
@@ -32,21 +32,21 @@ def apparent_format(part: Part, head: bytes) -> str:
     if part.format != ImageFormat.RAW:
         return ""
     form = containers.recognise(head, declared_raw=True)
-    return formats.apparent_format(head) or ("" if form is Form.RAW else form.value)
+    return formats.apparent_format(head) or ("" if form is SourceFormat.RAW else form.value)
 
 
-async def store(
-    core: Core, part: Part, size: int, head: bytes, content: AsyncIterator[bytes]
+async def store_disk(
+    node_ctx: NodeContext, part: MachineFile, size: int, head: bytes, content: AsyncIterator[bytes]
 ) -> StoredImage:
     """Put a disk into the image store, which validates and converts untrusted files.
 
     :param head: the first `formats.HEADER_BYTES` of `content`.
     """
-    with _about(part):
+    with _errors_with_file_name(part):
         if apparent_format(part, head):
-            return await _store_as_qcow2(core, size, content)
-        upload = await core.images.begin(
-            size=size, declared_format=_declared(part), published=Published()
+            return await _store_as_qcow2(node_ctx, size, content)
+        upload = await node_ctx.images.begin(
+            size=size, declared_format=_declared_format(part), options=ImportOptions()
         )
         async with upload:
             async for data in content:
@@ -54,32 +54,32 @@ async def store(
             return await upload.commit()
 
 
-async def write_out(core: Core, stored: StoredImage, fd: int, to: ImageFormat) -> None:
+async def copy_to_file(node_ctx: NodeContext, stored: StoredImage, fd: int, target_format: ImageFormat) -> None:
     """Write a stored image to an empty file."""
     size, format_ = stored.virtual_size_bytes, stored.format.value
-    async with core.images.hold(stored.sha256) as path:
-        await flatten(path, size, fd, proceed=_always, format_=format_, own=True, to=to.value)
+    async with node_ctx.images.hold(stored.sha256) as path:
+        await flatten(path, size, fd, on_progress=_always_continue, format_=format_, is_own_disk=True, target_format=target_format.value)
 
 
-def inspect(part: Part, sample: DiskSample) -> int:
-    """Apply the checks of `store` that need only the file's headers.
+def inspect_disk(part: MachineFile, sample: DiskSample) -> int:
+    """Apply the checks of `store_disk` that need only the file's headers.
 
     :returns: the disk's virtual size, or 0 if the sample does not reveal it.
-    :raises BlixardError: INVALID_ARGUMENT, as `store` would.
+    :raises BlixardError: INVALID_ARGUMENT, as `store_disk` would.
     """
     head = sample.head[: formats.HEADER_BYTES]
-    with _about(part):
+    with _errors_with_file_name(part):
         if part.format == ImageFormat.RAW:
             return formats.probe(b"", sample.size).virtual_size_bytes
         form = containers.recognise(head)
-        if form is Form.RAW and foreign.is_fixed_vhd(sample.tail, sample.size):
+        if form is SourceFormat.RAW and foreign.is_fixed_vhd(sample.tail, sample.size):
             return sample.size - foreign.SECTOR_BYTES
         if form in containers.STORED:
-            return formats.probe(head, sample.size, declared=_declared(part)).virtual_size_bytes
+            return formats.probe(head, sample.size, declared=_declared_format(part)).virtual_size_bytes
         if form in containers.CONVERTED:
             with suppress(_NotSampled):
-                foreign.check_whole(form, lambda *where: _read(sample, *where), sample.size)
-                return foreign.vmdk_capacity(head) if form is Form.VMDK else 0
+                foreign.check_standalone(form, lambda *where: _read_sample(sample, *where), sample.size)
+                return foreign.vmdk_capacity(head) if form is SourceFormat.VMDK else 0
     return 0
 
 
@@ -87,7 +87,7 @@ class _NotSampled(Exception):
     """A check needs bytes from the middle of the file."""
 
 
-def _read(sample: DiskSample, offset: int, count: int) -> bytes:
+def _read_sample(sample: DiskSample, offset: int, count: int) -> bytes:
     tail_offset = sample.size - len(sample.tail)
     if offset >= tail_offset:
         return sample.tail[offset - tail_offset :][:count]
@@ -96,33 +96,33 @@ def _read(sample: DiskSample, offset: int, count: int) -> bytes:
     return sample.head[offset : offset + count]
 
 
-async def _store_as_qcow2(core: Core, size: int, content: AsyncIterator[bytes]) -> StoredImage:
+async def _store_as_qcow2(node_ctx: NodeContext, size: int, content: AsyncIterator[bytes]) -> StoredImage:
     """Store a raw disk as qcow2, because the store rejects raw files resembling other formats."""
-    async with spool(core) as wrapped:
-        async with spool(core) as raw:
+    async with open_spool(node_ctx) as wrapped:
+        async with open_spool(node_ctx) as raw:
             await raw.fill(content)
-            with raw.errors():
-                os.fchmod(raw.fd, _READABLE)  # for the sandbox; the file has no name
+            with raw.translate_errors():
+                os.fchmod(raw.fd, _READABLE_MODE)  # for the sandbox; the file has no name
             source = Path(f"/proc/self/fd/{raw.fd}")
-            await flatten(source, size, wrapped.fd, proceed=_always, format_="raw", own=True)
-        return await core.images.import_fd(wrapped.fd, declared_format=ImageFormat.QCOW2.value)
+            await flatten(source, size, wrapped.fd, on_progress=_always_continue, format_="raw", is_own_disk=True)
+        return await node_ctx.images.import_fd(wrapped.fd, declared_format=ImageFormat.QCOW2.value)
 
 
-async def _always(done: int, total: int) -> bool:
+async def _always_continue(done: int, total: int) -> bool:
     return True  # the end of the call cancels the copy
 
 
-def _declared(part: Part) -> str:
+def _declared_format(part: MachineFile) -> str:
     return part.format if part.format in tuple(ImageFormat) else ""
 
 
 @contextmanager
-def _about(part: Part) -> Iterator[None]:
+def _errors_with_file_name(part: MachineFile) -> Iterator[None]:
     """Add the file's name to the image store's errors."""
     try:
         yield
     except BlixardError as error:
         if error.field not in {"source", "format", "size"}:
             raise
-        message = f"{words(part.file_name)} ({part.label}): {error.message}"
+        message = f"{sanitize(part.file_name)} ({part.label}): {error.message}"
         raise BlixardError(error.code, message, retry_after=error.retry_after) from error

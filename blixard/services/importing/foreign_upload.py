@@ -15,23 +15,23 @@ from typing import NamedTuple
 
 from blixard.aiokit.blocking import in_thread
 from blixard.foreign_vms import reading, tar_headers
-from blixard.foreign_vms.machine import words
+from blixard.foreign_vms.machine import sanitize
 from blixard.images.formats import containers
-from blixard.images.formats.containers import Form
+from blixard.images.formats.containers import SourceFormat
 from blixard.images.importing.prepare import unpack_to_tar
 from blixard.model import vm_archive
 from blixard.model.errors import BlixardError
 from blixard.model.vm_archive import refused
-from blixard.services.base.node_context import Core
+from blixard.services.base.node_context import NodeContext
 from blixard.services.importing.archive_reader import ArchiveReader
-from blixard.services.importing.spool import Spool, spool
+from blixard.services.importing.spool import Spool, open_spool
 
 _PREFIX_BYTES = 64 << 10
 """How many bytes are searched for the first file, which directories and metadata may precede."""
-_PACKED = containers.COMPRESSED | {Form.ZIP}
+_PACKED_FORMATS = containers.COMPRESSED | {SourceFormat.ZIP}
 
 
-class Description(NamedTuple):
+class VmDescription(NamedTuple):
     """The archive member that describes another hypervisor's VM."""
 
     name: str
@@ -39,37 +39,37 @@ class Description(NamedTuple):
 
 
 @asynccontextmanager
-async def receive(
-    core: Core, body: AsyncIterator[bytes], unpackers: asyncio.Semaphore
-) -> AsyncIterator[tuple[ArchiveReader, Description | None]]:
+async def open_archive(
+    node_ctx: NodeContext, body: AsyncIterator[bytes], unpack_slots: asyncio.Semaphore
+) -> AsyncIterator[tuple[ArchiveReader, VmDescription | None]]:
     """Yield a reader for the archive, and the VM's description (None for an ExportVm archive).
 
-    :param unpackers: limits how many archives are unpacked concurrently.
+    :param unpack_slots: limits how many archives are unpacked concurrently.
     :raises BlixardError: INVALID_ARGUMENT if the body is not a supported archive.
     """
     reader = ArchiveReader(body)
     start = await reader.peek(vm_archive.BLOCK_BYTES)
-    form = _form(start)
-    if form not in _PACKED and _is_export(start):
+    form = _detect_format(start)
+    if form not in _PACKED_FORMATS and _is_export(start):
         yield reader, None
-    elif form is Form.TAR and _begins_with_description(await reader.peek(_PREFIX_BYTES)):
-        member = await reader.member()
+    elif form is SourceFormat.TAR and _begins_with_description(await reader.peek(_PREFIX_BYTES)):
+        member = await reader.next_member()
         assert member is not None, "the prefix contains the description"
         name, size = member
-        data = await reader.whole(words(name), size, reading.DESCRIPTION_MAX)
-        yield reader, Description(name, data)
+        data = await reader.read_member(sanitize(name), size, reading.DESCRIPTION_MAX)
+        yield reader, VmDescription(name, data)
     else:
-        async with spool(core) as archive:
-            if form is Form.TAR:
-                await archive.fill(reader.unparsed())
+        async with open_spool(node_ctx) as archive:
+            if form is SourceFormat.TAR:
+                await archive.fill(reader.read_remaining())
             else:
-                await _unpack(core, reader, form, archive, unpackers)
-            yield ArchiveReader(archive.pieces()), await in_thread(partial(_find, archive))
+                await _unpack(node_ctx, reader, form, archive, unpack_slots)
+            yield ArchiveReader(archive.read_all()), await in_thread(partial(_find_description, archive))
 
 
-def _form(start: bytes) -> Form:
-    if tar_headers.first_name(start) is not None:
-        return Form.TAR
+def _detect_format(start: bytes) -> SourceFormat:
+    if tar_headers.first_member_name(start) is not None:
+        return SourceFormat.TAR
     return containers.recognise(start, declared_raw=not start.startswith(b"PK"))
 
 
@@ -78,14 +78,14 @@ def _is_export(start: bytes) -> bool:
 
     :raises BlixardError: INVALID_ARGUMENT for a disk or a description outside an archive.
     """
-    if (name := tar_headers.first_name(start)) is not None:
+    if (name := tar_headers.first_member_name(start)) is not None:
         return name in {vm_archive.SUMS, vm_archive.MANIFEST}
-    form = _form(start)
-    if form in _PACKED:
+    form = _detect_format(start)
+    if form in _PACKED_FORMATS:
         raise refused(
             f"contains a {form} file, not a tar archive: unpack the file, and import its content"
         )
-    if form is not Form.RAW or start[510:512] == b"\x55\xaa":
+    if form is not SourceFormat.RAW or start[510:512] == b"\x55\xaa":
         raise refused(f"is a {form} disk, not a tar archive: {reading.BARE_DISK_REMEDY}")
     if b"Envelope" in start or b"<domain" in start:
         raise refused(
@@ -108,17 +108,17 @@ def _begins_with_description(prefix: bytes) -> bool:
 
 
 async def _unpack(
-    core: Core, reader: ArchiveReader, form: Form, target: Spool, unpackers: asyncio.Semaphore
+    node_ctx: NodeContext, reader: ArchiveReader, form: SourceFormat, target: Spool, unpack_slots: asyncio.Semaphore
 ) -> None:
-    async with spool(core) as packed:
-        await packed.fill(reader.unparsed())
-        async with unpackers:
-            with target.errors():
+    async with open_spool(node_ctx) as packed:
+        await packed.fill(reader.read_remaining())
+        async with unpack_slots:
+            with target.translate_errors():
                 check_space = partial(in_thread, target.check_free_space)
                 await unpack_to_tar(packed.fd, form, target.fd, check_space)
 
 
-def _find(archive: Spool) -> Description | None:
+def _find_description(archive: Spool) -> VmDescription | None:
     """Find the description in a complete archive; None for an ExportVm archive. Blocking."""
     if _is_export(archive.read(0, vm_archive.BLOCK_BYTES)):
         return None
@@ -126,10 +126,10 @@ def _find(archive: Spool) -> Description | None:
     for suffix in reading.SUFFIXES:
         for name, offset, size in members:
             if name.lower().endswith(suffix):
-                return Description(
+                return VmDescription(
                     name, archive.read(offset, min(size, reading.DESCRIPTION_MAX + 1))
                 )
-    names = words(", ".join(member.name for member in members)) or "no files"
+    names = sanitize(", ".join(member.name for member in members)) or "no files"
     raise refused(
         f"contains {names}: it has no VM description (.ovf, .conf or .xml), and does not begin "
         f"with {vm_archive.SUMS} as an archive from vm export does"

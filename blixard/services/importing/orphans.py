@@ -9,33 +9,33 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
-from blixard.hypervisor.contract.adoption import Left
+from blixard.hypervisor.contract.adoption import OrphanPredicate
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.model.errors import BlixardError
 from blixard.model.foreign import ForeignDomain
-from blixard.services.base.node_context import Core
+from blixard.services.base.node_context import NodeContext
 
-VOLUME = "volume-"
+VOLUME_PREFIX = "volume-"
 """The prefix of an orphaned volume's UUID in lists of domains."""
 
 
-def left(core: Core) -> Left:
+def orphan_predicate(node_ctx: NodeContext) -> OrphanPredicate:
     """Return a predicate for domains in this node's data directory that have no VM record."""
-    known, root = core.machine.state.vms, core.files.vms
+    known, root = node_ctx.state_machine.state.vms, node_ctx.files.vms
 
-    def is_left(uuid: str, directory: str) -> bool:
+    def is_orphan(uuid: str, directory: str) -> bool:
         return uuid not in known and Path(directory).parent == root
 
-    return is_left
+    return is_orphan
 
 
-def volumes(core: Core) -> tuple[ForeignDomain, ...]:
+def orphaned_volumes(node_ctx: NodeContext) -> tuple[ForeignDomain, ...]:
     """Return the volume files that have no record, each presented as a domain. Blocking."""
-    known = {volume.uuid for volume in core.machine.state.volumes.values()}
-    files = sorted(core.files.volumes.glob("*.qcow2"))
+    known = {volume.uuid for volume in node_ctx.state_machine.state.volumes.values()}
+    files = sorted(node_ctx.files.volumes.glob("*.qcow2"))
     return tuple(
         ForeignDomain(
-            name=f"{VOLUME}{file.stem}",
+            name=f"{VOLUME_PREFIX}{file.stem}",
             disk_path=str(file),
             problem="this is a volume: use blixard image import to copy its file",
             left_over=True,
@@ -45,7 +45,7 @@ def volumes(core: Core) -> tuple[ForeignDomain, ...]:
     )
 
 
-def bases(vm_root: Path, known: Collection[str]) -> frozenset[str]:
+def orphan_backing_images(vm_root: Path, known: Collection[str]) -> frozenset[str]:
     """Return the SHA-256 of each backing image of an orphaned VM's disks. Blocking."""
     found = set()
     for disk in vm_root.glob("*/*.qcow2"):

@@ -19,83 +19,83 @@ from blixard.model.image import ImageFormat
 from blixard.model.record import ImageRecord, Outcome
 from blixard.model.vm import DesiredState, NicSpec, Power, Vm, VmSpec
 from blixard.model.volume import MIB
-from blixard.scheduler.plan import plan
+from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
-from blixard.scheduler.vm.update import Plan, Wish, given_fields
-from blixard.services.authz.forbidden_nodes import barred_for_new
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.node_context import Core
+from blixard.scheduler.vm.update import VmPlan, DesiredVm, given_fields
+from blixard.services.authz.forbidden_nodes import forbidden_nodes_for_new_vm
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.node_context import NodeContext
 from blixard.services.images.records import recorded_manifest
-from blixard.services.importing.extra_disks import Cargo
+from blixard.services.importing.extra_disks import ExtraDisks
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 
-_NO_CONTENT = "0" * 64
+_PLACEHOLDER_SHA256 = "0" * 64
 
 
-class Landing:
+class VmRegistration:
     """The registration of one imported VM.
 
     :param spec: the complete spec, except for the image.
     :param volumes: the names of the imported volumes, which must not exist yet.
-    :param had: the NICs for which the VM's network-config was written.
+    :param original_nics: the NICs for which the VM's network-config was written.
     :raises BlixardError: if the spec is invalid, a name is taken, or a policy forbids the VM.
     """
 
     def __init__(
         self,
-        ctx: Request,
+        ctx: CallContext,
         spec: VmSpec,
         power: Power | None,
         *,
         volumes: Sequence[str] = (),
-        had: Sequence[NicSpec] = (),
+        original_nics: Sequence[NicSpec] = (),
     ) -> None:
-        self._ctx, self._volumes, self._had = ctx, volumes, had
+        self._ctx, self._volumes, self._original_nics = ctx, volumes, original_nics
         given = given_fields(spec, ()) | {"nics"}
         validate.vm_spec(spec, given)
-        self._wish = Wish(
+        self._desired = DesiredVm(
             spec=spec,
-            given=given | {"image"} | (fitting.SAID - {"vcpus", "memory_mib"}),
+            given=given | {"image"} | (fitting.EXPLICIT_FIELDS - {"vcpus", "memory_mib"}),
             state=DesiredState.STARTED if power is Power.RUNNING else DesiredState.STOPPED,
-            on_node=ctx.core.node,
-            user_data=ctx.core.secrets.fingerprint(spec.user_data),
-            tenant=ctx.owner_of_new(),
-            barred=barred_for_new(ctx, spec),
+            on_node=ctx.node_ctx.node,
+            user_data=ctx.node_ctx.secrets.fingerprint(spec.user_data),
+            tenant=ctx.new_vm_owner(),
+            excluded_nodes=forbidden_nodes_for_new_vm(ctx, spec),
         )
-        self._check_free(ctx.core.state)
-        ctx.judge_new_vm(spec)
+        self._check_names_free(ctx.node_ctx.state)
+        ctx.authorize_new_vm(spec)
 
-    def check(self, cargo: Cargo, disk_bytes: int = 0) -> None:
+    def check(self, extra_disks: ExtraDisks, disk_bytes: int = 0) -> None:
         """Raise any BlixardError that is detectable before gigabytes are transferred."""
-        self._decide(self._ctx.core.state, _outline(disk_bytes), cargo)
+        self._decide(self._ctx.node_ctx.state, _placeholder_image(disk_bytes), extra_disks)
 
-    def foresee(self, cargo: Cargo, disk_bytes: int = 0) -> Vm:
+    def preview(self, extra_disks: ExtraDisks, disk_bytes: int = 0) -> Vm:
         """Preview the VM, without details that need its disk. :raises BlixardError: if rejected."""
-        state = self._ctx.rehearse(self._decide(self._ctx.core.state, _outline(disk_bytes), cargo))
-        record = state.vm(self._wish.spec.name)
+        state = self._ctx.dry_run(self._decide(self._ctx.node_ctx.state, _placeholder_image(disk_bytes), extra_disks))
+        record = state.vm(self._desired.spec.name)
         assert record is not None, "the dry run would have raised"
         vm = views.vm(record, state)
-        size = vm.spec.disk_mib if disk_bytes else self._wish.spec.disk_mib
+        size = vm.spec.disk_mib if disk_bytes else self._desired.spec.disk_mib
         spec = replace(vm.spec, image="", disk_mib=size)
         return replace(vm, uuid="", image="", image_sha256="", spec=spec)
 
-    async def commit(self, stored: StoredImage, cargo: Cargo) -> Outcome:
+    async def commit(self, stored: StoredImage, extra_disks: ExtraDisks) -> Outcome:
         """Create the VM on a newly stored image. :raises BlixardError: if that is rejected."""
         ctx = self._ctx
 
         async def propose() -> Outcome:
             outcome = await ctx.commit(
-                lambda state: Decision(body=self._decide(state, stored, cargo))
+                lambda state: Decision(body=self._decide(state, stored, extra_disks))
             )
             assert outcome is not None, "an import always proposes a command"
             return outcome
 
-        async with ctx.core.image_ports.copies.keep(stored.sha256):
-            return await cargo.deliver(self._wish.spec, propose)
+        async with ctx.node_ctx.image_ports.image_replicas.hold_imported(stored.sha256):
+            return await extra_disks.publish_and_commit(self._desired.spec, propose)
 
-    def _check_free(self, state: ClusterState) -> None:
-        name = self._wish.spec.name
+    def _check_names_free(self, state: ClusterState) -> None:
+        name = self._desired.spec.name
         if (old := state.vm(name)) is not None:
             being = "is being deleted" if old.deleting else "already exists"
             message = f"VM {name} {being}: choose another name"
@@ -105,31 +105,31 @@ class Landing:
                 message = f"volume {volume} already exists: delete it, or choose another name"
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
 
-    def _decide(self, state: ClusterState, stored: StoredImage, cargo: Cargo) -> c.ImportVm:
-        self._check_free(state)
-        spec = replace(cargo.sized(self._wish.spec), image=f"sha256:{stored.sha256}")
-        image = _image(self._ctx.core, state, spec.name, stored)
+    def _decide(self, state: ClusterState, stored: StoredImage, extra_disks: ExtraDisks) -> c.ImportVm:
+        self._check_names_free(state)
+        spec = replace(extra_disks.with_actual_sizes(self._desired.spec), image=f"sha256:{stored.sha256}")
+        image = _image_record(self._ctx.node_ctx, state, spec.name, stored)
         known = replace(state, images=state.images.insert(image.key, image))
-        wish = replace(self._wish, spec=spec)
-        made = _planned(known, wish, here=bool(self._volumes) or not cargo.is_empty).body
+        wish = replace(self._desired, spec=spec)
+        made = _plan_placement(known, wish, must_be_local=bool(self._volumes) or not extra_disks.is_empty).body
         assert isinstance(made, c.CreateVm)
         spec = made.vm.spec
-        spec = replace(spec, network_config=nics.fitted(spec.network_config, self._had, spec.nics))
+        spec = replace(spec, network_config=nics.replace_macs(spec.network_config, self._original_nics, spec.nics))
         vm = replace(made.vm, spec=spec)
         body = c.ImportVm(image=image, vm=vm, volumes=made.volumes, platform=made.platform)
-        return cargo.named_in(body)
+        return extra_disks.with_uuids(body)
 
 
-def made_by(core: Core, outcome: Outcome, name: str) -> Vm:
+def created_vm(node_ctx: NodeContext, outcome: Outcome, name: str) -> Vm:
     """Return the VM that a command created, or a placeholder called `name` if it is deleted."""
-    record = core.state.vms.get(outcome.key)
-    return views.gone_vm(outcome.key, name) if record is None else views.vm(record, core.state)
+    record = node_ctx.state.vms.get(outcome.key)
+    return views.deleted_vm(outcome.key, name) if record is None else views.vm(record, node_ctx.state)
 
 
-def _outline(disk_bytes: int) -> StoredImage:
+def _placeholder_image(disk_bytes: int) -> StoredImage:
     """Return a placeholder for a disk that has not arrived. `disk_bytes` is 0 if unknown."""
     return StoredImage(
-        sha256=_NO_CONTENT,
+        sha256=_PLACEHOLDER_SHA256,
         format=ImageFormat.QCOW2,
         size_bytes=0,
         allocated_bytes=0,
@@ -137,20 +137,20 @@ def _outline(disk_bytes: int) -> StoredImage:
     )
 
 
-def _planned(state: ClusterState, wish: Wish, *, here: bool) -> Plan:
+def _plan_placement(state: ClusterState, desired: DesiredVm, *, must_be_local: bool) -> VmPlan:
     """Place the VM on this node, which has its disk, or elsewhere if this node cannot run it.
 
-    :param here: the VM has files that other nodes cannot fetch, so it must stay on this node.
+    :param must_be_local: the VM has files that other nodes cannot fetch, so it must stay on this node.
     """
     try:
-        return plan(state, wish)
+        return plan_vm(state, desired)
     except BlixardError as error:
-        if here or error.code not in {Code.FAILED_PRECONDITION, Code.RESOURCE_EXHAUSTED}:
+        if must_be_local or error.code not in {Code.FAILED_PRECONDITION, Code.RESOURCE_EXHAUSTED}:
             raise
-        return plan(state, replace(wish, on_node=""))
+        return plan_vm(state, replace(desired, on_node=""))
 
 
-def _image(core: Core, state: ClusterState, name: str, stored: StoredImage) -> ImageRecord:
+def _image_record(node_ctx: NodeContext, state: ClusterState, name: str, stored: StoredImage) -> ImageRecord:
     """Return the image record for the disk: an existing record, or a new one named after the VM."""
     old = state.image_by_content(stored.sha256)
     image = ImageRecord(
@@ -160,7 +160,7 @@ def _image(core: Core, state: ClusterState, name: str, stored: StoredImage) -> I
         format=stored.format,
         size_bytes=stored.size_bytes,
         virtual_size_bytes=stored.virtual_size_bytes,
-        holders=(core.node,),
+        holders=(node_ctx.node,),
         manifest=recorded_manifest(state, stored),
     )
     if old is not None:
@@ -170,7 +170,7 @@ def _image(core: Core, state: ClusterState, name: str, stored: StoredImage) -> I
             "spec.name",
             f"image {image.key} already exists with different content: choose another name",
         )
-    if image.key in core.machine.state.images:  # belongs to a tenant outside the caller's scope
+    if image.key in node_ctx.state_machine.state.images:  # belongs to a tenant outside the caller's scope
         raise BlixardError(
             Code.ALREADY_EXISTS,
             f"image {image.key} already exists and belongs to another tenant: choose another name",

@@ -12,12 +12,12 @@ from blixard.aiokit.blocking import in_thread
 from blixard.fileio.sparse import data_runs, write_all
 from blixard.images.blobs.errors import storage_errors
 from blixard.model.errors import BlixardError, Code
-from blixard.services.base.node_context import Core
-from blixard.services.importing.export import scratch
+from blixard.services.base.node_context import NodeContext
+from blixard.services.importing.export import scratch_file
 
 FREE_BYTES_MIN = 256 << 20
 """Spool files share a file system with the disks of running VMs, which pause when it is full."""
-_PIECE_BYTES = 1 << 20
+_READ_BYTES = 1 << 20
 
 
 class Spool:
@@ -27,7 +27,7 @@ class Spool:
         self.fd = fd
         self._directory = directory
 
-    def errors(self) -> AbstractContextManager[None]:
+    def translate_errors(self) -> AbstractContextManager[None]:
         """Return a context manager that translates the OSErrors of code that uses `fd`."""
         return storage_errors(self._directory, "use a temporary file for the import")
 
@@ -37,28 +37,28 @@ class Spool:
 
     def read(self, offset: int, count: int) -> bytes:
         """Return `count` bytes at an offset, or fewer at the end of the file. Blocking."""
-        with self.errors():
+        with self.translate_errors():
             return os.pread(self.fd, count, offset)
 
-    async def fill(self, pieces: AsyncIterator[bytes]) -> None:
+    async def fill(self, parts: AsyncIterator[bytes]) -> None:
         """Write these bytes into the empty file."""
         offset, pending = 0, bytearray()
-        async for piece in pieces:
+        async for piece in parts:
             pending += piece
-            if len(pending) >= _PIECE_BYTES:
+            if len(pending) >= _READ_BYTES:
                 await in_thread(partial(self._write, bytes(pending), offset))
                 offset += len(pending)
                 pending.clear()
         await in_thread(partial(self._write, bytes(pending), offset))
 
-    async def pieces(self) -> AsyncIterator[bytes]:
+    async def read_all(self) -> AsyncIterator[bytes]:
         """Yield the file's content from the start."""
-        for offset in range(0, self.size(), _PIECE_BYTES):
-            yield await in_thread(partial(self.read, offset, _PIECE_BYTES))
+        for offset in range(0, self.size(), _READ_BYTES):
+            yield await in_thread(partial(self.read, offset, _READ_BYTES))
 
     def check_free_space(self) -> None:
         """Raise RESOURCE_EXHAUSTED if less than `FREE_BYTES_MIN` is free. Blocking."""
-        with self.errors():
+        with self.translate_errors():
             status = os.fstatvfs(self.fd)
         if status.f_bavail * status.f_frsize < FREE_BYTES_MIN:
             raise BlixardError(
@@ -70,14 +70,14 @@ class Spool:
     def _write(self, data: bytes, offset: int) -> None:
         self.check_free_space()
         view = memoryview(data)
-        with self.errors():
+        with self.translate_errors():
             for start, stop in data_runs(view):
                 write_all(self.fd, view[start:stop], offset + start)
             os.ftruncate(self.fd, offset + len(data))
 
 
 @asynccontextmanager
-async def spool(core: Core) -> AsyncIterator[Spool]:
+async def open_spool(node_ctx: NodeContext) -> AsyncIterator[Spool]:
     """Provide an empty spool file, which is removed when the block exits."""
-    async with scratch(core) as file:
-        yield Spool(file.fileno(), core.files.vms)
+    async with scratch_file(node_ctx) as file:
+        yield Spool(file.fileno(), node_ctx.files.vms)

@@ -12,30 +12,30 @@ from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.operation import OperationKind, OperationRecord, Unmovable
 from blixard.model.record import VmRecord
-from blixard.scheduler.drain.balance_plan import plan_balancing
-from blixard.scheduler.drain.batch import AT_ONCE_MAX, Measured, Planned, Terms, check_node
-from blixard.scheduler.drain.drain import leaving, plan_drain
-from blixard.scheduler.drain.move_back import due_back, plan_return
+from blixard.scheduler.drain.balance_plan import plan_rebalance
+from blixard.scheduler.drain.batch import CONCURRENCY_MAX, VmMeasurement, BatchPlan, BatchOptions, check_node
+from blixard.scheduler.drain.drain import vms_to_drain, plan_drain
+from blixard.scheduler.drain.move_back import vms_to_return, plan_return
 from blixard.scheduler.placement import replica_warnings
-from blixard.services.base.context import Decision, Request
-from blixard.services.migration.estimate import measured
-from blixard.services.migration.operations import barred
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.migration.estimate import measure_for_batch
+from blixard.services.migration.operations import forbidden_targets
 from blixard.services.views import records as views
-from blixard.services.views.operations import view
+from blixard.services.views.operations import operation_view
 from blixard.state.cluster import ClusterState
-from blixard.state.migration.drain import under_way
+from blixard.state.migration.drain import active_batch
 
-ASKED_AT_ONCE = 16
+MEASURE_CONCURRENCY = 16
 """Maximum number of VMs that are measured concurrently on their nodes."""
-EXPLAINED = 1000
+EXPLAINED_PAIRS_MAX = 1000
 """Maximum number of VM and node pairs for which a dry run explains every rejected target."""
-ROUNDS = 5
+ROUNDS_MAX = 5
 """Maximum number of rounds spent finding substitutes for VMs that cannot migrate."""
-Wish = r.DrainNodeRequest | r.ReturnVmsRequest | r.BalanceClusterRequest
-Movers = Callable[[ClusterState, Terms], Sequence[VmRecord]]
+BatchRequest = r.DrainNodeRequest | r.ReturnVmsRequest | r.BalanceClusterRequest
+VmSelector = Callable[[ClusterState, BatchOptions], Sequence[VmRecord]]
 
 
-async def cordon_node(ctx: Request, request: r.CordonNodeRequest) -> r.NodeReply:
+async def cordon_node(ctx: CallContext, request: r.CordonNodeRequest) -> r.NodeReply:
     """Cordon a node, so that no new VM is placed or started on it."""
 
     def decide(state: ClusterState) -> Decision:
@@ -46,11 +46,11 @@ async def cordon_node(ctx: Request, request: r.CordonNodeRequest) -> r.NodeReply
         return Decision(body=body)
 
     changed = await ctx.commit(decide) is not None
-    warnings = tuple(replica_warnings.on_cordon(ctx.core.state, request.name))
-    return _node(ctx, request.name, changed=changed, warnings=warnings)
+    warnings = tuple(replica_warnings.cordon_warnings(ctx.node_ctx.state, request.name))
+    return _node_reply(ctx, request.name, changed=changed, warnings=warnings)
 
 
-async def uncordon_node(ctx: Request, request: r.UncordonNodeRequest) -> r.NodeReply:
+async def uncordon_node(ctx: CallContext, request: r.UncordonNodeRequest) -> r.NodeReply:
     """Uncordon a node, so that it accepts VMs again."""
 
     def decide(state: ClusterState) -> Decision:
@@ -58,17 +58,17 @@ async def uncordon_node(ctx: Request, request: r.UncordonNodeRequest) -> r.NodeR
         cordoned = request.name in state.cordons
         return Decision(body=c.UncordonNode(node=request.name) if cordoned else None)
 
-    return _node(ctx, request.name, changed=await ctx.commit(decide) is not None)
+    return _node_reply(ctx, request.name, changed=await ctx.commit(decide) is not None)
 
 
-async def drain_node(ctx: Request, request: r.DrainNodeRequest) -> r.PlanReply:
+async def drain_node(ctx: CallContext, request: r.DrainNodeRequest) -> r.PlanReply:
     """Start draining a node. If that drain is in progress, return the existing operation."""
-    check_node(ctx.core.state, request.name)
+    check_node(ctx.node_ctx.state, request.name)
 
-    def same(operation: OperationRecord) -> bool:
+    def is_same_operation(operation: OperationRecord) -> bool:
         return operation.kind is OperationKind.DRAIN_NODE and operation.source == request.name
 
-    def plan(state: ClusterState, terms: Terms) -> Planned:
+    def plan(state: ClusterState, terms: BatchOptions) -> BatchPlan:
         return plan_drain(
             state,
             request.name,
@@ -78,140 +78,140 @@ async def drain_node(ctx: Request, request: r.DrainNodeRequest) -> r.PlanReply:
             reason=request.reason,
         )
 
-    def movers(state: ClusterState, terms: Terms) -> Sequence[VmRecord]:
-        return leaving(state, request.name, all_vms=request.all_vms)
+    def select_vms(state: ClusterState, terms: BatchOptions) -> Sequence[VmRecord]:
+        return vms_to_drain(state, request.name, all_vms=request.all_vms)
 
-    return await _begun(ctx, request, same, movers, plan)
+    return await _begin_batch(ctx, request, is_same_operation, select_vms, plan)
 
 
-async def return_vms(ctx: Request, request: r.ReturnVmsRequest) -> r.PlanReply:
+async def return_vms(ctx: CallContext, request: r.ReturnVmsRequest) -> r.PlanReply:
     """Start migrating a node's VMs back, or return the operation that is already doing so."""
-    check_node(ctx.core.state, request.name)
+    check_node(ctx.node_ctx.state, request.name)
     which = request.which or r.Returning.PINNED
 
-    def same(operation: OperationRecord) -> bool:
+    def is_same_operation(operation: OperationRecord) -> bool:
         return operation.kind is OperationKind.RETURN_VMS and operation.target == request.name
 
-    def plan(state: ClusterState, terms: Terms) -> Planned:
+    def plan(state: ClusterState, terms: BatchOptions) -> BatchPlan:
         return plan_return(state, request.name, terms, which, uncordon=request.uncordon)
 
-    def movers(state: ClusterState, terms: Terms) -> Sequence[VmRecord]:
-        return due_back(state, request.name, which)
+    def select_vms(state: ClusterState, terms: BatchOptions) -> Sequence[VmRecord]:
+        return vms_to_return(state, request.name, which)
 
-    return await _begun(ctx, request, same, movers, plan)
+    return await _begin_batch(ctx, request, is_same_operation, select_vms, plan)
 
 
-async def balance_cluster(ctx: Request, request: r.BalanceClusterRequest) -> r.PlanReply:
+async def balance_cluster(ctx: CallContext, request: r.BalanceClusterRequest) -> r.PlanReply:
     """Start rebalancing the cluster, or return the operation that is already doing so."""
 
-    def same(operation: OperationRecord) -> bool:
+    def is_same_operation(operation: OperationRecord) -> bool:
         return operation.kind is OperationKind.BALANCE_CLUSTER
 
-    def plan(state: ClusterState, terms: Terms) -> Planned:
-        return plan_balancing(state, terms, request.moves)
+    def plan(state: ClusterState, terms: BatchOptions) -> BatchPlan:
+        return plan_rebalance(state, terms, request.moves)
 
-    def movers(state: ClusterState, terms: Terms) -> Sequence[VmRecord]:
+    def select_vms(state: ClusterState, terms: BatchOptions) -> Sequence[VmRecord]:
         body = plan(state, terms).body
         planned = body.operation.plan if isinstance(body, c.BeginPlan) else UNSET
         return [] if planned is UNSET else [state.vms[step.vm] for step in planned.steps]
 
-    return await _begun(ctx, request, same, movers, plan)
+    return await _begin_batch(ctx, request, is_same_operation, select_vms, plan)
 
 
-async def _begun(
-    ctx: Request,
-    request: Wish,
-    same: Callable[[OperationRecord], bool],
-    movers: Movers,
-    plan: Callable[[ClusterState, Terms], Planned],
+async def _begin_batch(
+    ctx: CallContext,
+    request: BatchRequest,
+    is_same_operation: Callable[[OperationRecord], bool],
+    select_vms: VmSelector,
+    plan: Callable[[ClusterState, BatchOptions], BatchPlan],
 ) -> r.PlanReply:
     """Start a multi-VM operation unless it is already running. A dry run proposes nothing.
 
-    :param same: returns whether an operation is equivalent to the requested operation.
-    :param movers: returns the VMs that may have to migrate, which are measured first.
+    :param is_same_operation: returns whether an operation is equivalent to the requested operation.
+    :param select_vms: returns the VMs that may have to migrate, which are measured first.
     """
-    core, terms = ctx.core, Terms()
+    node_ctx, terms = ctx.node_ctx, BatchOptions()
     warnings: tuple[str, ...] = ()
 
-    def running(state: ClusterState) -> OperationRecord | None:
-        operation = under_way(state)
-        return operation if operation is not None and same(operation) else None
+    def running_operation(state: ClusterState) -> OperationRecord | None:
+        operation = active_batch(state)
+        return operation if operation is not None and is_same_operation(operation) else None
 
     def decide(state: ClusterState) -> Decision:
         nonlocal warnings
-        if running(state) is not None:
+        if running_operation(state) is not None:
             return Decision(body=None)
         body, warnings = plan(state, terms)
         return Decision(body=body)
 
-    if (request.dry_run or ctx.repeated() is None) and running(core.state) is None:
-        terms = await _terms(ctx, request, movers)
+    if (request.dry_run or ctx.stored_outcome() is None) and running_operation(node_ctx.state) is None:
+        terms = await _batch_options(ctx, request, select_vms)
         if request.dry_run:
-            ctx.repeated()  # a dry run also rejects an ID that another request has used
-            return _rehearsed(ctx, plan(core.state, terms))
+            ctx.stored_outcome()  # a dry run also rejects an ID that another request has used
+            return _dry_run_reply(ctx, plan(node_ctx.state, terms))
     outcome = None if request.dry_run else await ctx.commit(decide)
-    state = core.state
-    found = running(state) if outcome is None else state.operations.get(outcome.key)
+    state = node_ctx.state
+    found = running_operation(state) if outcome is None else state.operations.get(outcome.key)
     return r.PlanReply(
-        operation=None if found is None else view(found, state),
+        operation=None if found is None else operation_view(found, state),
         changed=outcome is not None,
         warnings=warnings,
     )
 
 
-def _rehearsed(ctx: Request, planned: Planned) -> r.PlanReply:
+def _dry_run_reply(ctx: CallContext, planned: BatchPlan) -> r.PlanReply:
     """Return the dry-run reply, even if another operation would have to end first."""
-    state, (body, warnings) = ctx.core.state, planned
+    state, (body, warnings) = ctx.node_ctx.state, planned
     operation = body.operation if isinstance(body, c.BeginPlan) else None
-    first = under_way(state)
+    first = active_batch(state)
     if isinstance(body, c.BeginPlan) and first is not None:
-        ctx.judging.change(ctx.core, ctx.call, body)
+        ctx.authorizer.authorize_command(ctx.node_ctx, ctx.call, body)
         warnings = (*warnings, f"operation {first.id} ({first.kind}) must finish first")
     else:
-        ctx.rehearse(body)
+        ctx.dry_run(body)
     return r.PlanReply(
-        operation=None if operation is None else view(operation, state),
+        operation=None if operation is None else operation_view(operation, state),
         changed=body is not None,
         warnings=warnings,
     )
 
 
-async def _terms(ctx: Request, request: Wish, movers: Movers) -> Terms:
+async def _batch_options(ctx: CallContext, request: BatchRequest, select_vms: VmSelector) -> BatchOptions:
     """Collect the constraints for the migrations, including each VM's measurements."""
-    core, slots = ctx.core, asyncio.Semaphore(ASKED_AT_ONCE)
-    known: dict[str, Measured] = {}
+    node_ctx, slots = ctx.node_ctx, asyncio.Semaphore(MEASURE_CONCURRENCY)
+    known: dict[str, VmMeasurement] = {}
     forbidden: dict[str, frozenset[str]] = {}
     deadline_ms = 0
     if request.deadline_seconds:
-        deadline_ms = core.clocks.age_ms(core.state.age_ms) + int(request.deadline_seconds * 1000)
-    terms = Terms(
-        at_once=request.at_once or AT_ONCE_MAX,
+        deadline_ms = node_ctx.clocks.age_ms(node_ctx.state.age_ms) + int(request.deadline_seconds * 1000)
+    terms = BatchOptions(
+        concurrency=request.at_once or CONCURRENCY_MAX,
         deadline_age_ms=deadline_ms,
         force=isinstance(request, r.DrainNodeRequest) and request.force,
-        measured=known,
-        barred=forbidden,
+        measurements=known,
+        excluded_nodes=forbidden,
     )
 
-    async def ask(vm: VmRecord) -> None:
+    async def measure(vm: VmRecord) -> None:
         async with slots:
-            found = await measured(core, core.state.vms.get(vm.uuid, vm))
+            found = await measure_for_batch(node_ctx, node_ctx.state.vms.get(vm.uuid, vm))
         if found is not None:
-            known[vm.uuid] = Measured(bytes=found.disk_bytes, why_not_live=found.why_not_live)
+            known[vm.uuid] = VmMeasurement(bytes=found.disk_bytes, live_blocker=found.why_not_live)
 
-    for _ in range(ROUNDS):
-        vms = [vm for vm in movers(core.state, terms) if vm.uuid not in forbidden]
+    for _ in range(ROUNDS_MAX):
+        vms = [vm for vm in select_vms(node_ctx.state, terms) if vm.uuid not in forbidden]
         if not vms:
             break
-        await asyncio.gather(*map(ask, vms))
+        await asyncio.gather(*map(measure, vms))
         for vm in vms:
-            forbidden[vm.uuid] = barred(ctx, vm)
+            forbidden[vm.uuid] = forbidden_targets(ctx, vm)
             await asyncio.sleep(0)  # evaluating policies is slow; do not block the event loop
-    few = len(forbidden) * len(core.state.nodes) <= EXPLAINED
-    return replace(terms, every=request.dry_run and few)
+    few = len(forbidden) * len(node_ctx.state.nodes) <= EXPLAINED_PAIRS_MAX
+    return replace(terms, explain=request.dry_run and few)
 
 
-def _node(ctx: Request, name: str, *, changed: bool, warnings: tuple[str, ...] = ()) -> r.NodeReply:
-    state = ctx.core.state
+def _node_reply(ctx: CallContext, name: str, *, changed: bool, warnings: tuple[str, ...] = ()) -> r.NodeReply:
+    state = ctx.node_ctx.state
     record = state.nodes.get(name)
     node = None if record is None else views.node(record, state)
     return r.NodeReply(node=node, changed=changed, warnings=warnings)

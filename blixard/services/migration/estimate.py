@@ -8,34 +8,34 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.migration import UNRESPONSIVE
+from blixard.hypervisor.contract.migration import UNRESPONSIVE_FIELD
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, OperationRecord, Progress
 from blixard.model.record import VmRecord
-from blixard.scheduler.migration import estimate as move_time
-from blixard.services.base.context import Request
-from blixard.services.base.node_context import Core
+from blixard.scheduler.migration import estimate as migration_estimate
+from blixard.services.base.context import CallContext
+from blixard.services.base.node_context import NodeContext
 from blixard.state.cluster import ClusterState
 
-ANSWER_SECONDS = 5.0
+MEASURE_TIMEOUT_SECONDS = 5.0
 """How long a node may take to measure a VM. Planning continues without the measurement."""
-_BLOCK = 512  # the unit of st_blocks, regardless of the file system's block size
+_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
 
 
-async def look(core: Core, planned: OperationRecord) -> r.MeasureVmReply | None:
+async def measure_for_migration(node_ctx: NodeContext, migration: OperationRecord) -> r.MeasureVmReply | None:
     """Measure the VM of a planned migration. Return None if its node does not respond.
 
     :raises BlixardError: FAILED_PRECONDITION if a live migration is planned but impossible, or if
         the guest's process hangs.
     """
-    vm = core.state.vms[planned.vm]
+    vm = node_ctx.state.vms[migration.vm]
     try:
-        found = await _ask_node(core, vm)
+        found = await _request_measurement(node_ctx, vm)
     except BlixardError as error:
         why = f"VM {vm.name} cannot migrate: {error.message}"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="vm_name") from error
-    if found is not None and planned.way is MigrationWay.LIVE and found.why_not_live:
+    if found is not None and migration.way is MigrationWay.LIVE and found.why_not_live:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"VM {vm.name} cannot be live-migrated, only migrated offline: {found.why_not_live}",
@@ -45,13 +45,13 @@ async def look(core: Core, planned: OperationRecord) -> r.MeasureVmReply | None:
     return found
 
 
-async def measured(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
+async def measure_for_batch(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmReply | None:
     """Measure a VM for a multi-VM plan. Return None if its node does not respond.
 
     A plan never migrates a running guest offline, so `why_not_live` includes the remedy.
     """
     try:
-        found = await _ask_node(core, vm)
+        found = await _request_measurement(node_ctx, vm)
     except BlixardError as error:
         return r.MeasureVmReply(why_not_live=error.message)
     if found is None or not found.why_not_live:
@@ -61,69 +61,69 @@ async def measured(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
     return replace(found, why_not_live=f"{found.why_not_live} ({remedy})")
 
 
-async def _ask_node(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
+async def _request_measurement(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmReply | None:
     """Query the VM's node. :raises BlixardError: only if the guest's process hangs."""
     try:
-        async with asyncio.timeout(ANSWER_SECONDS):
-            if vm.node == core.node:
-                return await _measured(core, vm)
-            reply = await core.ask(vm.node, r.MeasureVmRequest(name=vm.name))
+        async with asyncio.timeout(MEASURE_TIMEOUT_SECONDS):
+            if vm.node == node_ctx.node:
+                return await _measure_local_vm(node_ctx, vm)
+            reply = await node_ctx.call_peer(vm.node, r.MeasureVmRequest(name=vm.name))
             assert isinstance(reply, r.MeasureVmReply)
             return reply
     except BlixardError as error:
-        if error.field == UNRESPONSIVE:
+        if error.field == UNRESPONSIVE_FIELD:
             raise
         return None
     except TimeoutError:
         return None
 
 
-def forecast(
-    state: ClusterState, planned: OperationRecord, seen: r.MeasureVmReply | None
+def with_estimate(
+    state: ClusterState, migration: OperationRecord, measurement: r.MeasureVmReply | None
 ) -> tuple[OperationRecord, int]:
     """Return the migration with its estimated size, rate and notes, and its duration in seconds.
 
     Unknown values are 0.
 
-    :param seen: the result of `look`.
+    :param measurement: the result of `measure_for_migration`.
     """
-    progress, expected = Progress(), move_time.Expected()
-    if seen is not None:
-        total = seen.disk_bytes + move_time.memory_bytes(state, planned)
-        expected = move_time.expected(state, planned, total)
+    progress, expected = Progress(), migration_estimate.MigrationEstimate()
+    if measurement is not None:
+        total = measurement.disk_bytes + migration_estimate.memory_bytes(state, migration)
+        expected = migration_estimate.estimate_migration(state, migration, total)
         progress = Progress(bytes_total=total, bytes_per_second=expected.bytes_per_second)
-    notes = (*planned.notes, *move_time.fetched_first(state, planned))
-    return replace(planned, progress=progress, notes=notes), expected.seconds
+    notes = (*migration.notes, *migration_estimate.image_fetch_notes(state, migration))
+    return replace(migration, progress=progress, notes=notes), expected.seconds
 
 
-async def measure_vm(ctx: Request, request: r.MeasureVmRequest) -> r.MeasureVmReply:
+async def measure_vm(ctx: CallContext, request: r.MeasureVmRequest) -> r.MeasureVmReply:
     """Measure a local VM's disk usage. Called by the node that plans its migration."""
-    core, vm = ctx.core, ctx.core.vm(request.name)
-    if vm.node != core.node:
+    node_ctx, vm = ctx.node_ctx, ctx.node_ctx.vm(request.name)
+    if vm.node != node_ctx.node:
         raise BlixardError(Code.UNAVAILABLE, f"VM {vm.name} is on node {vm.node}")
-    return await _measured(core, vm)
+    return await _measure_local_vm(node_ctx, vm)
 
 
-async def _measured(core: Core, vm: VmRecord) -> r.MeasureVmReply:
-    volumes = [core.files.volume(core.state.volumes[disk.volume].uuid) for disk in vm.spec.disks]
-    size = await asyncio.to_thread(_allocated, core.files.vm(vm.uuid).directory, volumes)
+async def _measure_local_vm(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmReply:
+    volumes = [node_ctx.files.volume(node_ctx.state.volumes[disk.volume].uuid) for disk in vm.spec.disks]
+    size = await asyncio.to_thread(_allocated_bytes, node_ctx.files.vm(vm.uuid).directory, volumes)
     return r.MeasureVmReply(
-        disk_bytes=size, why_not_live=await core.hypervisor().why_not_live(vm.uuid)
+        disk_bytes=size, why_not_live=await node_ctx.hypervisor().live_migration_blocker(vm.uuid)
     )
 
 
-def _allocated(directory: Path, volumes: Iterable[Path]) -> int:
+def _allocated_bytes(directory: Path, volumes: Iterable[Path]) -> int:
     """Return the bytes allocated to the files, ignoring files that have disappeared."""
     total = 0
-    for path in (*_files(directory), *volumes):
+    for path in (*_list_files(directory), *volumes):
         try:
-            total += path.stat().st_blocks * _BLOCK
+            total += path.stat().st_blocks * _BLOCK_BYTES
         except OSError:
             continue
     return total
 
 
-def _files(directory: Path) -> tuple[Path, ...]:
+def _list_files(directory: Path) -> tuple[Path, ...]:
     try:
         return tuple(directory.iterdir())
     except OSError:

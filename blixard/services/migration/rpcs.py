@@ -7,8 +7,8 @@ from blixard.model import requests as r
 from blixard.model.errors import invalid
 from blixard.model.rule import Rule, optional
 from blixard.model.validate import VM_NAME, line
-from blixard.scheduler.drain.batch import AT_ONCE_MAX
-from blixard.services.base.pages import PAGED
+from blixard.scheduler.drain.batch import CONCURRENCY_MAX
+from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc
 from blixard.services.migration import drain, estimate, operations
 from blixard.services.validation.fields import (
@@ -25,16 +25,16 @@ from blixard.services.validation.fields import (
 REASON_MAX = 256
 
 
-def _at_once(value: int, field: str) -> None:
-    if not 0 <= value <= AT_ONCE_MAX:
-        raise invalid(field, f"{value} is out of range: 0 to {AT_ONCE_MAX}")
+def _check_concurrency(value: int, field: str) -> None:
+    if not 0 <= value <= CONCURRENCY_MAX:
+        raise invalid(field, f"{value} is out of range: 0 to {CONCURRENCY_MAX}")
 
 
 _OPERATION = {
     "id": required("the operation's ID, as shown in the list of operations", line(OPERATION_ID_MAX))
 }
-_PLAN = {
-    "at_once": Rule(_at_once, {"minimum": 0, "maximum": AT_ONCE_MAX}),
+_BATCH_OPTIONS = {
+    "at_once": Rule(_check_concurrency, {"minimum": 0, "maximum": CONCURRENCY_MAX}),
     "deadline_seconds": seconds(WAIT_SECONDS_MAX),
 }
 
@@ -55,14 +55,14 @@ RPCS = (
     Rpc(
         r.DrainNodeRequest,
         drain.drain_node,
-        {**NAME, **_PLAN, "reason": line(REASON_MAX)},
+        {**NAME, **_BATCH_OPTIONS, "reason": line(REASON_MAX)},
         level=c.PLACEMENT_LEVEL,
     ),
-    Rpc(r.ReturnVmsRequest, drain.return_vms, {**NAME, **_PLAN}, level=c.PLACEMENT_LEVEL),
+    Rpc(r.ReturnVmsRequest, drain.return_vms, {**NAME, **_BATCH_OPTIONS}, level=c.PLACEMENT_LEVEL),
     Rpc(
         r.BalanceClusterRequest,
         drain.balance_cluster,
-        {**_PLAN, "moves": SIZE},
+        {**_BATCH_OPTIONS, "moves": SIZE},
         level=c.PLACEMENT_LEVEL,
     ),
     Rpc(
@@ -75,7 +75,7 @@ RPCS = (
     Rpc(
         r.ListOperationsRequest,
         operations.list_operations,
-        {**OWNER, **PAGED, **NODE, "vm_name": optional(VM_NAME)},
+        {**OWNER, **PAGE_RULES, **NODE, "vm_name": optional(VM_NAME)},
     ),
     Rpc(
         r.GetOperationRequest,

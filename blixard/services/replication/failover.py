@@ -17,40 +17,40 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
-from blixard.scheduler.replication.failover import Planned, plan_recovery, told
-from blixard.services.backup.fencing import fencing_required, wait_until_silent
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.node_context import Core
+from blixard.scheduler.replication.failover import FailoverPlan, plan_failover, failover_summary
+from blixard.services.backup.fencing import fencing_required_error, wait_until_unreachable
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
 from blixard.services.views import records as views
-from blixard.services.views.disk_damage import why_unusable
+from blixard.services.views.disk_damage import describe_disk_damage
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import has_shut_itself_down
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 
-ANSWER_SECONDS = 45.0
+DISK_CHECK_TIMEOUT_SECONDS = 45.0
 """How long a node may take to check a VM's disks and power off its guest."""
 
-_memo = msgspec.msgpack.Decoder(VmRecovery)
+_memo_decoder = msgspec.msgpack.Decoder(VmRecovery)
 
 
-async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmReply:
+async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.RecoverVmReply:
     """Fail a VM over to a replica node. A dry run stops no guest and proposes nothing."""
-    core = ctx.core
+    node_ctx = ctx.node_ctx
     ctx.check_level(RECOVERY_LEVEL)
-    if not request.dry_run and (known := ctx.repeated()) is not None:
-        return _reply(core, core.vm(request.name), _memo.decode(known.memo), changed=True)
-    vm = core.vm(request.name)
-    if request.from_node and request.from_node not in core.state.nodes and not _came(vm, request):
+    if not request.dry_run and (known := ctx.stored_outcome()) is not None:
+        return _reply(node_ctx, node_ctx.vm(request.name), _memo_decoder.decode(known.memo), changed=True)
+    vm = node_ctx.vm(request.name)
+    if request.from_node and request.from_node not in node_ctx.state.nodes and not _has_failed_over_from(vm, request):
         raise BlixardError(
             Code.NOT_FOUND, f"there is no node {request.from_node}", field="from_node"
         )
-    if _is_elsewhere(vm, request):
-        return _as_it_is(core, vm)
-    lost = await _lost(core, vm, request)
+    if _is_already_done(vm, request):
+        return _unchanged_reply(node_ctx, vm)
+    lost = await _disk_loss(node_ctx, vm, request)
     if lost == "":
         if vm.is_recovered and not request.node and not request.from_node:
-            return _as_it_is(core, vm)
+            return _unchanged_reply(node_ctx, vm)
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"node {vm.node} is reachable and has the disks of VM {vm.name}, which are newer than "
@@ -59,10 +59,10 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
         )
 
     # Evaluate now: a reachable node stops the guest below, and may report that before the commit.
-    stays_off = has_shut_itself_down(core.state, vm) if lost else None
-    backup = await newest_backup(core, vm) if vm.has_copy else None
+    stays_off = has_shut_itself_down(node_ctx.state, vm) if lost else None
+    backup = await newest_backup(node_ctx, vm) if vm.has_copy else None
 
-    def plan(state: ClusterState) -> Planned:
+    def plan(state: ClusterState) -> FailoverPlan:
         now = state.vms.get(vm.uuid)
         # The fencing statement holds only for that host, and a report of loss for those disks.
         same = now is not None and now.permit_epoch == vm.permit_epoch
@@ -71,9 +71,9 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
                 Code.CONFLICT,
                 f"VM {vm.name} changed during the failover request: check its status and try again",
             )
-        if not lost and not why_unknown(state, now.node):
+        if not lost and not unreachable_reason(state, now.node):
             raise BlixardError(Code.FAILED_PRECONDITION, f"node {now.node} is reachable again")
-        found = plan_recovery(
+        found = plan_failover(
             state,
             now,
             node=request.node,
@@ -81,44 +81,44 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
             force=request.force,
             stays_off=stays_off,
         )
-        notes = (*filter(None, [lost]), *found.told.notes)
-        if backup and backup.created_at_ms > found.told.copy_at_ms and not found.told.off_since:
+        notes = (*filter(None, [lost]), *found.summary.notes)
+        if backup and backup.created_at_ms > found.summary.copy_at_ms and not found.summary.off_since:
             notes = (*notes, newer_backup_note(now, backup))
         if not lost and not request.host_is_off:
             notes = (*notes, f"node {now.node} is unreachable: the failover requires host_is_off")
-        return Planned(found.body, replace(found.told, at_ms=core.now_ms(), notes=notes))
+        return FailoverPlan(found.body, replace(found.summary, at_ms=node_ctx.now_ms(), notes=notes))
 
-    planned = plan(core.state)
-    ctx.rehearse(planned.body)
+    planned = plan(node_ctx.state)
+    ctx.dry_run(planned.body)
     if request.dry_run:
-        return _reply(core, vm, planned.told, changed=True)
-    if lost and not await _asked(core, vm, end_guest=True):
+        return _reply(node_ctx, vm, planned.summary, changed=True)
+    if lost and not await _request_disk_check(node_ctx, vm, power_off=True):
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"the disks of VM {vm.name} are available again"
         )
 
     def decide(state: ClusterState) -> Decision:
         found = plan(state)
-        return Decision(body=found.body, memo=msgspec.msgpack.encode(found.told))
+        return Decision(body=found.body, memo=msgspec.msgpack.encode(found.summary))
 
     outcome = await ctx.commit(decide)
     assert outcome is not None, "a failover always proposes a command"
-    return _reply(core, core.state.vms.get(vm.uuid, vm), _memo.decode(outcome.memo), changed=True)
+    return _reply(node_ctx, node_ctx.state.vms.get(vm.uuid, vm), _memo_decoder.decode(outcome.memo), changed=True)
 
 
-def _came(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
+def _has_failed_over_from(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
     """Return whether the VM failed over from `from_node`, which may have been removed since."""
     return bool(vm.recovery and vm.recovery.source == request.from_node)
 
 
-def _is_elsewhere(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
+def _is_already_done(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
     """Return whether the requested failover has already happened, making the call idempotent."""
     if request.from_node:
         return vm.node != request.from_node
     return vm.is_recovered and vm.node == request.node
 
 
-def _as_it_is(core: Core, vm: VmRecord) -> r.RecoverVmReply:
+def _unchanged_reply(node_ctx: NodeContext, vm: VmRecord) -> r.RecoverVmReply:
     if vm.recovering and vm.report.state is VmState.FAILED:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -126,50 +126,50 @@ def _as_it_is(core: Core, vm: VmRecord) -> r.RecoverVmReply:
             f"blixard vm start {vm.name} to try again",
             field="name",
         )
-    return _reply(core, vm, told(vm) if vm.is_recovered else None, changed=False)
+    return _reply(node_ctx, vm, failover_summary(vm) if vm.is_recovered else None, changed=False)
 
 
 def _reply(
-    core: Core, vm: VmRecord, recovery: VmRecovery | None, *, changed: bool
+    node_ctx: NodeContext, vm: VmRecord, recovery: VmRecovery | None, *, changed: bool
 ) -> r.RecoverVmReply:
-    return r.RecoverVmReply(vm=views.vm(vm, core.state), recovery=recovery, changed=changed)
+    return r.RecoverVmReply(vm=views.vm(vm, node_ctx.state), recovery=recovery, changed=changed)
 
 
-async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | None:
+async def _disk_loss(node_ctx: NodeContext, vm: VmRecord, request: r.RecoverVmRequest) -> str | None:
     """Describe the disks that the VM's node has lost; '' for none, None if it is unreachable.
 
     An unreachable node requires `host_is_off`, except in a dry run, which starts no guest.
 
     :raises BlixardError: if the node is unreachable and its host is not confirmed to be off.
     """
-    if not (silent := why_unknown(core.state, vm.node)):
+    if not (silent := unreachable_reason(node_ctx.state, vm.node)):
         try:
-            return await lost_disks(core, vm)
+            return await lost_disks(node_ctx, vm)
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
             silent = f"node {vm.node} did not report whether it has the disks ({error.message})"
     if not request.host_is_off and not request.dry_run:
-        raise fencing_required(silent, vm.name)
-    await wait_until_silent(core, vm.node, silent)
+        raise fencing_required_error(silent, vm.name)
+    await wait_until_unreachable(node_ctx, vm.node, silent)
     return None
 
 
-async def lost_disks(core: Core, vm: VmRecord) -> str:
-    """Return the disk loss that the VM's node reports, or ''. :raises BlixardError: as `_asked`."""
-    return await _asked(core, vm, end_guest=False)
+async def lost_disks(node_ctx: NodeContext, vm: VmRecord) -> str:
+    """Return the disk loss that the VM's node reports, or ''. :raises BlixardError: as `_request_disk_check`."""
+    return await _request_disk_check(node_ctx, vm, power_off=False)
 
 
-async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
+async def _request_disk_check(node_ctx: NodeContext, vm: VmRecord, *, power_off: bool) -> str:
     """Query the VM's node for lost disks. :raises BlixardError: UNAVAILABLE if unreachable."""
-    request = r.CheckVmDisksRequest(name=vm.name, revision=vm.revision, end_guest=end_guest)
+    request = r.CheckVmDisksRequest(name=vm.name, revision=vm.revision, end_guest=power_off)
     with suppress(TimeoutError):
-        async with asyncio.timeout(ANSWER_SECONDS):
-            if vm.node == core.node:
-                return (await _checked(core, request)).lost
-            while not why_unknown(core.state, vm.node):
+        async with asyncio.timeout(DISK_CHECK_TIMEOUT_SECONDS):
+            if vm.node == node_ctx.node:
+                return (await _check_local_disks(node_ctx, request)).lost
+            while not unreachable_reason(node_ctx.state, vm.node):
                 try:
-                    reply = await core.ask(vm.node, request)
+                    reply = await node_ctx.call_peer(vm.node, request)
                 except BlixardError as error:  # stopping a guest can outlast one call's deadline
                     if error.code is not Code.DEADLINE_EXCEEDED:
                         raise
@@ -179,19 +179,19 @@ async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
     raise BlixardError(Code.UNAVAILABLE, f"node {vm.node} did not respond", retry_after=1.0)
 
 
-async def check_vm_disks(ctx: Request, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
+async def check_vm_disks(ctx: CallContext, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
     """Report whether a local VM has lost a disk. Called by the node that runs the failover."""
-    return await _checked(ctx.core, request)
+    return await _check_local_disks(ctx.node_ctx, request)
 
 
-async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
+async def _check_local_disks(node_ctx: NodeContext, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
     """Check a local VM's disks, and power off the guest on request if a disk is lost.
 
     A guest keeps running after its disk file is removed. Once off, it cannot start without it.
     """
-    await core.consensus.read_index()
-    vm = core.vm(request.name)
-    if vm.node != core.node or vm.revision != request.revision:
+    await node_ctx.consensus.read_index()
+    vm = node_ctx.vm(request.name)
+    if vm.node != node_ctx.node or vm.revision != request.revision:
         raise BlixardError(
             Code.CONFLICT,
             f"VM {vm.name} changed during the failover request: check its status and try again",
@@ -199,28 +199,28 @@ async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisks
     if vm.recovering:  # no guest has run here
         failed = vm.report.state is VmState.FAILED
         return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")
-    find_missing = partial(_gone, dict(_files(core, vm)))
+    find_missing = partial(_missing_disks, dict(_disk_files(node_ctx, vm)))
     if (gone := await in_thread(find_missing)) and request.end_guest:
-        await core.guest_ports().power_off(vm.uuid)
+        await node_ctx.guest_ports().power_off(vm.uuid)
         gone = await in_thread(find_missing)  # a step in progress may have created the file
     if not gone:
-        return r.CheckVmDisksReply(lost=await why_unusable(core, vm, end_guest=request.end_guest))
+        return r.CheckVmDisksReply(lost=await describe_disk_damage(node_ctx, vm, power_off=request.end_guest))
     return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(gone)}")
 
 
-def _files(core: Core, vm: VmRecord) -> Iterator[tuple[str, Path]]:
+def _disk_files(node_ctx: NodeContext, vm: VmRecord) -> Iterator[tuple[str, Path]]:
     """Yield the description and path of each disk that has been created for a VM."""
-    yield "the root disk", core.files.vm(vm.uuid).disk
+    yield "the root disk", node_ctx.files.vm(vm.uuid).disk
     for disk in vm.spec.disks:
-        if (volume := core.state.volumes[disk.volume]).made:
-            yield f"volume {volume.name}", core.files.volume(volume.uuid)
+        if (volume := node_ctx.state.volumes[disk.volume]).made:
+            yield f"volume {volume.name}", node_ctx.files.volume(volume.uuid)
 
 
-def _gone(files: Mapping[str, Path]) -> list[str]:
-    return [description for description, path in files.items() if not _is_there(path)]
+def _missing_disks(files: Mapping[str, Path]) -> list[str]:
+    return [description for description, path in files.items() if not _is_present(path)]
 
 
-def _is_there(path: Path) -> bool:
+def _is_present(path: Path) -> bool:
     """Return whether a file exists and is not empty. An I/O error counts as a failed disk."""
     try:
         return path.stat().st_size > 0

@@ -7,16 +7,16 @@ from collections.abc import Mapping
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
-from blixard.services.base.node_context import Core
+from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.failover import lost_disks
 from blixard.state.cluster import ClusterState
-from blixard.state.nodes import removal as losses
-from blixard.state.replication.last_copies import has_equal_replica, last_copies, replicated_on
+from blixard.state.nodes import removal
+from blixard.state.replication.last_copies import has_equal_replica, vms_with_last_replica_on, vms_replicated_on
 
-CHECKS_AT_ONCE = 16
+CHECK_CONCURRENCY = 16
 
 
-async def check_before_removal(core: Core, node: str) -> None:
+async def check_before_removal(node_ctx: NodeContext, node: str) -> None:
     """Check the original disks of each VM whose only current replica is on `node`.
 
     The VM's node is queried because the state does not show every loss: a guest keeps running with
@@ -24,14 +24,14 @@ async def check_before_removal(core: Core, node: str) -> None:
 
     :raises BlixardError: FAILED_PRECONDITION if a replica may be the last copy.
     """
-    state, slots = core.state, asyncio.Semaphore(CHECKS_AT_ONCE)
-    doubts = last_copies(state, node)
+    state, slots = node_ctx.state, asyncio.Semaphore(CHECK_CONCURRENCY)
+    doubts = vms_with_last_replica_on(state, node)
     unreachable: dict[str, str] = {}
 
     async def check(vm: VmRecord) -> None:
         async with slots:
             try:
-                reason = unreachable.get(vm.node) or await lost_disks(core, vm)
+                reason = unreachable.get(vm.node) or await lost_disks(node_ctx, vm)
             except BlixardError as error:
                 reason = f"the VM's disks could not be checked: {error.message}"
                 if error.code is Code.UNAVAILABLE:  # do not wait for that node once per VM
@@ -39,9 +39,9 @@ async def check_before_removal(core: Core, node: str) -> None:
         if reason:
             doubts[vm.name] = reason
 
-    vms = (vm for vm in replicated_on(state, node) if not has_equal_replica(state, vm, node))
+    vms = (vm for vm in vms_replicated_on(state, node) if not has_equal_replica(state, vm, node))
     await asyncio.gather(*(check(vm) for vm in vms if vm.name not in doubts))
-    _refuse(state, node, doubts)
+    _raise_if_in_doubt(state, node, doubts)
 
 
 def check_before_leaving(state: ClusterState, node: str) -> None:
@@ -52,17 +52,17 @@ def check_before_leaving(state: ClusterState, node: str) -> None:
 
     :raises BlixardError: FAILED_PRECONDITION if the node stores a complete replica.
     """
-    vms = replicated_on(state, node)
+    vms = vms_replicated_on(state, node)
     doubts = {vm.name: f"the VM's disks on node {vm.node} cannot be checked" for vm in vms}
-    _refuse(state, node, doubts)
+    _raise_if_in_doubt(state, node, doubts)
 
 
-def _refuse(state: ClusterState, node: str, doubts: Mapping[str, str]) -> None:
+def _raise_if_in_doubt(state: ClusterState, node: str, doubts: Mapping[str, str]) -> None:
     """Raise if there are doubts, naming everything that `data_lost` would discard."""
     if doubts:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{node} has {losses.described(state, node, doubts)}. First repair each of these VMs "
+            f"{node} has {removal.describe_data_loss(state, node, doubts)}. First repair each of these VMs "
             "or fail it over with 'blixard vm recover', or confirm the data loss with data_lost",
             field="data_lost",
         )

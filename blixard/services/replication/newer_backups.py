@@ -8,11 +8,11 @@ from datetime import UTC, datetime
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.backups.catalog import backups_of
+from blixard.backups.catalog import list_backups
 from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
 from blixard.model.vm_backup import VmBackup
-from blixard.services.base.node_context import Core
+from blixard.services.base.node_context import NodeContext
 
 _log = structlog.get_logger(__name__)
 
@@ -20,16 +20,16 @@ LOOKUP_SECONDS = 3.0
 """The lookup timeout. A store may have failed with the VM's host, and must not delay failover."""
 
 
-async def newest_backup(core: Core, vm: VmRecord) -> VmBackup | None:
+async def newest_backup(node_ctx: NodeContext, vm: VmRecord) -> VmBackup | None:
     """Return this cluster's newest backup of the VM, from the local stores that respond in time."""
     found: list[VmBackup] = []
 
-    async def look(store: str) -> None:
-        found.extend(await backups_of(core.backups, vm.uuid, store=store))
+    async def search_store(store: str) -> None:
+        found.extend(await list_backups(node_ctx.backups, vm.uuid, store=store))
 
     lookups = [
-        spawn(look(store), name=f"backups of {vm.name}", on_failure=_log_failure)
-        for store in core.backups.paths
+        spawn(search_store(store), name=f"backups of {vm.name}", on_failure=_log_failure)
+        for store in node_ctx.backups.paths
     ]
     if not lookups:
         return None
@@ -38,7 +38,7 @@ async def newest_backup(core: Core, vm: VmRecord) -> VmBackup | None:
     finally:
         for lookup in lookups:  # not awaited: closing a hung store can take long as well
             lookup.cancel()
-    owner = (core.state.cluster_id, vm.owner)
+    owner = (node_ctx.state.cluster_id, vm.owner)
     own = (backup for backup in found if (backup.cluster_id, backup.tenant) == owner)
     return max(own, key=lambda backup: backup.created_at_ms, default=None)
 

@@ -7,50 +7,50 @@ from contextlib import suppress
 
 from blixard.model import requests as r
 from blixard.model.vm_recovery import DeleteOldDisk, OldDisk, OldDiskRecord
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.pages import page
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.pages import paginate
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 from blixard.state.replication.old_disks import state_of
 
 REMOVAL_SECONDS = 10.0
 """How long the call waits for a reachable node to remove the files."""
 
 
-async def list_old_disks(ctx: Request, request: r.ListOldDisksRequest) -> r.ListOldDisksReply:
+async def list_old_disks(ctx: CallContext, request: r.ListOldDisksRequest) -> r.ListOldDisksReply:
     """List the old disks that match every filter, sorted by VM name and then oldest first."""
-    state = ctx.core.state
+    state = ctx.node_ctx.state
     found = (
         disk
-        for disk in sorted(state.old_disks.values(), key=_place)
+        for disk in sorted(state.old_disks.values(), key=_sort_key)
         if request.name in {"", disk.name}
         and request.node in {"", disk.node}
         and request.tenant in {"", disk.owner}
     )
-    shown, token = page(found, request, _place)
-    disks = tuple(_view(disk, state) for disk in shown)
+    shown, token = paginate(found, request, _sort_key)
+    disks = tuple(_old_disk_view(disk, state) for disk in shown)
     return r.ListOldDisksReply(old_disks=disks, next_page_token=token)
 
 
-async def delete_old_disk(ctx: Request, request: r.DeleteOldDiskRequest) -> r.DeleteOldDiskReply:
+async def delete_old_disk(ctx: CallContext, request: r.DeleteOldDiskRequest) -> r.DeleteOldDiskReply:
     """Request deletion of an old disk, and wait briefly for it to complete."""
-    core = ctx.core
+    node_ctx = ctx.node_ctx
     await ctx.commit(lambda _: Decision(body=DeleteOldDisk(id=request.id)))
     with suppress(TimeoutError):
         async with asyncio.timeout(REMOVAL_SECONDS):
-            async for _ in core.consensus.watch():
-                disk = core.state.old_disks.get(request.id)
-                if disk is None or why_unknown(core.state, disk.node):
+            async for _ in node_ctx.consensus.watch():
+                disk = node_ctx.state.old_disks.get(request.id)
+                if disk is None or unreachable_reason(node_ctx.state, disk.node):
                     break
-    disk = core.state.old_disks.get(request.id)
-    return r.DeleteOldDiskReply(old_disk=None if disk is None else _view(disk, core.state))
+    disk = node_ctx.state.old_disks.get(request.id)
+    return r.DeleteOldDiskReply(old_disk=None if disk is None else _old_disk_view(disk, node_ctx.state))
 
 
-def _place(disk: OldDiskRecord) -> tuple[str, int, str]:
+def _sort_key(disk: OldDiskRecord) -> tuple[str, int, str]:
     return disk.name, disk.at_ms, disk.id
 
 
-def _view(disk: OldDiskRecord, state: ClusterState) -> OldDisk:
+def _old_disk_view(disk: OldDiskRecord, state: ClusterState) -> OldDisk:
     return OldDisk(
         id=disk.id,
         name=disk.name,

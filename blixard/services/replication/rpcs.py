@@ -6,7 +6,7 @@ from blixard.model import requests as r
 from blixard.model.rule import optional
 from blixard.model.validate import VM_NAME, line
 from blixard.model.vm_recovery import RECOVERY_LEVEL
-from blixard.services.base.pages import PAGED
+from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc
 from blixard.services.replication import failover, old_disks
 from blixard.services.validation.fields import NAME, NODE, OPERATION_ID_MAX, OWNER, required
@@ -22,7 +22,7 @@ RPCS = (
     Rpc(
         r.ListOldDisksRequest,
         old_disks.list_old_disks,
-        {**OWNER, **PAGED, **NODE, "name": optional(VM_NAME)},
+        {**OWNER, **PAGE_RULES, **NODE, "name": optional(VM_NAME)},
     ),
     Rpc(
         r.DeleteOldDiskRequest,

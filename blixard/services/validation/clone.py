@@ -11,20 +11,20 @@ from blixard.model.vm import DesiredState
 from blixard.scheduler.vm.update import given_fields
 
 
-def clone_vm(request: r.CloneVmRequest) -> None:
+def check_clone_vm(request: r.CloneVmRequest) -> None:
     """Validate a CloneVm request. :raises BlixardError: INVALID_ARGUMENT."""
     v.vm_spec(request.spec, given_fields(request.spec, request.update_mask))
     if request.spec.image:
         v.image_reference(request.spec.image)
 
 
-def import_changes(request: r.ImportVmRequest) -> dict[str, Any]:
+def import_overrides(request: r.ImportVmRequest) -> dict[str, Any]:
     """Return the spec fields that an import request overrides, other than the name."""
     names = ("vcpus", "memory_mib", "disk_mib", "hostname")
     return {name: getattr(request, name) for name in names if getattr(request, name)}
 
 
-def adopt_vm(request: r.AdoptVmRequest) -> None:
+def check_adopt_vm(request: r.AdoptVmRequest) -> None:
     """Validate an AdoptVm request. :raises BlixardError: INVALID_ARGUMENT."""
     if request.domain == request.spec.name:
         raise invalid(
@@ -38,7 +38,7 @@ def adopt_vm(request: r.AdoptVmRequest) -> None:
     v.vm_spec(request.spec, given)
 
 
-def origin(request: r.ApplyVmRequest) -> None:
+def check_clone_and_rename(request: r.ApplyVmRequest) -> None:
     """Validate the clone and rename fields of ApplyVm. :raises BlixardError: INVALID_ARGUMENT."""
     given = {"clone_of": request.clone_of, "new_name": request.new_name}
     for field, name in given.items():

@@ -12,8 +12,8 @@ from blixard.model.tenant import SHARED
 from blixard.model.validate import SHA256, TOKEN_ID, VM_NAME
 from blixard.model.vm import Power
 
-DAY = 24 * 3600
-WAIT_SECONDS_MAX = DAY
+DAY_SECONDS = 24 * 3600
+WAIT_SECONDS_MAX = DAY_SECONDS
 DOMAIN_MAX = 255
 OPERATION_ID_MAX = 32
 SIZE_MAX = 2**63 - 1
@@ -50,7 +50,7 @@ def not_paused(message: str) -> Rule:
     return Rule(check, {"not": {"const": Power.PAUSED.value}})
 
 
-def _size(value: int, field: str) -> None:
+def _check_size(value: int, field: str) -> None:
     if value < 0:
         raise invalid(field, f"{value} is too small: the minimum is 0")
     if value > SIZE_MAX:
@@ -63,6 +63,6 @@ OWNER = {"tenant": optional(TENANT)}
 IMAGE_OWNER = {"tenant": optional(ANY_TENANT)}
 NAME = {"name": VM_NAME}
 NEW_POWER = not_paused("a new VM must be running or stopped: pause the VM after it has started")
-SIZE = Rule(_size, {"minimum": 0})
+SIZE = Rule(_check_size, {"minimum": 0})
 NODE = {"node": optional(VM_NAME)}
 SECRET = {"id": TOKEN_ID, "secret_sha256": SHA256}

@@ -25,7 +25,7 @@ _KNOWN_SECRET = re.compile(
 _URL_PASSWORD = re.compile(r"://[^/\s:@]*:[^/\s@]+@")
 
 
-def metadata(given: Mapping[str, str]) -> None:
+def check_metadata(given: Mapping[str, str]) -> None:
     """Validate image metadata, which every caller who can see the image can read.
 
     :raises BlixardError: INVALID_ARGUMENT, including for values that look like secrets.
@@ -44,7 +44,7 @@ def metadata(given: Mapping[str, str]) -> None:
             )
 
 
-def selectors(value: tuple[str, ...], field: str) -> None:
+def check_selectors(value: tuple[str, ...], field: str) -> None:
     """Validate node selectors: a name, a label or `*`. :raises BlixardError: INVALID_ARGUMENT."""
     if len(value) > SELECTORS_MAX:
         raise invalid(field, f"too many selectors ({len(value)}): the maximum is {SELECTORS_MAX}")
@@ -56,7 +56,7 @@ def selectors(value: tuple[str, ...], field: str) -> None:
             v.vm_name(selector, field)
 
 
-def count(maximum: int) -> Rule:
+def count_rule(maximum: int) -> Rule:
     def check(value: int, field: str) -> None:
         if not 0 <= value <= maximum:
             raise invalid(field, f"{value} is out of range: 0 to {maximum}")
@@ -64,7 +64,7 @@ def count(maximum: int) -> Rule:
     return Rule(check, {"minimum": 0, "maximum": maximum})
 
 
-def mask(fields: tuple[str, ...]) -> Rule:
+def mask_rule(fields: tuple[str, ...]) -> Rule:
     def check(value: tuple[str, ...], field: str) -> None:
         for name in value:
             if name not in fields:
@@ -73,35 +73,35 @@ def mask(fields: tuple[str, ...]) -> Rule:
     return Rule(check, {"items": {"type": "string", "enum": list(fields)}})
 
 
-METADATA = Rule(lambda value, field: metadata(value), v.string_maps(METADATA_ENTRIES_MAX).keywords)
-SELECTORS = Rule(selectors, {"maxItems": SELECTORS_MAX})
-COPIES = count(REPLICAS_MAX)
-PLACING = {"pins": SELECTORS, "prefetch": SELECTORS, "replicas": COPIES}
-PLACING_MASK = mask(Placing.__struct_fields__)
-WHERE = if_given(Rule(lambda value, field: check_fields(value, PLACING, f"{field}.")))
+METADATA = Rule(lambda value, field: check_metadata(value), v.string_maps(METADATA_ENTRIES_MAX).keywords)
+SELECTORS = Rule(check_selectors, {"maxItems": SELECTORS_MAX})
+REPLICA_COUNT = count_rule(REPLICAS_MAX)
+PLACEMENT_FIELDS = {"pins": SELECTORS, "prefetch": SELECTORS, "replicas": REPLICA_COUNT}
+PLACEMENT_MASK = mask_rule(Placing.__struct_fields__)
+PLACEMENT = if_given(Rule(lambda value, field: check_fields(value, PLACEMENT_FIELDS, f"{field}.")))
 IMAGE_RULES = {
-    "replicas": COPIES,
-    "unused_days": count(COUNT_MAX),
-    "versions": count(COUNT_MAX),
+    "replicas": REPLICA_COUNT,
+    "unused_days": count_rule(COUNT_MAX),
+    "versions": count_rule(COUNT_MAX),
 }
-RULES_MASK = mask(ImageRules.__struct_fields__)
+RULES_MASK = mask_rule(ImageRules.__struct_fields__)
 RULES = Rule(lambda value, field: check_fields(value, IMAGE_RULES, f"{field}."))
 
 
-def some_nodes(request: r.PrefetchVmImageRequest | r.PinVmImageRequest) -> None:
+def check_has_selectors(request: r.PrefetchVmImageRequest | r.PinVmImageRequest) -> None:
     """Require at least one node selector, unless the request cancels or unpins."""
     every = request.unpin if isinstance(request, r.PinVmImageRequest) else request.cancel
     if not request.on and not every:
         raise invalid("on", "missing: a node name, a label as KEY=VALUE, or * for all nodes")
 
 
-def transfers(request: r.ListImageTransfersRequest | r.WatchImageTransfersRequest) -> None:
+def check_transfer_filter(request: r.ListImageTransfersRequest | r.WatchImageTransfersRequest) -> None:
     """Reject a version without an image name."""
     if request.version and not request.name:
         raise invalid("name", "missing: an image name is required when a version is given")
 
 
-def rules(request: r.SetImageRulesRequest) -> None:
+def check_image_rules(request: r.SetImageRulesRequest) -> None:
     """Require at least one replica."""
     if "replicas" in request.update_mask and request.rules.replicas < 1:
         raise invalid("rules.replicas", f"{request.rules.replicas} is too small: the minimum is 1")

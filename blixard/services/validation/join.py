@@ -2,50 +2,50 @@
 
 from __future__ import annotations
 
-from blixard.config.forms import FORMS
+from blixard.config.forms import FORMATS
 from blixard.model import validate as v
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.rule import Rule
 from blixard.security import enrolment
 
-REQUEST_MAX = 16 * 1024
+CSR_LENGTH_MAX = 16 * 1024
 ADDRESSES_MAX = 16
 VERSION_MAX = 64
 
 
-def _node_name(value: str, field: str) -> None:
-    if not FORMS["name"].accepts(value):
+def _check_node_name(value: str, field: str) -> None:
+    if not FORMATS["name"].accepts(value):
         raise invalid(field, f"{v.shown(value)} is not a valid node name")
 
 
-def certificate_request(value: str, field: str = "certificate_request") -> None:
+def check_certificate_request(value: str, field: str = "certificate_request") -> None:
     """Check only the length of a PKCS #10 request."""
-    if len(value) > REQUEST_MAX:
-        raise invalid(field, f"too long ({len(value)} characters): the maximum is {REQUEST_MAX}")
+    if len(value) > CSR_LENGTH_MAX:
+        raise invalid(field, f"too long ({len(value)} characters): the maximum is {CSR_LENGTH_MAX}")
 
 
-def _addresses(value: tuple[str, ...], field: str) -> None:
+def _check_addresses(value: tuple[str, ...], field: str) -> None:
     if not 1 <= len(value) <= ADDRESSES_MAX:
         raise invalid(field, f"give 1 to {ADDRESSES_MAX} node addresses as HOST:PORT")
     for member_address in value:
-        address(member_address, field)
+        check_address(member_address, field)
 
 
-def address(value: str, field: str) -> None:
+def check_address(value: str, field: str) -> None:
     """Require a ``HOST:PORT`` that peers can dial. :raises BlixardError: INVALID_ARGUMENT."""
-    if not FORMS["address"].accepts(value):
-        raise invalid(field, f"{v.shown(value)} is not {FORMS['address'].expected}")
+    if not FORMATS["address"].accepts(value):
+        raise invalid(field, f"{v.shown(value)} is not {FORMATS['address'].expected}")
 
 
-def _token(value: str, field: str) -> None:
+def _check_token(value: str, field: str) -> None:
     try:
         enrolment.parse(value)
     except BlixardError as error:
         raise invalid(field, error.message) from error
 
 
-NODE_NAME = Rule(_node_name, v.VM_NAME.keywords, required=True)
-ADDRESS = Rule(address, required=True)
-ADDRESSES = Rule(_addresses, {"minItems": 1, "maxItems": ADDRESSES_MAX}, required=True)
-CERTIFICATE_REQUEST = Rule(certificate_request, {"maxLength": REQUEST_MAX})
-ENROLMENT_TOKEN = Rule(_token, required=True)
+NODE_NAME = Rule(_check_node_name, v.VM_NAME.keywords, required=True)
+ADDRESS = Rule(check_address, required=True)
+ADDRESSES = Rule(_check_addresses, {"minItems": 1, "maxItems": ADDRESSES_MAX}, required=True)
+CERTIFICATE_REQUEST = Rule(check_certificate_request, {"maxLength": CSR_LENGTH_MAX})
+ENROLMENT_TOKEN = Rule(_check_token, required=True)

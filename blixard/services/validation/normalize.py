@@ -13,7 +13,7 @@ from blixard.model.saved_text import MARK, unmarked
 from blixard.model.vm import VmSpec
 
 
-def respelled(request: Value) -> Value:
+def normalize_request(request: Value) -> Value:
     """Return the request with canonical MAC addresses and without byte order marks in its texts.
 
     Return the same object if nothing needs to change.

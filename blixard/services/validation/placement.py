@@ -6,19 +6,19 @@ from blixard.model import requests as r
 from blixard.model.errors import invalid
 from blixard.model.placement import PlacementRules
 from blixard.model.rule import Rule, check_fields
-from blixard.services.validation.images import count, mask
+from blixard.services.validation.images import count_rule, mask_rule
 
 LIMITS = {
-    "memory_per_mille": count(1_000_000),
-    "cpus_per_mille": count(10_000_000),
-    "host_memory_mib": count(2**24),
-    "free_disk_per_mille": count(900),
+    "memory_per_mille": count_rule(1_000_000),
+    "cpus_per_mille": count_rule(10_000_000),
+    "host_memory_mib": count_rule(2**24),
+    "free_disk_per_mille": count_rule(900),
 }
-PLACEMENT_MASK = mask(PlacementRules.__struct_fields__)
+PLACEMENT_MASK = mask_rule(PlacementRules.__struct_fields__)
 PLACEMENT_RULES = Rule(lambda value, field: check_fields(value, LIMITS, f"{field}."))
 
 
-def placement_rules(request: r.SetPlacementRulesRequest) -> None:
+def check_placement_rules(request: r.SetPlacementRulesRequest) -> None:
     """Reject limits of zero, which let no VM start. :raises BlixardError: INVALID_ARGUMENT."""
     for name in ("memory_per_mille", "cpus_per_mille"):
         if name in request.update_mask and getattr(request.rules, name) < 1:

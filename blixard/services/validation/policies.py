@@ -5,34 +5,34 @@ from __future__ import annotations
 from blixard.model.errors import invalid
 from blixard.model.governing import LIMIT_MAX, POLICY_BYTES_MAX, Amounts, BackupAmounts
 from blixard.model.rule import Rule, check_fields, or_empty
-from blixard.state.access.quotas import EVERY
+from blixard.state.access.quotas import DEFAULT_QUOTA_TENANT
 
 
-def _text(value: str, field: str) -> None:
+def _check_policy_text(value: str, field: str) -> None:
     """Check only the length of a policy. Cedar validates the content."""
     size = len(value.encode())
     if size > POLICY_BYTES_MAX:
         raise invalid(field, f"too large ({size} bytes): the maximum is {POLICY_BYTES_MAX}")
 
 
-def _limit(value: int, field: str) -> None:
+def _check_limit(value: int, field: str) -> None:
     if not 0 <= value <= LIMIT_MAX:
         raise invalid(field, f"{value} is out of range: 0 (no limit) to {LIMIT_MAX}")
 
 
-def quota_of(tenant: Rule) -> Rule:
-    """Return a rule that accepts a tenant, or `EVERY` for the default quota."""
+def tenant_or_default(tenant: Rule) -> Rule:
+    """Return a rule that accepts a tenant, or `DEFAULT_QUOTA_TENANT` for the default quota."""
 
     def check(value: str, field: str) -> None:
-        if value != EVERY:
+        if value != DEFAULT_QUOTA_TENANT:
             tenant.check(value, field)
 
-    return Rule(check, or_empty(tenant.keywords, EVERY))
+    return Rule(check, or_empty(tenant.keywords, DEFAULT_QUOTA_TENANT))
 
 
-POLICY_TEXT = Rule(_text, {"maxLength": POLICY_BYTES_MAX})
+POLICY_TEXT = Rule(_check_policy_text, {"maxLength": POLICY_BYTES_MAX})
 AMOUNTS = dict.fromkeys(
-    Amounts.__struct_fields__, Rule(_limit, {"minimum": 0, "maximum": LIMIT_MAX})
+    Amounts.__struct_fields__, Rule(_check_limit, {"minimum": 0, "maximum": LIMIT_MAX})
 )
 LIMITS = Rule(lambda value, field: check_fields(value, AMOUNTS, f"{field}."))
 BACKUP_AMOUNTS = dict.fromkeys(BackupAmounts.__struct_fields__, AMOUNTS["vms"])

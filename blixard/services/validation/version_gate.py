@@ -15,9 +15,9 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import why_not_yet
+from blixard.state.feature_levels import level_blocker
 
-_FIELDS = {
+_FIELD_LEVELS = {
     "platform": c.PLATFORM_LEVEL,
     "checksum": c.SOURCE_LEVEL,
     "new_tenant": c.TEAMS_LEVEL,
@@ -28,7 +28,7 @@ _FIELDS = {
     "new_labels": c.INTEGRITY_LEVEL,
     "drop_labels": c.INTEGRITY_LEVEL,
 }
-_SPEC = {
+_SPEC_FIELD_LEVELS = {
     "autostart": c.AUTOSTART_LEVEL,
     "autostart_order": c.AUTOSTART_LEVEL,
     "autostart_delay_seconds": c.AUTOSTART_LEVEL,
@@ -42,22 +42,22 @@ _EMPTY = VmSpec()
 
 def check_levels(state: ClusterState, request: Value, method_level: int) -> None:
     """Raise FAILED_PRECONDITION if some nodes lack the method's feature level or a field's."""
-    for field, level in _said(request, method_level):
-        if reason := why_not_yet(state, level):
+    for field, level in _gated_fields(request, method_level):
+        if reason := level_blocker(state, level):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
 
 
-def _said(request: Value, method_level: int) -> Iterator[tuple[str, int]]:
+def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]]:
     """Yield each version-gated field of a call ('' for the method) with its feature level."""
     if method_level:
         yield "", method_level
-    for name, level in _FIELDS.items():
+    for name, level in _FIELD_LEVELS.items():
         if getattr(request, name, None):
             yield name, level
     spec = getattr(request, "spec", None)
     if not isinstance(spec, VmSpec):
         return
-    for name, level in _SPEC.items():
+    for name, level in _SPEC_FIELD_LEVELS.items():
         if getattr(spec, name) != getattr(_EMPTY, name):
             yield f"spec.{name}", level
     for number, nic in enumerate(spec.nics):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from blixard.consensus.raft.membership import Following, Standing
+from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.cluster import Enrolment, Member, MemberClock, MemberState
 from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.reconcile.cluster.clock_skew import Clocks
@@ -13,62 +13,62 @@ from blixard.state.cluster import ClusterState
 
 
 def member_views(
-    state: ClusterState, standing: Standing, following: Mapping[int, Following], clocks: Clocks
+    state: ClusterState, status: RaftStatus, followers: Mapping[int, MemberProgress], clocks: Clocks
 ) -> tuple[Member, ...]:
     """Return the views of all members, sorted by name."""
-    configuration = standing.configuration
+    configuration = status.configuration
     views = []
     for record in state.members_sorted():
         node = state.nodes.get(record.name)
-        here = record.id == standing.node
-        seen = following.get(record.id)
-        matched = standing.applied if here else standing.commit if seen is None else seen.matched
+        here = record.id == status.node
+        seen = followers.get(record.id)
+        matched = status.applied if here else status.commit if seen is None else seen.matched
         views.append(
             Member(
                 name=record.name,
                 id=record.id,
                 role=record.role,
-                state=_state(record, standing, seen, described=node is not None),
-                leads=record.id == standing.leader,
+                state=_member_state(record, status, seen, is_registered=node is not None),
+                leads=record.id == status.leader,
                 votes=record.id in configuration.voters,
-                missing_entries=max(0, standing.commit - matched),
+                missing_entries=max(0, status.commit - matched),
                 address=record.address,
                 version="" if node is None else node.version,
                 joined_at_ms=record.joined_at_ms,
-                clock=_clock(clocks, record.id),
+                clock=_clock_view(clocks, record.id),
             )
         )
     return tuple(views)
 
 
-def _clock(clocks: Clocks, number: int) -> MemberClock | None:
-    ahead_ms = clocks.ahead_ms(number)
+def _clock_view(clocks: Clocks, member_id: int) -> MemberClock | None:
+    ahead_ms = clocks.ahead_ms(member_id)
     if ahead_ms is None:
         return None
-    return MemberClock(ahead_ms=ahead_ms, wrong=clocks.wrong(number))
+    return MemberClock(ahead_ms=ahead_ms, wrong=clocks.is_skewed(member_id))
 
 
-def _state(
-    record: MemberRecord, standing: Standing, seen: Following | None, *, described: bool
+def _member_state(
+    record: MemberRecord, status: RaftStatus, progress: MemberProgress | None, *, is_registered: bool
 ) -> MemberState:
     number = record.id
-    if number == standing.node:
+    if number == status.node:
         return MemberState.READY
-    if record.role is MemberRole.AGENT and described:
+    if record.role is MemberRole.AGENT and is_registered:
         return MemberState.UNKNOWN  # only the member that the agent follows knows its state
-    if number not in {*standing.configuration.voters, *standing.configuration.learners}:
+    if number not in {*status.configuration.voters, *status.configuration.learners}:
         return MemberState.JOINING
-    if seen is None:
+    if progress is None:
         return MemberState.UNKNOWN
-    if not seen.matched and number not in standing.configuration.voters:
+    if not progress.matched and number not in status.configuration.voters:
         return MemberState.JOINING  # no log entry has been replicated to it yet
-    if not seen.active:
+    if not progress.active:
         return MemberState.UNREACHABLE
-    behind = seen.matched + CAUGHT_UP_ENTRIES < standing.commit
+    behind = progress.matched + CAUGHT_UP_ENTRIES < status.commit
     return MemberState.CATCHING_UP if behind else MemberState.READY
 
 
-def enrolment(record: EnrolmentRecord) -> Enrolment:
+def enrolment_view(record: EnrolmentRecord) -> Enrolment:
     """Return the API view of an enrolment token, without the hash of its secret."""
     return Enrolment(
         id=record.id,

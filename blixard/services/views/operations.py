@@ -15,29 +15,29 @@ from blixard.model.operation import (
     StepRecord,
     StepState,
 )
-from blixard.reconcile.migration.deadlines import awaited_node, why_waiting
-from blixard.scheduler.migration import estimate as move_time
+from blixard.reconcile.migration.deadlines import awaited_node, wait_message
+from blixard.scheduler.migration import estimate as migration_estimate
 from blixard.state.cluster import ClusterState
 
 
-def view(record: OperationRecord, state: ClusterState) -> Operation:
+def operation_view(record: OperationRecord, state: ClusterState) -> Operation:
     """Return the view of an operation. A multi-VM operation includes its migrations' progress."""
-    operation = _view(record)
+    operation = _base_view(record)
     if record.plan is UNSET:
-        if not (waiting := why_waiting(state, record)):
+        if not (waiting := wait_message(state, record)):
             return operation
         return replace(
             operation, message=waiting, seconds_left=0, waits_for=awaited_node(state, record)
         )
-    steps = tuple(_step(step, state) for step in record.plan.steps)
-    progress, left = _together(record.plan.steps, steps, state), 0
+    steps = tuple(_step_view(step, state) for step in record.plan.steps)
+    progress, left = _combined_progress(record.plan.steps, steps, state), 0
     if not record.ended and (missing := progress.bytes_total - progress.bytes_done) > 0:
         rate = progress.bytes_per_second
-        left = -(-missing // rate) if rate else move_time.expected(state, record, missing).seconds
+        left = -(-missing // rate) if rate else migration_estimate.estimate_migration(state, record, missing).seconds
     return replace(operation, tenant="", steps=steps, progress=progress, seconds_left=left)
 
 
-def _view(record: OperationRecord) -> Operation:
+def _base_view(record: OperationRecord) -> Operation:
     progress = record.progress
     left = progress.bytes_total - progress.bytes_done
     rate = progress.bytes_per_second
@@ -62,9 +62,9 @@ def _view(record: OperationRecord) -> Operation:
     )
 
 
-def _step(step: StepRecord, state: ClusterState) -> OperationStep:
+def _step_view(step: StepRecord, state: ClusterState) -> OperationStep:
     """Return the view of a step, preferring its migration's byte count to the plan's estimate."""
-    known = _progress(step, state).bytes_total or step.bytes
+    known = _step_progress(step, state).bytes_total or step.bytes
     return OperationStep(
         name=step.name,
         way=step.way,
@@ -76,19 +76,19 @@ def _step(step: StepRecord, state: ClusterState) -> OperationStep:
     )
 
 
-def _progress(step: StepRecord, state: ClusterState) -> Progress:
+def _step_progress(step: StepRecord, state: ClusterState) -> Progress:
     """Return the progress of a step's migration; empty if the step has no migration."""
     move = None if step.operation is UNSET else state.operations.get(step.operation)
     return Progress() if move is None else move.progress
 
 
-def _together(
+def _combined_progress(
     records: Iterable[StepRecord], steps: Iterable[OperationStep], state: ClusterState
 ) -> Progress:
     """Return the combined progress of all migrations. The downtime is the maximum."""
     done = total = rate = downtime = 0
     for record, step in zip(records, steps, strict=True):
-        progress = _progress(record, state)
+        progress = _step_progress(record, state)
         total += step.bytes
         done += step.bytes if step.state is StepState.DONE else progress.bytes_done
         rate += progress.bytes_per_second if step.state is StepState.RUNNING else 0

@@ -21,31 +21,31 @@ from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, Vm, VmSnapshot, VmSpec, VmState, VmStatus
 from blixard.model.vm_fields import BY_NAME, differing
 from blixard.model.volume import Volume, VolumeRecord, VolumeState
-from blixard.scheduler.placement.filters import why_elsewhere
-from blixard.scheduler.vm.update import Declared
+from blixard.scheduler.placement.filters import placement_violation
+from blixard.scheduler.vm.update import DeclaredVm
 from blixard.services.base.yaml_text import dump
-from blixard.services.views.replication import protection
+from blixard.services.views.replication import replication_status
 from blixard.state.cluster import ClusterState
-from blixard.state.images.sources import holders_of, sources_of
-from blixard.state.liveness import silent_since, why_unknown
+from blixard.state.images.sources import replica_nodes_of, source_nodes_of
+from blixard.state.liveness import unreachable_since, unreachable_reason
 from blixard.state.migration.drain import node_state
-from blixard.state.placement.capacity import load
-from blixard.state.placement.cordons import why_off
+from blixard.state.placement.capacity import node_capacity
+from blixard.state.placement.cordons import drain_shutdown_message
 from blixard.state.replication import split_brains
 from blixard.state.vm import disk_damage
 
 _EMPTY = VmSpec()
-_DECLARED = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
+_POWER_NAMES = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
 
 
 def status(record: VmRecord, state: ClusterState) -> VmStatus:
     """Return a VM's status. The state is UNKNOWN while the VM's node is unreachable."""
     report = record.report
     split_brain = split_brains.describe(state, record.uuid)
-    known = _moving(record, state), why_off(state, record), report.message, split_brain
+    known = _migration_message(record, state), drain_shutdown_message(state, record), report.message, split_brain
     seen = VmStatus(
         state=record.state,
-        message="; ".join(filter(None, (*known, why_elsewhere(state, record)))),
+        message="; ".join(filter(None, (*known, placement_violation(state, record)))),
         addresses=report.addresses,
         since_ms=record.since_ms,
         reboot_required=record.reboot_required,
@@ -53,21 +53,21 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         vcpus=0 if report.vcpus is msgspec.UNSET else report.vcpus,
         memory_mib=0 if report.memory_mib is msgspec.UNSET else report.memory_mib,
         machine=report.machine or "",
-        protection=protection(record, state, time.time_ns() // 1_000_000),
-        disk_damage=disk_damage.described(disk_damage.known_damage(record)),
+        protection=replication_status(record, state, time.time_ns() // 1_000_000),
+        disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),
     )
-    if not (why := why_unknown(state, record.node)):
+    if not (why := unreachable_reason(state, record.node)):
         return seen
     before = f"the VM was {seen.state.value}" + (f" ({seen.message})" if seen.message else "")
     return replace(
         seen,
         state=seen.state if record.deleting else VmState.UNKNOWN,
         message=f"{why}; at the last report, {before}",
-        since_ms=silent_since(state, record.node),
+        since_ms=unreachable_since(state, record.node),
     )
 
 
-def _moving(record: VmRecord, state: ClusterState) -> str:
+def _migration_message(record: VmRecord, state: ClusterState) -> str:
     """Describe the migration in progress for a VM; return '' if there is none."""
     operation = None if record.moving is msgspec.UNSET else state.operations.get(record.moving)
     return (
@@ -77,7 +77,7 @@ def _moving(record: VmRecord, state: ClusterState) -> str:
     )
 
 
-def gone_vm(uuid: str, name: str) -> Vm:
+def deleted_vm(uuid: str, name: str) -> Vm:
     """Return a placeholder for a VM that was deleted between a change and its reply."""
     message = "the VM has since been deleted: only its name and UUID are known"
     return Vm(
@@ -121,7 +121,7 @@ def snapshot(record: SnapshotRecord) -> VmSnapshot:
     )
 
 
-def vm_text(declared: Declared | None) -> str:
+def vm_yaml(declared: DeclaredVm | None) -> str:
     """Return a VM's declared state as YAML, in field table order; '' if there is no VM."""
     if declared is None:
         return ""
@@ -130,12 +130,12 @@ def vm_text(declared: Declared | None) -> str:
     for field in differing(_EMPTY, spec):
         entries[field.name] = _spec_entry(field.name, getattr(spec, field.name))
     if fingerprint:
-        entries["user_data"] = _entry("user_data", f"hmac-sha256:{fingerprint}")
+        entries["user_data"] = _yaml_entry("user_data", f"hmac-sha256:{fingerprint}")
     if tenant:
-        entries["tenant"] = _entry("tenant", tenant)
+        entries["tenant"] = _yaml_entry("tenant", tenant)
     if home:
-        entries["node"] = _entry("node", home)
-    return _entry("state", _DECLARED[power]) + "".join(entries.values())
+        entries["node"] = _yaml_entry("node", home)
+    return _yaml_entry("state", _POWER_NAMES[power]) + "".join(entries.values())
 
 
 @cache
@@ -151,15 +151,15 @@ def _spec_entry(name: str, value: Any) -> str:
     elif name == "labels":
         value = tuple(sorted(value.items()))
     elif name == "placement":
-        value = _said(value)
+        value = _placement_pairs(value)
     elif name == "protect":
-        return _entry(name, value) if value.copies else ""
+        return _yaml_entry(name, value) if value.copies else ""
     elif name in (*hardware.FIELDS, *quiesce.FIELDS) and value == BY_NAME[name].default:
         return ""
-    return _entry(name, value)
+    return _yaml_entry(name, value)
 
 
-def _said(placement: PlacementSpec) -> tuple[tuple[str, tuple[Any, ...]], ...]:
+def _placement_pairs(placement: PlacementSpec) -> tuple[tuple[str, tuple[Any, ...]], ...]:
     """Return the non-empty placement rules as hashable pairs."""
     labels = tuple(sorted(placement.node_labels.items()))
     fields = (*((name, getattr(placement, name)) for name in GROUPS), ("node_labels", labels))
@@ -167,7 +167,7 @@ def _said(placement: PlacementSpec) -> tuple[tuple[str, tuple[Any, ...]], ...]:
 
 
 @lru_cache(maxsize=4096)  # these texts are made for every ApplyVm, and most entries are alike
-def _entry(name: str, value: Any) -> str:
+def _yaml_entry(name: str, value: Any) -> str:
     """Return one YAML entry. Mappings are passed as pairs, because the cache needs hashables."""
     match value:
         case Enum():
@@ -193,9 +193,9 @@ def _entry(name: str, value: Any) -> str:
     return dump({name: value})
 
 
-def _image_users(record: ImageRecord, state: ClusterState) -> int:
+def _count_image_users(record: ImageRecord, state: ClusterState) -> int:
     """Count the VMs that block deleting an image, excluding users of other names for its data."""
-    users = state.users_of(record.sha256)
+    users = state.vms_using_image(record.sha256)
     if users and sum(other.sha256 == record.sha256 for other in state.images.values()) > 1:
         named = (f"{record.name}:{record.version}", record.sha256)
         return sum(named in user.images for user in users)
@@ -204,8 +204,8 @@ def _image_users(record: ImageRecord, state: ClusterState) -> int:
 
 def image(record: ImageRecord, state: ClusterState) -> Image:
     """Return the API view of an image, with the number of VMs that use it."""
-    holders = holders_of(state, record.sha256)
-    damaged_on = holders - sources_of(state, record.sha256)
+    holders = replica_nodes_of(state, record.sha256)
+    damaged_on = holders - source_nodes_of(state, record.sha256)
     return Image(
         name=record.name,
         version=record.version,
@@ -216,7 +216,7 @@ def image(record: ImageRecord, state: ClusterState) -> Image:
         metadata=record.metadata,
         holders=tuple(sorted({*record.holders, *holders})),
         created_at_ms=record.created_at_ms,
-        used_by=_image_users(record, state),
+        used_by=_count_image_users(record, state),
         damaged_on=tuple(sorted({*record.damaged_on, *damaged_on})),
         tenant=record.owner,
         placing=record.placed,
@@ -224,7 +224,7 @@ def image(record: ImageRecord, state: ClusterState) -> Image:
     )
 
 
-def image_text(record: ImageRecord) -> str:
+def image_yaml(record: ImageRecord) -> str:
     """Return an image's declared state as YAML, omitting a default tenant and placement."""
     tenant = {} if record.owner == DEFAULT else {"tenant": record.owner}
     placed = msgspec.structs.asdict(record.placed)
@@ -241,9 +241,9 @@ def image_text(record: ImageRecord) -> str:
     )
 
 
-def volume(record: VolumeRecord, holder: VmRecord | None) -> Volume:
-    """Return the API view of a volume. `holder` is the VM to which it is attached."""
-    damage = "" if holder is None else disk_damage.of_volume(holder, record.name)
+def volume(record: VolumeRecord, attached_vm: VmRecord | None) -> Volume:
+    """Return the API view of a volume. `attached_vm` is the VM to which it is attached."""
+    damage = "" if attached_vm is None else disk_damage.describe_volume_damage(attached_vm, record.name)
     return Volume(
         name=record.name,
         uuid=record.uuid,
@@ -252,14 +252,14 @@ def volume(record: VolumeRecord, holder: VmRecord | None) -> Volume:
         seen_mib=record.report.size_mib,
         state=VolumeState.FAILED if damage else record.state,
         message="; ".join(filter(None, (damage, record.report.message))),
-        attached_to="" if holder is None else holder.name,
+        attached_to="" if attached_vm is None else attached_vm.name,
         revision=record.revision,
         created_at_ms=record.created_at_ms,
         tenant=record.owner,
     )
 
 
-def volume_text(record: VolumeRecord | None) -> str:
+def volume_yaml(record: VolumeRecord | None) -> str:
     """Return a volume's declared state as YAML; '' if there is no volume."""
     return "" if record is None else dump({"name": record.name, "size_mib": record.size_mib})
 
@@ -280,8 +280,8 @@ def node(record: NodeRecord, state: ClusterState) -> Node:
         networks=record.all_networks,
         state=node_state(state, record.name),
         reason="" if cordon is None else cordon.reason,
-        load=load(state, record.name),
-        silent_since_ms=silent_since(state, record.name),
+        load=node_capacity(state, record.name),
+        silent_since_ms=unreachable_since(state, record.name),
     )
 
 

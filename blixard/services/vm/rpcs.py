@@ -11,11 +11,11 @@ from blixard.model.validate import NETWORKS, SPEC, VM_NAME, VOLUME_SIZE, line
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_fields import BY_NAME
 from blixard.scheduler.vm.update import given_fields
-from blixard.services.base.pages import PAGED
+from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc, bound
 from blixard.services.validation import clone as clone_checks
 from blixard.services.validation.fields import (
-    DAY,
+    DAY_SECONDS,
     DOMAIN_MAX,
     NAME,
     NEW_POWER,
@@ -31,9 +31,9 @@ from blixard.services.vm.service import VmService
 from blixard.services.vm.snapshots import SnapshotService
 from blixard.services.vm.start_without_quorum import start_vm_alone
 from blixard.services.vm.volumes import VolumeService
-from blixard.services.vm.warnings import advised, advised_at_last
+from blixard.services.vm.warnings import with_guest_warnings, with_guest_warnings_on_last_item
 
-STOP_SECONDS_MAX = DAY
+STOP_SECONDS_MAX = DAY_SECONDS
 CONSOLE_TEXT_MAX = 1024
 _NEW_OWNER = {"new_tenant": optional(TENANT)}
 _SPEC = {
@@ -47,7 +47,7 @@ _STOP = {**NAME, "timeout_seconds": seconds(STOP_SECONDS_MAX)}
 _SNAPSHOT = {**NAME, "snapshot": VM_NAME}
 _VOLUME = {"name": VM_NAME, "size_mib": VOLUME_SIZE}
 # Only the first message of a stream has a name.
-_FIRST_OF_STREAM = {"name": Rule(v.vm_name, optional(VM_NAME).keywords)}
+_FIRST_STREAM_ITEM = {"name": Rule(v.vm_name, optional(VM_NAME).keywords)}
 
 
 def _check_create_vm(request: r.CreateVmRequest) -> None:
@@ -61,7 +61,7 @@ def _check_update_vm(request: r.UpdateVmRequest) -> None:
 
 def _check_apply_vm(request: r.ApplyVmRequest) -> None:
     v.vm_spec(request.spec, given_fields(request.spec, request.update_mask))
-    clone_checks.origin(request)
+    clone_checks.check_clone_and_rename(request)
 
 
 def _check_wait_vm(request: r.WaitVmRequest) -> None:
@@ -83,19 +83,19 @@ _snapshots, _volumes = SnapshotService(), VolumeService()
 RPCS = (
     Rpc(
         r.CreateVmRequest,
-        bound(VmService, lambda s: advised(s.create_vm)),
+        bound(VmService, lambda s: with_guest_warnings(s.create_vm)),
         {**OWNER, "spec": _SPEC["spec"], "power": NEW_POWER, "given": _SPEC["update_mask"]},
         check=_check_create_vm,
     ),
     Rpc(
         r.UpdateVmRequest,
-        bound(VmService, lambda s: advised(s.update_vm)),
+        bound(VmService, lambda s: with_guest_warnings(s.update_vm)),
         {**_SPEC, **_NEW_OWNER},
         check=_check_update_vm,
     ),
     Rpc(
         r.ApplyVmRequest,
-        bound(VmService, lambda s: advised(s.apply_vm)),
+        bound(VmService, lambda s: with_guest_warnings(s.apply_vm)),
         {
             **OWNER,
             **_NEW_OWNER,
@@ -110,7 +110,7 @@ RPCS = (
     Rpc(r.StartVmRequest, bound(VmService, lambda s: s.start_vm), NAME),
     Rpc(r.StopVmRequest, bound(VmService, lambda s: s.stop_vm), _STOP),
     Rpc(r.DeleteVmRequest, bound(VmService, lambda s: s.delete_vm), NAME),
-    Rpc(r.ListVmsRequest, bound(VmService, lambda s: s.list_vms), {**OWNER, **PAGED}),
+    Rpc(r.ListVmsRequest, bound(VmService, lambda s: s.list_vms), {**OWNER, **PAGE_RULES}),
     Rpc(r.GetVmStatusRequest, bound(VmService, lambda s: s.get_vm_status), NAME),
     Rpc(
         r.WaitVmRequest,
@@ -138,19 +138,19 @@ RPCS = (
     Rpc(
         r.ConsoleInput,
         bound(VmService, lambda s: s.open_vm_console),
-        {**_FIRST_OF_STREAM, "from_byte": SIZE},
+        {**_FIRST_STREAM_ITEM, "from_byte": SIZE},
     ),
-    Rpc(r.DisplayInput, bound(VmService, lambda s: s.open_vm_display), _FIRST_OF_STREAM),
+    Rpc(r.DisplayInput, bound(VmService, lambda s: s.open_vm_display), _FIRST_STREAM_ITEM),
     Rpc(
         r.CloneVmRequest,
-        bound(VmService, lambda s: advised(s.clone_vm)),
+        bound(VmService, lambda s: with_guest_warnings(s.clone_vm)),
         {**OWNER, **NAME, **_NEW_VM, "from_snapshot": optional(VM_NAME)},
-        check=clone_checks.clone_vm,
+        check=clone_checks.check_clone_vm,
     ),
     Rpc(r.RenameVmRequest, bound(VmService, lambda s: s.rename_vm), {**NAME, "new_name": VM_NAME}),
     Rpc(
         r.ImportVmRequest,
-        bound(VmService, lambda s: advised(s.import_vm)),
+        bound(VmService, lambda s: with_guest_warnings(s.import_vm)),
         {
             **OWNER,
             "name": optional(VM_NAME),
@@ -165,7 +165,7 @@ RPCS = (
     ),
     Rpc(
         r.AdoptVmRequest,
-        bound(VmService, lambda s: advised_at_last(s.adopt_vm)),
+        bound(VmService, lambda s: with_guest_warnings_on_last_item(s.adopt_vm)),
         {
             **OWNER,
             "domain": required(
@@ -176,7 +176,7 @@ RPCS = (
             **_NEW_VM,
             "networks": NETWORKS,
         },
-        check=clone_checks.adopt_vm,
+        check=clone_checks.check_adopt_vm,
     ),
     Rpc(
         r.CreateVmSnapshotRequest,
@@ -215,6 +215,6 @@ RPCS = (
         _volumes.get_volume,
         {"name": VM_NAME, "wait_seconds": seconds(WAIT_SECONDS_MAX)},
     ),
-    Rpc(r.ListVolumesRequest, _volumes.list_volumes, {**OWNER, **PAGED}),
+    Rpc(r.ListVolumesRequest, _volumes.list_volumes, {**OWNER, **PAGE_RULES}),
     Rpc(r.StartVmAloneRequest, start_vm_alone, NAME),
 )

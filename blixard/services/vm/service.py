@@ -14,22 +14,22 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import ANY_NODE
 from blixard.model.record import Outcome, VmRecord
 from blixard.model.vm import DesiredState, Power, PowerAction, Vm, VmSpec, VmState
-from blixard.scheduler.plan import name_now, plan
-from blixard.scheduler.vm.update import Plan, Wish, given_fields, taken
-from blixard.services.authz.forbidden_nodes import barred_for_new
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.node_context import Core
-from blixard.services.base.pages import page
+from blixard.scheduler.plan import current_name, plan_vm
+from blixard.scheduler.vm.update import VmPlan, DesiredVm, given_fields, name_in_use_error
+from blixard.services.authz.forbidden_nodes import forbidden_nodes_for_new_vm
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.pages import paginate
 from blixard.services.guest import display_session
 from blixard.services.guest.console import read_console
-from blixard.services.guest.console_session import Consoles
-from blixard.services.images.orphan_sweep import Arrivals
+from blixard.services.guest.console_session import ConsoleSessions
+from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.adopt import adopt_vm
 from blixard.services.importing.archive import import_vm
 from blixard.services.views import records as views
 from blixard.services.vm.wait import wait_vm
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 
 
 class _ApplyMemo(Value, frozen=True):
@@ -44,65 +44,65 @@ class _ApplyMemo(Value, frozen=True):
 class VmService:
     """The VM lifecycle handlers. Each method takes the call's context and a validated request."""
 
-    def __init__(self, arrivals: Arrivals) -> None:
-        self._consoles = Consoles()
-        self.import_vm = import_vm(arrivals)
-        self.adopt_vm = adopt_vm(arrivals)
+    def __init__(self, import_tracker: ImportTracker) -> None:
+        self._consoles = ConsoleSessions()
+        self.import_vm = import_vm(import_tracker)
+        self.adopt_vm = adopt_vm(import_tracker)
 
-    async def create_vm(self, ctx: Request, request: r.CreateVmRequest) -> r.VmReply:
+    async def create_vm(self, ctx: CallContext, request: r.CreateVmRequest) -> r.VmReply:
         """Create a VM. Fails with ALREADY_EXISTS if the name is taken."""
         started = request.power is Power.RUNNING
-        desired = Wish(
+        desired = DesiredVm(
             spec=request.spec,
             given=given_fields(request.spec, ()) | {"image", *request.given},
             state=DesiredState.STARTED if started else DesiredState.STOPPED,
-            asked=ctx.call.asked or ctx.core.node,
+            preferred_node=ctx.call.entry_node or ctx.node_ctx.node,
             on_node="" if request.on_node == ANY_NODE else request.on_node,
             home=request.on_node,
-            user_data=ctx.core.secrets.fingerprint(request.spec.user_data),
-            tenant=ctx.owner_of_new(),
-            barred=barred_for_new(ctx, request.spec),
+            user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
+            tenant=ctx.new_vm_owner(),
+            excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec),
         )
 
         def decide(state: ClusterState) -> Decision:
             if (old := state.vm(request.spec.name)) is not None:
-                raise taken(old, "spec.name")
-            return Decision(body=plan(state, desired).body)
+                raise name_in_use_error(old, "spec.name")
+            return Decision(body=plan_vm(state, desired).body)
 
-        return _reply(ctx.core, await ctx.commit(decide), request.spec.name)
+        return _reply(ctx.node_ctx, await ctx.commit(decide), request.spec.name)
 
-    async def clone_vm(self, ctx: Request, request: r.CloneVmRequest) -> r.VmReply:
+    async def clone_vm(self, ctx: CallContext, request: r.CloneVmRequest) -> r.VmReply:
         """Create a VM whose disk is a copy of another VM's disk."""
         started = request.power is Power.RUNNING
-        desired = Wish(
+        desired = DesiredVm(
             spec=request.spec,
             given=given_fields(request.spec, request.update_mask),
             state=DesiredState.STARTED if started else DesiredState.STOPPED,
             clone_of=request.name,
             from_snapshot=request.from_snapshot,
-            user_data=ctx.core.secrets.fingerprint(request.spec.user_data),
-            tenant=ctx.owner_of_new(request.name),
+            user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
+            tenant=ctx.new_vm_owner(request.name),
         )
         warnings: tuple[str, ...] = ()
 
         def decide(state: ClusterState) -> Decision:
             nonlocal warnings
             if (old := state.vm(request.spec.name)) is not None:
-                raise taken(old, "spec.name")
+                raise name_in_use_error(old, "spec.name")
             try:
-                planned = plan(state, desired)
+                planned = plan_vm(state, desired)
             except BlixardError as error:
                 error.field = "name" if error.field == "clone_of" else error.field
                 raise
             warnings = planned.warnings
             return Decision(body=planned.body)
 
-        reply = _reply(ctx.core, await ctx.commit(decide), request.spec.name)
+        reply = _reply(ctx.node_ctx, await ctx.commit(decide), request.spec.name)
         return replace(reply, warnings=warnings)
 
-    async def rename_vm(self, ctx: Request, request: r.RenameVmRequest) -> r.VmReply:
+    async def rename_vm(self, ctx: CallContext, request: r.RenameVmRequest) -> r.VmReply:
         """Rename a VM immediately. The libvirt domain is renamed once the guest is off."""
-        desired = Wish(
+        desired = DesiredVm(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.PRESENT,
@@ -110,142 +110,142 @@ class VmService:
         )
 
         def decide(state: ClusterState) -> Decision:
-            _existing(state, request.name, "name")
-            return Decision(body=plan(state, desired).body)
+            _require_vm(state, request.name, "name")
+            return Decision(body=plan_vm(state, desired).body)
 
-        return _reply(ctx.core, await ctx.commit(decide), request.new_name)
+        return _reply(ctx.node_ctx, await ctx.commit(decide), request.new_name)
 
-    async def update_vm(self, ctx: Request, request: r.UpdateVmRequest) -> r.VmReply:
+    async def update_vm(self, ctx: CallContext, request: r.UpdateVmRequest) -> r.VmReply:
         """Change fields of an existing VM."""
-        desired = Wish(
+        desired = DesiredVm(
             spec=request.spec,
             given=given_fields(request.spec, request.update_mask),
             state=DesiredState.PRESENT,
-            user_data=ctx.core.secrets.fingerprint(request.spec.user_data),
+            user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
             platform=request.platform,
-            give_to=request.new_tenant,
+            new_tenant=request.new_tenant,
             home=request.home,
         )
         warnings: tuple[str, ...] = ()
 
         def decide(state: ClusterState) -> Decision:
             nonlocal warnings
-            _existing(state, request.spec.name, "spec.name")
-            planned = plan(state, desired)
+            _require_vm(state, request.spec.name, "spec.name")
+            planned = plan_vm(state, desired)
             warnings = planned.warnings
             return Decision(body=planned.body)
 
-        reply = _reply(ctx.core, await ctx.commit(decide), request.spec.name)
+        reply = _reply(ctx.node_ctx, await ctx.commit(decide), request.spec.name)
         return replace(reply, warnings=warnings)
 
-    async def apply_vm(self, ctx: Request, request: r.ApplyVmRequest) -> r.ApplyVmReply:
+    async def apply_vm(self, ctx: CallContext, request: r.ApplyVmRequest) -> r.ApplyVmReply:
         """Bring a VM to the declared state. A dry run plans the change but proposes nothing."""
-        desired = Wish(
+        desired = DesiredVm(
             spec=request.spec,
             given=given_fields(request.spec, request.update_mask),
             state=request.state or DesiredState.PRESENT,
             force=request.force,
-            stop_timeout_seconds=request.stop_timeout_seconds or ctx.core.stop_timeout_seconds,
+            stop_timeout_seconds=request.stop_timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
             clone_of=request.clone_of,
             from_snapshot=request.from_snapshot,
             new_name=request.new_name,
-            asked=ctx.call.asked or ctx.core.node,
+            preferred_node=ctx.call.entry_node or ctx.node_ctx.node,
             on_node="" if request.on_node == ANY_NODE else request.on_node,
             home=request.on_node,
-            user_data=ctx.core.secrets.fingerprint(request.spec.user_data),
-            tenant=ctx.owner_of_new(request.clone_of),
-            barred=barred_for_new(ctx, request.spec),
-            give_to=request.new_tenant,
+            user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
+            tenant=ctx.new_vm_owner(request.clone_of),
+            excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec),
+            new_tenant=request.new_tenant,
             explain=request.dry_run,
         )
-        core = ctx.core
+        node_ctx = ctx.node_ctx
         if request.dry_run:
-            planned = plan(core.state, desired)
-            after = ctx.rehearse(planned.body)
-            record = core.state.vm(name_now(core.state, desired))
-            reply = _apply_reply(core, record, _memo(planned), changed=planned.body is not None)
+            planned = plan_vm(node_ctx.state, desired)
+            after = ctx.dry_run(planned.body)
+            record = node_ctx.state.vm(current_name(node_ctx.state, desired))
+            reply = _apply_reply(node_ctx, record, _build_memo(planned), changed=planned.body is not None)
             if isinstance(planned.body, c.CreateVm) and (new := after.vm(planned.body.vm.name)):
-                reply = replace(reply, planned=replace(views.vm(new, core.state), uuid=""))
+                reply = replace(reply, planned=replace(views.vm(new, node_ctx.state), uuid=""))
             return replace(reply, warnings=planned.warnings, nodes=planned.nodes)
-        last = Plan(body=None)
+        last = VmPlan(body=None)
 
         def decide(state: ClusterState) -> Decision:
             nonlocal last
-            last = plan(state, desired)
+            last = plan_vm(state, desired)
             if last.body is None:
                 return Decision(body=None)
-            return Decision(body=last.body, memo=msgspec.msgpack.encode(_memo(last)))
+            return Decision(body=last.body, memo=msgspec.msgpack.encode(_build_memo(last)))
 
         outcome = await ctx.commit(decide)
         if outcome is None:
-            record = core.state.vm(name_now(core.state, desired))
-            return _apply_reply(core, record, _memo(last), changed=False)
+            record = node_ctx.state.vm(current_name(node_ctx.state, desired))
+            return _apply_reply(node_ctx, record, _build_memo(last), changed=False)
         memo = msgspec.msgpack.decode(outcome.memo, type=_ApplyMemo)
-        reply = _apply_reply(core, core.state.vms.get(outcome.key), memo, changed=True)
+        reply = _apply_reply(node_ctx, node_ctx.state.vms.get(outcome.key), memo, changed=True)
         return replace(reply, warnings=last.warnings)
 
-    async def start_vm(self, ctx: Request, request: r.StartVmRequest) -> r.VmReply:
+    async def start_vm(self, ctx: CallContext, request: r.StartVmRequest) -> r.VmReply:
         """Request a start. Does nothing if the VM is running."""
-        return await self._power(ctx, _power_wish(request.name, DesiredState.STARTED))
+        return await self._request_power(ctx, _desired_power(request.name, DesiredState.STARTED))
 
-    async def pause_vm(self, ctx: Request, request: r.PauseVmRequest) -> r.VmReply:
+    async def pause_vm(self, ctx: CallContext, request: r.PauseVmRequest) -> r.VmReply:
         """Request a pause. Does nothing if the VM is already paused, for any reason."""
-        return await self._power(ctx, _power_wish(request.name, DesiredState.PAUSED))
+        return await self._request_power(ctx, _desired_power(request.name, DesiredState.PAUSED))
 
-    async def resume_vm(self, ctx: Request, request: r.ResumeVmRequest) -> r.VmReply:
+    async def resume_vm(self, ctx: CallContext, request: r.ResumeVmRequest) -> r.VmReply:
         """Request that a paused guest resume. Does nothing if the VM is running."""
-        desired = _power_wish(request.name, DesiredState.STARTED, PowerAction.RESUME)
-        return await self._power(ctx, desired)
+        desired = _desired_power(request.name, DesiredState.STARTED, PowerAction.RESUME)
+        return await self._request_power(ctx, desired)
 
-    async def reset_vm(self, ctx: Request, request: r.ResetVmRequest) -> r.VmReply:
+    async def reset_vm(self, ctx: CallContext, request: r.ResetVmRequest) -> r.VmReply:
         """Request a hard reset."""
-        desired = _power_wish(request.name, DesiredState.STARTED, PowerAction.RESET)
-        return await self._power(ctx, desired)
+        desired = _desired_power(request.name, DesiredState.STARTED, PowerAction.RESET)
+        return await self._request_power(ctx, desired)
 
-    async def restart_vm(self, ctx: Request, request: r.RestartVmRequest) -> r.VmReply:
+    async def restart_vm(self, ctx: CallContext, request: r.RestartVmRequest) -> r.VmReply:
         """Request a stop followed by a start. A stopped VM is started."""
-        desired = Wish(
+        desired = DesiredVm(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.RESTARTED,
             force=request.force,
-            stop_timeout_seconds=request.timeout_seconds or ctx.core.stop_timeout_seconds,
+            stop_timeout_seconds=request.timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
         )
-        return await self._power(ctx, desired)
+        return await self._request_power(ctx, desired)
 
-    async def stop_vm(self, ctx: Request, request: r.StopVmRequest) -> r.VmReply:
+    async def stop_vm(self, ctx: CallContext, request: r.StopVmRequest) -> r.VmReply:
         """Request a graceful stop, forced after the timeout, or immediately with `force`."""
-        desired = Wish(
+        desired = DesiredVm(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.STOPPED,
             force=request.force,
-            stop_timeout_seconds=request.timeout_seconds or ctx.core.stop_timeout_seconds,
+            stop_timeout_seconds=request.timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
         )
-        return await self._power(ctx, desired)
+        return await self._request_power(ctx, desired)
 
-    async def _power(self, ctx: Request, wish: Wish) -> r.VmReply:
+    async def _request_power(self, ctx: CallContext, desired: DesiredVm) -> r.VmReply:
         def decide(state: ClusterState) -> Decision:
-            _existing(state, wish.spec.name, "name")
-            return Decision(body=plan(state, wish).body)
+            _require_vm(state, desired.spec.name, "name")
+            return Decision(body=plan_vm(state, desired).body)
 
-        return _reply(ctx.core, await ctx.commit(decide), wish.spec.name)
+        return _reply(ctx.node_ctx, await ctx.commit(decide), desired.spec.name)
 
-    async def delete_vm(self, ctx: Request, request: r.DeleteVmRequest) -> r.VmReply:
+    async def delete_vm(self, ctx: CallContext, request: r.DeleteVmRequest) -> r.VmReply:
         """Request deletion of a VM and its disk. A VM that is powered on requires `force`."""
-        desired = Wish(
+        desired = DesiredVm(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.ABSENT,
             force=request.force,
-            stop_timeout_seconds=ctx.core.stop_timeout_seconds,
+            stop_timeout_seconds=ctx.node_ctx.stop_timeout_seconds,
         )
 
         last = b""
 
         def decide(state: ClusterState) -> Decision:
             nonlocal last
-            _existing(state, request.name, "name")
+            _require_vm(state, request.name, "name")
             record = state.vm(request.name)
             assert record is not None
             last = msgspec.msgpack.encode(views.vm(record, state))
@@ -253,21 +253,21 @@ class VmService:
             if record.state not in off and not request.force:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    _why_not_deleted(record, state),
+                    _delete_blocker(record, state),
                     field="force",
                 )
-            return Decision(body=plan(state, desired).body, memo=last)
+            return Decision(body=plan_vm(state, desired).body, memo=last)
 
         outcome = await ctx.commit(decide)
         memo = last if outcome is None else outcome.memo
         # The record may already be gone. Results stored by version 0.3.0 have no memo.
-        if memo and _record(ctx.core, outcome, request.name) is None:
+        if memo and _resulting_record(ctx.node_ctx, outcome, request.name) is None:
             return r.VmReply(vm=msgspec.msgpack.decode(memo, type=Vm))
-        return _reply(ctx.core, outcome, request.name)
+        return _reply(ctx.node_ctx, outcome, request.name)
 
-    async def list_vms(self, ctx: Request, request: r.ListVmsRequest) -> r.ListVmsReply:
+    async def list_vms(self, ctx: CallContext, request: r.ListVmsRequest) -> r.ListVmsReply:
         """List the VMs that match every filter, sorted by name."""
-        wanted, state = request.labels.items(), ctx.core.state
+        wanted, state = request.labels.items(), ctx.node_ctx.state
         found = (
             record
             for record in state.vms_sorted()
@@ -275,44 +275,44 @@ class VmService:
             and request.tenant in {"", record.owner}
             and wanted <= record.spec.labels.items()
         )
-        shown, token = page(found, request, lambda record: (record.name, 0, ""))
+        shown, token = paginate(found, request, lambda record: (record.name, 0, ""))
         vms = tuple(views.vm(record, state) for record in shown)
         return r.ListVmsReply(vms=vms, next_page_token=token)
 
-    async def get_vm_status(self, ctx: Request, request: r.GetVmStatusRequest) -> r.VmReply:
+    async def get_vm_status(self, ctx: CallContext, request: r.GetVmStatusRequest) -> r.VmReply:
         """Return a VM with its status."""
-        return r.VmReply(vm=views.vm(ctx.core.vm(request.name), ctx.core.state))
+        return r.VmReply(vm=views.vm(ctx.node_ctx.vm(request.name), ctx.node_ctx.state))
 
-    async def wait_vm(self, ctx: Request, request: r.WaitVmRequest) -> r.WaitVmReply:
+    async def wait_vm(self, ctx: CallContext, request: r.WaitVmRequest) -> r.WaitVmReply:
         """Wait until the VM meets all conditions."""
-        return await wait_vm(ctx.core, request)
+        return await wait_vm(ctx.node_ctx, request)
 
     def read_vm_console(
-        self, ctx: Request, request: r.ReadVmConsoleRequest
+        self, ctx: CallContext, request: r.ReadVmConsoleRequest
     ) -> AsyncIterator[r.ConsoleChunk]:
         """Stream the serial console log."""
-        record = ctx.core.vm(request.name)
-        return read_console(ctx.core, record.uuid, request)
+        record = ctx.node_ctx.vm(request.name)
+        return read_console(ctx.node_ctx, record.uuid, request)
 
     def open_vm_console(
-        self, ctx: Request, request: r.ConsoleInput
+        self, ctx: CallContext, request: r.ConsoleInput
     ) -> AsyncIterator[r.ConsoleChunk]:
         """Open an interactive session on the serial console."""
-        return self._consoles.converse(ctx, request)
+        return self._consoles.relay(ctx, request)
 
     def open_vm_display(
-        self, ctx: Request, request: r.DisplayInput
+        self, ctx: CallContext, request: r.DisplayInput
     ) -> AsyncIterator[r.DisplayChunk]:
         """Open an interactive session on the graphical display."""
-        return display_session.converse(ctx, request)
+        return display_session.relay_display(ctx, request)
 
 
-def _power_wish(name: str, state: DesiredState, action: PowerAction | None = None) -> Wish:
-    return Wish(spec=VmSpec(name=name), given=frozenset(), state=state, action=action)
+def _desired_power(name: str, state: DesiredState, action: PowerAction | None = None) -> DesiredVm:
+    return DesiredVm(spec=VmSpec(name=name), given=frozenset(), state=state, action=action)
 
 
-def _why_not_deleted(record: VmRecord, state: ClusterState) -> str:
-    if why := why_unknown(state, record.node):
+def _delete_blocker(record: VmRecord, state: ClusterState) -> str:
+    if why := unreachable_reason(state, record.node):
         return (
             f"VM {record.name} may still be {record.state}, because {why}: use force, or wait "
             "until the node is reachable"
@@ -320,40 +320,40 @@ def _why_not_deleted(record: VmRecord, state: ClusterState) -> str:
     return f"VM {record.name} is {record.state}: stop it first, or use force"
 
 
-def _existing(state: ClusterState, name: str, field: str) -> None:
+def _require_vm(state: ClusterState, name: str, field: str) -> None:
     if state.vm(name) is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no VM {name}", field=field)
 
 
-def _record(core: Core, outcome: Outcome | None, name: str) -> VmRecord | None:
-    return core.state.vm(name) if outcome is None else core.state.vms.get(outcome.key)
+def _resulting_record(node_ctx: NodeContext, outcome: Outcome | None, name: str) -> VmRecord | None:
+    return node_ctx.state.vm(name) if outcome is None else node_ctx.state.vms.get(outcome.key)
 
 
-def _reply(core: Core, outcome: Outcome | None, name: str) -> r.VmReply:
-    record = _record(core, outcome, name)
+def _reply(node_ctx: NodeContext, outcome: Outcome | None, name: str) -> r.VmReply:
+    record = _resulting_record(node_ctx, outcome, name)
     if record is None:
-        return r.VmReply(vm=views.gone_vm("" if outcome is None else outcome.key, name))
-    return r.VmReply(vm=views.vm(record, core.state))
+        return r.VmReply(vm=views.deleted_vm("" if outcome is None else outcome.key, name))
+    return r.VmReply(vm=views.vm(record, node_ctx.state))
 
 
-def _memo(planned: Plan) -> _ApplyMemo:
-    before = views.vm_text(planned.before)
+def _build_memo(planned: VmPlan) -> _ApplyMemo:
+    before = views.vm_yaml(planned.before)
     return _ApplyMemo(
         before=before,
-        after=before if planned.after is planned.before else views.vm_text(planned.after),
+        after=before if planned.after is planned.before else views.vm_yaml(planned.after),
         actions=planned.actions,
         reboot_required=planned.reboot_required,
     )
 
 
 def _apply_reply(
-    core: Core, record: VmRecord | None, memo: _ApplyMemo, *, changed: bool
+    node_ctx: NodeContext, record: VmRecord | None, memo: _ApplyMemo, *, changed: bool
 ) -> r.ApplyVmReply:
     return r.ApplyVmReply(
         changed=changed,
         before=memo.before,
         after=memo.after,
         actions=memo.actions,
-        vm=None if record is None else views.vm(record, core.state),
+        vm=None if record is None else views.vm(record, node_ctx.state),
         reboot_required=memo.reboot_required,
     )

@@ -11,39 +11,39 @@ from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
-from blixard.services.audit.service import record_alone
-from blixard.services.base.context import Request
-from blixard.services.base.node_context import Core
+from blixard.services.audit.service import record_start_without_quorum
+from blixard.services.base.context import CallContext
+from blixard.services.base.node_context import NodeContext
 from blixard.services.views import records as views
 
-ANSWER_SECONDS = 5.0
+QUORUM_TIMEOUT_SECONDS = 5.0
 """How long to wait for a quorum. If the cluster has quorum, the call is rejected."""
 
 
-async def start_vm_alone(ctx: Request, request: r.StartVmAloneRequest) -> r.VmReply:
+async def start_vm_alone(ctx: CallContext, request: r.StartVmAloneRequest) -> r.VmReply:
     """Start the VM on this node. The caller accepts the risk of a split brain."""
-    core = ctx.core
-    vm = core.vm(request.name)
-    if why := _why_not(core, vm):
+    node_ctx = ctx.node_ctx
+    vm = node_ctx.vm(request.name)
+    if why := _start_blocker(node_ctx, vm):
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
-    if await _decides(core):
+    if await _has_quorum(node_ctx):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"the cluster has quorum: start {vm.name} normally",
             field="name",
         )
-    record_alone(core, ctx.call, vm)
-    await in_thread(core.audit.flush)
-    now = datetime.fromtimestamp(core.now_ms() / 1000, UTC)
+    record_start_without_quorum(node_ctx, ctx.call, vm)
+    await in_thread(node_ctx.audit.flush)
+    now = datetime.fromtimestamp(node_ctx.now_ms() / 1000, UTC)
     caller = ctx.call.principal.describe()
-    await core.guest_ports().starts_without_quorum.start_vm(
+    await node_ctx.guest_ports().starts_without_quorum.start_vm(
         vm, f"started without the cluster by {caller} at {now:%Y-%m-%d %H:%M:%S}Z"
     )
-    return r.VmReply(vm=views.vm(vm, core.state))
+    return r.VmReply(vm=views.vm(vm, node_ctx.state))
 
 
-def _why_not(core: Core, vm: VmRecord) -> str:
-    if vm.node != core.node:
+def _start_blocker(node_ctx: NodeContext, vm: VmRecord) -> str:
+    if vm.node != node_ctx.node:
         return f"VM {vm.name} is on {vm.node}: only that node can start it without quorum"
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
@@ -52,11 +52,11 @@ def _why_not(core: Core, vm: VmRecord) -> str:
     return ""
 
 
-async def _decides(core: Core) -> bool:
+async def _has_quorum(node_ctx: NodeContext) -> bool:
     """Return whether the cluster has quorum."""
     try:
-        async with asyncio.timeout(ANSWER_SECONDS):
-            await core.consensus.read_index()
+        async with asyncio.timeout(QUORUM_TIMEOUT_SECONDS):
+            await node_ctx.consensus.read_index()
     except (TimeoutError, BlixardError):
         return False
     return True

@@ -11,14 +11,14 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import Volume, VolumeRecord
 from blixard.scheduler.vm.disks import VolumePlan, plan_volume
-from blixard.services.base.context import Decision, Request
-from blixard.services.base.node_context import Core
-from blixard.services.base.pages import page
+from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.pages import paginate
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 
 
-class _Memo(Value, frozen=True):
+class _ApplyMemo(Value, frozen=True):
     """The data stored with a result, so that a retry gets the same reply."""
 
     before: str
@@ -29,10 +29,10 @@ class _Memo(Value, frozen=True):
 class VolumeService:
     """The volume handlers. Each method takes the call's context and a validated request."""
 
-    async def create_volume(self, ctx: Request, request: r.CreateVolumeRequest) -> r.VolumeReply:
+    async def create_volume(self, ctx: CallContext, request: r.CreateVolumeRequest) -> r.VolumeReply:
         """Create a volume. Fails with ALREADY_EXISTS if the name is taken."""
 
-        def planned(state: ClusterState) -> VolumePlan:
+        def make_plan(state: ClusterState) -> VolumePlan:
             if (old := state.volumes.get(request.name)) is not None:
                 being = "is being deleted" if old.deleting else "already exists"
                 raise BlixardError(
@@ -40,63 +40,63 @@ class VolumeService:
                 )
             return _plan(ctx, state, request.name, size_mib=request.size_mib)
 
-        await ctx.commit(lambda state: Decision(body=planned(state).body))
-        return r.VolumeReply(volume=_seen(ctx.core, request.name))
+        await ctx.commit(lambda state: Decision(body=make_plan(state).body))
+        return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
 
-    async def resize_volume(self, ctx: Request, request: r.ResizeVolumeRequest) -> r.VolumeReply:
+    async def resize_volume(self, ctx: CallContext, request: r.ResizeVolumeRequest) -> r.VolumeReply:
         """Grow a volume."""
 
-        def planned(state: ClusterState) -> VolumePlan:
-            _existing(state, request.name)
+        def make_plan(state: ClusterState) -> VolumePlan:
+            _require_volume(state, request.name)
             return _plan(ctx, state, request.name, size_mib=request.size_mib)
 
-        await ctx.commit(lambda state: Decision(body=planned(state).body))
-        return r.VolumeReply(volume=_seen(ctx.core, request.name))
+        await ctx.commit(lambda state: Decision(body=make_plan(state).body))
+        return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
 
-    async def delete_volume(self, ctx: Request, request: r.DeleteVolumeRequest) -> r.VolumeReply:
+    async def delete_volume(self, ctx: CallContext, request: r.DeleteVolumeRequest) -> r.VolumeReply:
         """Request deletion of a volume and its data."""
 
-        def planned(state: ClusterState) -> VolumePlan:
-            _existing(state, request.name)
+        def make_plan(state: ClusterState) -> VolumePlan:
+            _require_volume(state, request.name)
             return _plan(ctx, state, request.name, absent=True)
 
-        await ctx.commit(lambda state: Decision(body=planned(state).body))
-        return r.VolumeReply(volume=_seen(ctx.core, request.name))
+        await ctx.commit(lambda state: Decision(body=make_plan(state).body))
+        return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
 
-    async def apply_volume(self, ctx: Request, request: r.ApplyVolumeRequest) -> r.ApplyVolumeReply:
+    async def apply_volume(self, ctx: CallContext, request: r.ApplyVolumeRequest) -> r.ApplyVolumeReply:
         """Bring a volume to the declared state. A dry run plans but proposes nothing."""
-        core = ctx.core
+        node_ctx = ctx.node_ctx
 
-        def planned(state: ClusterState) -> VolumePlan:
+        def make_plan(state: ClusterState) -> VolumePlan:
             return _plan(ctx, state, request.name, size_mib=request.size_mib, absent=request.absent)
 
         if request.dry_run:
-            plan = planned(core.state)
-            ctx.rehearse(plan.body)
-            return _applied(core, request.name, plan.body is not None, _memo(plan))
+            plan = make_plan(node_ctx.state)
+            ctx.dry_run(plan.body)
+            return _apply_reply(node_ctx, request.name, plan.body is not None, _build_memo(plan))
         last = VolumePlan(body=None)
 
-        def decision(state: ClusterState) -> Decision:
+        def decide(state: ClusterState) -> Decision:
             nonlocal last
-            last = planned(state)
-            return Decision(body=last.body, memo=msgspec.msgpack.encode(_memo(last)))
+            last = make_plan(state)
+            return Decision(body=last.body, memo=msgspec.msgpack.encode(_build_memo(last)))
 
-        outcome = await ctx.commit(decision)
+        outcome = await ctx.commit(decide)
         if outcome is None:
-            return _applied(core, request.name, False, _memo(last))
-        memo = msgspec.msgpack.decode(outcome.memo, type=_Memo)
-        return _applied(core, request.name, True, memo)
+            return _apply_reply(node_ctx, request.name, False, _build_memo(last))
+        memo = msgspec.msgpack.decode(outcome.memo, type=_ApplyMemo)
+        return _apply_reply(node_ctx, request.name, True, memo)
 
-    async def get_volume(self, ctx: Request, request: r.GetVolumeRequest) -> r.VolumeReply:
+    async def get_volume(self, ctx: CallContext, request: r.GetVolumeRequest) -> r.VolumeReply:
         """Return a volume, optionally waiting until its node has applied the latest change."""
-        await _settle(ctx.core, request.name, request.wait_seconds)
-        _existing(ctx.core.state, request.name)
-        return r.VolumeReply(volume=_seen(ctx.core, request.name))
+        await _wait_until_settled(ctx.node_ctx, request.name, request.wait_seconds)
+        _require_volume(ctx.node_ctx.state, request.name)
+        return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
 
-    async def list_volumes(self, ctx: Request, request: r.ListVolumesRequest) -> r.ListVolumesReply:
+    async def list_volumes(self, ctx: CallContext, request: r.ListVolumesRequest) -> r.ListVolumesReply:
         """List the volumes that match every filter, sorted by name."""
-        state = ctx.core.state
-        holders = state.volume_holders()
+        state = ctx.node_ctx.state
+        holders = state.vms_by_volume()
         found = (views.volume(v, holders.get(v.name)) for v in state.volumes_sorted())
         wanted = (
             volume
@@ -105,25 +105,25 @@ class VolumeService:
             and request.vm in {"", volume.attached_to}
             and request.tenant in {"", volume.tenant}
         )
-        volumes, token = page(wanted, request, lambda volume: (volume.name, 0, ""))
+        volumes, token = paginate(wanted, request, lambda volume: (volume.name, 0, ""))
         return r.ListVolumesReply(volumes=volumes, next_page_token=token)
 
 
-async def _settle(core: Core, name: str, seconds: float) -> None:
+async def _wait_until_settled(node_ctx: NodeContext, name: str, seconds: float) -> None:
     """Wait until a volume has reached its desired state or is deleted.
 
     :raises BlixardError: DEADLINE_EXCEEDED, with the volume's current state.
     """
-    if _settled(core.state.volumes.get(name)) or not seconds:
+    if _is_settled(node_ctx.state.volumes.get(name)) or not seconds:
         return
     try:
         async with asyncio.timeout(seconds):
-            async for _ in core.consensus.watch():
-                if _settled(core.state.volumes.get(name)):
+            async for _ in node_ctx.consensus.watch():
+                if _is_settled(node_ctx.state.volumes.get(name)):
                     return
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
     except TimeoutError as error:
-        volume = core.state.volumes.get(name)
+        volume = node_ctx.state.volumes.get(name)
         detail = f": {volume.report.message}" if volume and volume.report.message else ""
         state = volume.state.value if volume else "gone"
         raise BlixardError(
@@ -131,41 +131,41 @@ async def _settle(core: Core, name: str, seconds: float) -> None:
         ) from error
 
 
-def _settled(volume: VolumeRecord | None) -> bool:
+def _is_settled(volume: VolumeRecord | None) -> bool:
     return volume is None or volume.settled
 
 
-def _existing(state: ClusterState, name: str) -> None:
+def _require_volume(state: ClusterState, name: str) -> None:
     if name not in state.volumes:
         raise BlixardError(Code.NOT_FOUND, f"there is no volume {name}", field="name")
 
 
 def _plan(
-    ctx: Request, state: ClusterState, name: str, *, size_mib: int = 0, absent: bool = False
+    ctx: CallContext, state: ClusterState, name: str, *, size_mib: int = 0, absent: bool = False
 ) -> VolumePlan:
     """Plan a volume change. A new volume is placed on the node that the client called."""
-    node = ctx.call.asked or ctx.core.node
+    node = ctx.call.entry_node or ctx.node_ctx.node
     return plan_volume(state, name, size_mib=size_mib, absent=absent, node=node)
 
 
-def _seen(core: Core, name: str) -> Volume | None:
-    volume = core.state.volumes.get(name)
-    return None if volume is None else views.volume(volume, core.state.volume_holder(name))
+def _volume_view(node_ctx: NodeContext, name: str) -> Volume | None:
+    volume = node_ctx.state.volumes.get(name)
+    return None if volume is None else views.volume(volume, node_ctx.state.vm_by_volume(name))
 
 
-def _memo(plan: VolumePlan) -> _Memo:
-    return _Memo(
-        before=views.volume_text(plan.before),
-        after=views.volume_text(plan.after),
+def _build_memo(plan: VolumePlan) -> _ApplyMemo:
+    return _ApplyMemo(
+        before=views.volume_yaml(plan.before),
+        after=views.volume_yaml(plan.after),
         actions=plan.actions,
     )
 
 
-def _applied(core: Core, name: str, changed: bool, memo: _Memo) -> r.ApplyVolumeReply:
+def _apply_reply(node_ctx: NodeContext, name: str, changed: bool, memo: _ApplyMemo) -> r.ApplyVolumeReply:
     return r.ApplyVolumeReply(
         changed=changed,
         before=memo.before,
         after=memo.after,
         actions=memo.actions,
-        volume=_seen(core, name),
+        volume=_volume_view(node_ctx, name),
     )

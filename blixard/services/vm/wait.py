@@ -14,27 +14,27 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power, VmState, WaitCondition
-from blixard.services.base.node_context import Core
-from blixard.services.guest.console import LineSearch, enter_watch
+from blixard.services.base.node_context import NodeContext
+from blixard.services.guest.console import LineSearch, watch_directory
 from blixard.services.views import records as views
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 
 _W = WaitCondition
 
 
-def unmet(record: VmRecord, conditions: Iterable[WaitCondition]) -> tuple[str, ...]:
+def unmet_conditions(record: VmRecord, conditions: Iterable[WaitCondition]) -> tuple[str, ...]:
     """Return the names of the conditions that a VM does not meet. CONSOLE is checked elsewhere.
 
     :raises BlixardError: FAILED_PRECONDITION if the VM has failed and waiting cannot succeed.
     """
-    if record.settled and record.state is VmState.FAILED and _hopeless(record, conditions):
+    if record.settled and record.state is VmState.FAILED and _cannot_be_met(record, conditions):
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"VM {record.name} failed: {record.report.message}"
         )
-    return tuple(c.value for c in conditions if not _met(record, c))
+    return tuple(c.value for c in conditions if not _is_met(record, c))
 
 
-def _hopeless(record: VmRecord, conditions: Iterable[WaitCondition]) -> bool:
+def _cannot_be_met(record: VmRecord, conditions: Iterable[WaitCondition]) -> bool:
     """Return whether a failed VM cannot meet the conditions without intervention."""
     if record.deleting:
         return False
@@ -44,7 +44,7 @@ def _hopeless(record: VmRecord, conditions: Iterable[WaitCondition]) -> bool:
     return bool(wants_on) or (_W.STOPPED in conditions and record.power is Power.STOPPED)
 
 
-def _met(record: VmRecord, condition: WaitCondition) -> bool:
+def _is_met(record: VmRecord, condition: WaitCondition) -> bool:
     state = record.state
     if condition is _W.RUNNING:
         return state is VmState.RUNNING
@@ -61,26 +61,26 @@ def _met(record: VmRecord, condition: WaitCondition) -> bool:
     return not record.detaching if condition is _W.DETACHED else condition is _W.CONSOLE
 
 
-async def wait_vm(core: Core, request: r.WaitVmRequest) -> r.WaitVmReply:
+async def wait_vm(node_ctx: NodeContext, request: r.WaitVmRequest) -> r.WaitVmReply:
     """Wait until all conditions hold at the same time.
 
     :raises BlixardError: DEADLINE_EXCEEDED after the timeout, listing the unmet conditions;
         NOT_FOUND if the VM does not exist or is deleted, unless the condition is ABSENT.
     """
     started = time.monotonic()
-    waiter = _Waiter(core, request)
+    waiter = _Waiter(node_ctx, request)
     try:
-        if not await waiter.look():
+        if not await waiter.check_conditions():
             async with asyncio.timeout(request.timeout_seconds):
                 await waiter.run()
     except TimeoutError as error:
         raise BlixardError(
-            Code.DEADLINE_EXCEEDED, waiter.unmet_after(request.timeout_seconds)
+            Code.DEADLINE_EXCEEDED, waiter.timeout_message(request.timeout_seconds)
         ) from error
     finally:
         await waiter.close()
     return r.WaitVmReply(
-        vm=None if waiter.record is None else views.vm(waiter.record, core.state),
+        vm=None if waiter.record is None else views.vm(waiter.record, node_ctx.state),
         console_line=waiter.line,
         waited_ms=int((time.monotonic() - started) * 1000),
     )
@@ -89,12 +89,12 @@ async def wait_vm(core: Core, request: r.WaitVmRequest) -> r.WaitVmReply:
 class _Waiter:
     """The state of one WaitVm call: the VM being waited for, and the latest observation."""
 
-    def __init__(self, core: Core, request: r.WaitVmRequest) -> None:
-        self._core = core
+    def __init__(self, node_ctx: NodeContext, request: r.WaitVmRequest) -> None:
+        self._node_ctx = node_ctx
         self._name = request.name
         self._conditions = request.conditions
         self._text = request.console_text
-        self.record = core.state.vm(request.name)
+        self.record = node_ctx.state.vm(request.name)
         self._uuid = "" if self.record is None else self.record.uuid
         self._search: LineSearch | None = None
         self._boot = (-1, 0)
@@ -103,32 +103,32 @@ class _Waiter:
 
     async def run(self) -> None:
         """Check after each change until all conditions are met."""
-        watched = self._core.vm_directory(self._uuid) if self._text else None
-        async with aclosing(_changes(self._core, watched)) as changes:
+        watched = self._node_ctx.vm_directory(self._uuid) if self._text else None
+        async with aclosing(_watch_changes(self._node_ctx, watched)) as changes:
             async for _ in changes:
-                if await self.look():
+                if await self.check_conditions():
                     return
 
-    async def look(self) -> bool:
+    async def check_conditions(self) -> bool:
         """Return whether all conditions are met. :raises BlixardError: if they never will be."""
         # Look up by UUID, because a new VM with the same name is a different VM.
-        self.record = self._core.state.vms.get(self._uuid)
+        self.record = self._node_ctx.state.vms.get(self._uuid)
         if self.record is None:
             if set(self._conditions) == {_W.ABSENT}:
                 return True
             gone = "was deleted during the wait" if self._uuid else "does not exist"
             raise BlixardError(Code.NOT_FOUND, f"VM {self._name} {gone}", field="name")
-        self._check_answers(self.record)
-        self._unmet = unmet(self.record, self._conditions)
+        self._check_node_reachable(self.record)
+        self._unmet = unmet_conditions(self.record, self._conditions)
         if self._text and not await self._find_text(self.record):
             self._unmet = (*self._unmet, f"console text {self._text!r}")
         return not self._unmet
 
-    def _check_answers(self, record: VmRecord) -> None:
+    def _check_node_reachable(self, record: VmRecord) -> None:
         """Raise if the VM's node is unreachable, so that it can neither act nor report."""
-        if not (why := why_unknown(self._core.state, record.node)):
+        if not (why := unreachable_reason(self._node_ctx.state, record.node)):
             return
-        if set(self._conditions) == {_W.DEFINED} and _met(record, _W.DEFINED):
+        if set(self._conditions) == {_W.DEFINED} and _is_met(record, _W.DEFINED):
             return
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -138,19 +138,19 @@ class _Waiter:
         )
 
     async def _find_text(self, record: VmRecord) -> bool:
-        if record.node != self._core.node:
+        if record.node != self._node_ctx.node:
             message = f"VM {record.name} and its console log migrated to {record.node}: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
         if record.power is Power.RUNNING and not record.settled:
             return False  # the log still holds the output of an earlier boot
-        log = self._core.console_log(record.uuid)
+        log = self._node_ctx.console_log(record.uuid)
         offset = record.report.console_offset
         boot = (offset, await asyncio.to_thread(boot_inode, log, offset))
         if self._search is None or self._boot != boot:
             await self.close()
             self._boot, self.line = boot, ""
             self._search = LineSearch(log, self._text, *boot)
-        self.line = self.line or await asyncio.to_thread(self._search.look)
+        self.line = self.line or await asyncio.to_thread(self._search.find_line)
         return bool(self.line)
 
     async def close(self) -> None:
@@ -158,7 +158,7 @@ class _Waiter:
         if self._search is not None:
             await asyncio.to_thread(self._search.close)
 
-    def unmet_after(self, seconds: float) -> str:
+    def timeout_message(self, seconds: float) -> str:
         """Return the error message for a timeout."""
         assert self.record is not None
         message = self.record.report.message
@@ -168,34 +168,34 @@ class _Waiter:
         )
 
 
-async def _changes(core: Core, directory: Path | None) -> AsyncGenerator[None, None]:
+async def _watch_changes(node_ctx: NodeContext, directory: Path | None) -> AsyncGenerator[None, None]:
     """Yield immediately, and then after each change to the state or to a file in `directory`."""
     wake = asyncio.Event()
     failures: list[BaseException] = []
 
-    def failed(error: BaseException) -> None:
+    def on_failure(error: BaseException) -> None:
         failures.append(error)
         wake.set()
 
-    async def on_state() -> None:
-        async for _ in core.consensus.watch():
+    async def watch_state() -> None:
+        async for _ in node_ctx.consensus.watch():
             wake.set()
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
 
-    async def on_file(path: Path) -> None:
+    async def watch_files(path: Path) -> None:
         async with AsyncExitStack() as stack:
-            watch = await enter_watch(stack, path)
+            watch = await watch_directory(stack, path)
             wake.set()  # catch up on writes from before the watch began
             while watch is not None and await watch.changed():
                 wake.set()
 
-    tasks = [spawn(on_state(), name="wait: state", on_failure=failed)]
+    tasks = [spawn(watch_state(), name="wait: state", on_failure=on_failure)]
     try:
         while not failures:
             # The directory appears when the node defines the VM, which also changes the state.
             if directory is not None and await asyncio.to_thread(directory.is_dir):
-                watcher = on_file(directory)
-                tasks.append(spawn(watcher, name="wait: console", on_failure=failed))
+                watcher = watch_files(directory)
+                tasks.append(spawn(watcher, name="wait: console", on_failure=on_failure))
                 directory = None
             yield
             await wake.wait()

@@ -16,15 +16,15 @@ from msgspec.structs import replace
 from blixard.cloud_init import network, user_data
 from blixard.model import requests as r
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, DesiredState, NicSpec, Vm, VmSpec
-from blixard.services.base.context import Request
+from blixard.services.base.context import CallContext
 from blixard.state.cluster import ClusterState
 
 Reply = TypeVar("Reply", r.VmReply, r.ApplyVmReply)
-Asked = r.CreateVmRequest | r.UpdateVmRequest | r.ApplyVmRequest | r.CloneVmRequest
+VmSpecRequest = r.CreateVmRequest | r.UpdateVmRequest | r.ApplyVmRequest | r.CloneVmRequest
 ADDRESSES_SHOWN = 5
 
 
-class Subject(NamedTuple):
+class SubjectVm(NamedTuple):
     """The VM that a call refers to. `uuid` and `node` are empty if not yet known."""
 
     uuid: str
@@ -33,31 +33,31 @@ class Subject(NamedTuple):
     network_config: str
 
 
-def advised(
-    handle: Callable[[Request, Any], Awaitable[Reply]],
-) -> Callable[[Request, Any], Awaitable[Reply]]:
+def with_guest_warnings(
+    handle: Callable[[CallContext, Any], Awaitable[Reply]],
+) -> Callable[[CallContext, Any], Awaitable[Reply]]:
     """Wrap a unary handler so that its reply includes the warnings."""
 
-    async def advising(ctx: Request, request: Any) -> Reply:
+    async def wrapper(ctx: CallContext, request: Any) -> Reply:
         reply = await handle(ctx, request)
         if getattr(request, "state", None) is DesiredState.ABSENT:
             return reply
-        found = await _warnings(ctx.core.state, request, reply.vm)
+        found = await _guest_warnings(ctx.core.state, request, reply.vm)
         if not found:
             return reply
         warnings: tuple[str, ...] = reply.warnings + found
         return replace(reply, warnings=warnings)
 
-    return advising
+    return wrapper
 
 
-def advised_at_last(
-    handle: Callable[[Request, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]],
-) -> Callable[[Request, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]]:
+def with_guest_warnings_on_last_item(
+    handle: Callable[[CallContext, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]],
+) -> Callable[[CallContext, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]]:
     """Wrap the AdoptVm handler so that its last item includes the warnings."""
 
-    async def advising(
-        ctx: Request, request: r.AdoptVmRequest
+    async def wrapper(
+        ctx: CallContext, request: r.AdoptVmRequest
     ) -> AsyncGenerator[r.AdoptProgress, None]:
         items = handle(ctx, request)
         assert isinstance(items, AsyncGenerator)
@@ -66,21 +66,21 @@ def advised_at_last(
                 if item.vm is None:
                     yield item
                     continue
-                found = await _warnings(ctx.core.state, request, item.vm)
+                found = await _guest_warnings(ctx.node_ctx.state, request, item.vm)
                 yield replace(item, warnings=item.warnings + found)
 
-    return advising
+    return wrapper
 
 
-async def _warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[str, ...]:
+async def _guest_warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[str, ...]:
     spec = getattr(request, "spec", VmSpec())
-    subject = _subject(state, request, spec, vm)
+    subject = _subject_vm(state, request, spec, vm)
     if spec.user_data or spec.network_config or subject.network_config:
-        return await asyncio.to_thread(_found, state, request, spec, subject)
-    return _found(state, request, spec, subject)  # no text to parse: a thread would cost more
+        return await asyncio.to_thread(_collect_warnings, state, request, spec, subject)
+    return _collect_warnings(state, request, spec, subject)  # no text to parse: a thread would cost more
 
 
-def _found(state: ClusterState, request: Any, spec: VmSpec, subject: Subject) -> tuple[str, ...]:
+def _collect_warnings(state: ClusterState, request: Any, spec: VmSpec, subject: SubjectVm) -> tuple[str, ...]:
     given = getattr(request, "update_mask", ()) or ("user_data", "network_config", "nics")
     found = []
     if spec.user_data and "user_data" in given:
@@ -94,30 +94,30 @@ def _found(state: ClusterState, request: Any, spec: VmSpec, subject: Subject) ->
         for fwd in nic.forwards or ()
         if not fwd.is_local
     ]
-    return (*found, *_same_addresses(state, subject))
+    return (*found, *_duplicate_address_warnings(state, subject))
 
 
-def _subject(state: ClusterState, request: Any, spec: VmSpec, vm: Vm | None) -> Subject:
+def _subject_vm(state: ClusterState, request: Any, spec: VmSpec, vm: Vm | None) -> SubjectVm:
     if vm is not None:
-        return Subject(vm.uuid, vm.node, _networks(vm.spec.nics), vm.spec.network_config)
+        return SubjectVm(vm.uuid, vm.node, _shared_networks(vm.spec.nics), vm.spec.network_config)
     source = state.vm(getattr(request, "clone_of", "") or "")
     nics = spec.nics or (source.spec.nics if source else (NicSpec(),))
     text = spec.network_config or (source.spec.network_config if source else "")
-    return Subject("", "" if source is None else source.node, _networks(nics), text)
+    return SubjectVm("", "" if source is None else source.node, _shared_networks(nics), text)
 
 
-def _networks(nics: tuple[NicSpec, ...]) -> frozenset[str]:
+def _shared_networks(nics: tuple[NicSpec, ...]) -> frozenset[str]:
     """Return the NICs' networks that can be shared with other VMs."""
     return frozenset(nic.network for nic in nics) - {USER_NETWORK}
 
 
-def _same_addresses(state: ClusterState, subject: Subject) -> Iterator[str]:
+def _duplicate_address_warnings(state: ClusterState, subject: SubjectVm) -> Iterator[str]:
     """Yield a warning for each VM that uses the same static address on a shared network."""
     addresses = (
         network.static_addresses(subject.network_config) if subject.networks else frozenset()
     )
     for other in state.vms_sorted() if addresses else ():
-        common = subject.networks & _networks(other.spec.nics)
+        common = subject.networks & _shared_networks(other.spec.nics)
         if other.node != subject.node:
             common -= {NAT_NETWORK}  # each node has a separate NAT network
         if other.uuid == subject.uuid or not common:

@@ -10,10 +10,10 @@ from blixard.model.governing import POLICIES_MAX, POLICY_BYTES_MAX
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 
-def put(state: ClusterState, command: c.Command, body: c.PutPolicy) -> Step:
+def put(state: ClusterState, command: c.Command, body: c.PutPolicy) -> RuleResult:
     """Store a policy text under its name."""
     policy = replace(body.policy, changed_at_ms=state.clock_ms)
     if len(policy.text.encode()) > POLICY_BYTES_MAX:
@@ -29,7 +29,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutPolicy) -> Step:
     return replace(state, policies=state.policies.insert(policy.name, policy)), policy.name
 
 
-def drop(state: ClusterState, command: c.Command, body: c.DropPolicy) -> Step:
+def drop(state: ClusterState, command: c.Command, body: c.DropPolicy) -> RuleResult:
     """Remove the policy with that name."""
     if body.name not in state.policies:
         raise Refused(Code.NOT_FOUND, f"there is no policy {body.name}", field="name")

@@ -22,14 +22,14 @@ from blixard.model.volume import MIB, VolumeRecord
 from blixard.state.backup import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
-from blixard.state.vm.tenant_transfer import images_with
+from blixard.state.vm.tenant_transfer import transferred_images
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
-EVERY = "*"
+DEFAULT_QUOTA_TENANT = "*"
 """The tenant name of the default quota, which applies to tenants without their own."""
 
-_FIELDS = {
+_REQUEST_FIELDS = {
     "vms": "spec.name",
     "vcpus": "spec.vcpus",
     "memory_mib": "spec.memory_mib",
@@ -38,7 +38,7 @@ _FIELDS = {
 }
 
 
-def put(state: ClusterState, command: c.Command, body: c.PutQuota) -> Step:
+def put(state: ClusterState, command: c.Command, body: c.PutQuota) -> RuleResult:
     """Set a tenant's limits."""
     tenant = body.quota.tenant
     if tenant not in state.quotas and len(state.quotas) >= QUOTAS_MAX:
@@ -48,14 +48,14 @@ def put(state: ClusterState, command: c.Command, body: c.PutQuota) -> Step:
     return replace(state, quotas=state.quotas.insert(tenant, body.quota)), tenant
 
 
-def drop(state: ClusterState, command: c.Command, body: c.DropQuota) -> Step:
+def drop(state: ClusterState, command: c.Command, body: c.DropQuota) -> RuleResult:
     """Remove a tenant's quota."""
     if body.tenant not in state.quotas:
         raise Refused(Code.NOT_FOUND, f"tenant {body.tenant} has no quota", field="new_tenant")
     return replace(state, quotas=state.quotas.remove(body.tenant)), body.tenant
 
 
-def tenants(state: ClusterState) -> set[str]:
+def known_tenants(state: ClusterState) -> set[str]:
     """Return every tenant that has a quota, a resource or a token."""
     tokens = (token.tenants for token in state.tokens.values() if token.tenants is not UNSET)
     return {
@@ -64,7 +64,7 @@ def tenants(state: ClusterState) -> set[str]:
         *(vm.owner for vm in state.vms.values()),
         *(volume.owner for volume in state.volumes.values()),
         *(image.owner for image in state.images.values()),
-    } - {EVERY}
+    } - {DEFAULT_QUOTA_TENANT}
 
 
 def limits(state: ClusterState, tenant: str, level: int) -> Amounts:
@@ -75,34 +75,34 @@ def limits(state: ClusterState, tenant: str, level: int) -> Amounts:
 
     :param level: the feature level of the command being checked.
     """
-    quota = _effective(state, tenant, level)
-    return _NOTHING if quota is None else quota.limits
+    quota = _effective_quota(state, tenant, level)
+    return _ZERO_USAGE if quota is None else quota.limits
 
 
 def backup_limits(state: ClusterState, tenant: str) -> BackupAmounts:
     """As `limits`, for backups. The node that takes a backup enforces these, from the store."""
-    quota = _effective(state, tenant, state.level)
+    quota = _effective_quota(state, tenant, state.level)
     return BackupAmounts() if quota is None else quota.backup_limits or BackupAmounts()
 
 
-def _effective(state: ClusterState, tenant: str, level: int) -> QuotaRecord | None:
+def _effective_quota(state: ClusterState, tenant: str, level: int) -> QuotaRecord | None:
     quota = state.quotas.get(tenant)
     if quota is None and level >= c.DEFAULT_QUOTA_LEVEL and tenant not in {DEFAULT, SHARED}:
-        return state.quotas.get(EVERY)
+        return state.quotas.get(DEFAULT_QUOTA_TENANT)
     return quota
 
 
-def used(state: ClusterState, tenant: str, level: int) -> Amounts:
+def tenant_usage(state: ClusterState, tenant: str, level: int) -> Amounts:
     """Return a tenant's usage, counted by the rules of the given feature level."""
     own = stored(tenant)
     vms = [vm for vm in state.vms.values() if vm.tenant == own]
-    sizes = [_takes(vm, level) for vm in vms]
+    sizes = [_vm_resources(vm, level) for vm in vms]
     volumes = sum(volume.size_mib for volume in state.volumes.values() if volume.tenant == own)
     return Amounts(
         vms=len(vms),
         vcpus=sum(size.vcpus for size in sizes),
         memory_mib=sum(size.memory_mib for size in sizes),
-        disk_mib=volumes + sum(_mib(vm.disk_bytes) + _copies(state, vm) for vm in vms),
+        disk_mib=volumes + sum(_ceil_mib(vm.disk_bytes) + _replica_mib(state, vm) for vm in vms),
         images=sum(1 for image in state.images.values() if image.tenant == own),
     )
 
@@ -115,22 +115,22 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
     """
     if not state.quotas:
         return
-    tenant, asked = added(state, body, level)
+    tenant, asked = added_usage(state, body, level)
     most = limits(state, tenant, level)
-    if _NOTHING in {most, asked}:
+    if _ZERO_USAGE in {most, asked}:
         return
-    have = used(state, tenant, level)
+    have = tenant_usage(state, tenant, level)
     for name in Amounts.__struct_fields__:
         more, limit = getattr(asked, name), getattr(most, name)
         if limit and more > 0 and getattr(have, name) + more > limit:
-            field = _FIELDS[name]
+            field = _REQUEST_FIELDS[name]
             if isinstance(body, c.CreateVolume | c.ChangeVolume):
                 field = "size_mib"
             elif isinstance(body, c.RevertVm):
                 field = "snapshot"
             elif isinstance(body, c.ChangeVm) and body.tenant is not UNSET:
                 field = "new_tenant"
-            elif name == "disk_mib" and _copies_added(state, body) == more:
+            elif name == "disk_mib" and _added_replica_mib(state, body) == more:
                 field = "spec.protect"
             raise Refused(
                 Code.RESOURCE_EXHAUSTED,
@@ -140,59 +140,59 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
             )
 
 
-def added(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
+def added_usage(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
     """Return the tenant that a command charges, and the usage that the command adds."""
-    tenant, asked = _added(state, body, level)
-    more = _copies_added(state, body)
+    tenant, asked = _added_usage_without_replicas(state, body, level)
+    more = _added_replica_mib(state, body)
     return tenant, replace(asked, disk_mib=asked.disk_mib + more) if more else asked
 
 
-def _copies(state: ClusterState, vm: VmRecord) -> int:
+def _replica_mib(state: ClusterState, vm: VmRecord) -> int:
     """Return the MiB charged for a VM's requested replicas. Each counts as much as the disks."""
     if not vm.spec.protect.copies:
         return 0
     volumes = ((disk, state.volumes.get(disk.volume)) for disk in vm.spec.disks)
     size = sum(max(disk.size_mib, volume.size_mib if volume else 0) for disk, volume in volumes)
-    return vm.spec.protect.copies * (_mib(vm.disk_bytes) + size)
+    return vm.spec.protect.copies * (_ceil_mib(vm.disk_bytes) + size)
 
 
-def _copies_added(state: ClusterState, body: c.Body) -> int:
+def _added_replica_mib(state: ClusterState, body: c.Body) -> int:
     match body:
         case c.CreateVm():
-            return _copies(state, body.vm)
+            return _replica_mib(state, body.vm)
         case c.ImportVm():
-            was = restores.replaced(state, body)
-            return _copies(state, body.vm) - (0 if was is None else _copies(state, was))
+            was = restores.replaced_vm(state, body)
+            return _replica_mib(state, body.vm) - (0 if was is None else _replica_mib(state, was))
         case c.ChangeVm() if (vm := state.vms.get(body.uuid)) is not None:
             then = replace(vm, spec=body.spec, disk_bytes=max(body.disk_bytes, vm.disk_bytes))
-            had = _copies(state, vm) if body.tenant in {UNSET, vm.owner} else 0
-            return _copies(state, then) - had
+            had = _replica_mib(state, vm) if body.tenant in {UNSET, vm.owner} else 0
+            return _replica_mib(state, then) - had
         case c.ChangeVolume() if (volume := state.volumes.get(body.name)) is not None:
-            holder = state.volume_holder(body.name)
+            holder = state.vm_by_volume(body.name)
             copies = 0 if holder is None else holder.spec.protect.copies
             return copies * (body.size_mib - volume.size_mib)
         case _:
             return 0
 
 
-def _added(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
+def _added_usage_without_replicas(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
     match body:
         case c.CreateVm():
-            return body.vm.owner, _new_vm(state, body.vm, body.volumes)
+            return body.vm.owner, _new_vm_usage(state, body.vm, body.volumes)
         case c.ImportVm():
             images = 0 if body.image.key in state.images else 1
-            asked = replace(_new_vm(state, body.vm, body.volumes), images=images)
-            was = restores.replaced(state, body)
-            return body.vm.owner, asked if was is None else _beyond(state, was, body, images, level)
+            asked = replace(_new_vm_usage(state, body.vm, body.volumes), images=images)
+            was = restores.replaced_vm(state, body)
+            return body.vm.owner, asked if was is None else _restore_usage(state, was, body, images, level)
         case c.ChangeVm() if body.uuid in state.vms and body.tenant is not UNSET:
-            return body.tenant, _handed_over(state, state.vms[body.uuid], body, level)
+            return body.tenant, _transfer_usage(state, state.vms[body.uuid], body, level)
         case c.ChangeVm() if (vm := state.vms.get(body.uuid)) is not None:
-            disk = max(0, _mib(body.disk_bytes) - _mib(vm.disk_bytes))
-            now, then = _takes(vm, level), _takes(replace(vm, spec=body.spec), level)
+            disk = max(0, _ceil_mib(body.disk_bytes) - _ceil_mib(vm.disk_bytes))
+            now, then = _vm_resources(vm, level), _vm_resources(replace(vm, spec=body.spec), level)
             return vm.owner, Amounts(
                 vcpus=then.vcpus - now.vcpus,
                 memory_mib=then.memory_mib - now.memory_mib,
-                disk_mib=disk + _volumes(state, body.spec.disks, body.volumes),
+                disk_mib=disk + _added_volume_mib(state, body.spec.disks, body.volumes),
             )
         case c.RevertVm() if level >= c.TAKEN_LEVEL and body.uuid in state.vms:
             vm = state.vms[body.uuid]
@@ -207,49 +207,49 @@ def _added(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]
         case c.PutImage():
             old = state.images.get(body.image.key)
             moved = old is not None and body.image.tenant not in {UNSET, old.owner}
-            return body.image.owner, Amounts(images=1) if old is None or moved else _NOTHING
+            return body.image.owner, Amounts(images=1) if old is None or moved else _ZERO_USAGE
         case _:
-            return DEFAULT, _NOTHING
+            return DEFAULT, _ZERO_USAGE
 
 
-_NOTHING = Amounts()
+_ZERO_USAGE = Amounts()
 
 
-def _takes(vm: VmRecord, level: int) -> Taken:
+def _vm_resources(vm: VmRecord, level: int) -> Taken:
     return taken(vm) if level >= c.TAKEN_LEVEL else Taken(vm.spec.vcpus, vm.spec.memory_mib)
 
 
-def _new_vm(state: ClusterState, vm: VmRecord, fresh: Iterable[VolumeRecord]) -> Amounts:
+def _new_vm_usage(state: ClusterState, vm: VmRecord, new_volumes: Iterable[VolumeRecord]) -> Amounts:
     return Amounts(
         vms=1,
         vcpus=vm.spec.vcpus,
         memory_mib=vm.spec.memory_mib,
-        disk_mib=_mib(vm.disk_bytes) + _volumes(state, vm.spec.disks, fresh),
+        disk_mib=_ceil_mib(vm.disk_bytes) + _added_volume_mib(state, vm.spec.disks, new_volumes),
     )
 
 
-def _beyond(
+def _restore_usage(
     state: ClusterState, old: VmRecord, body: c.ImportVm, images: int, level: int
 ) -> Amounts:
     """Return the usage that a restored VM adds, compared with the VM that it replaces."""
-    new, had = body.vm, _takes(old, level)
+    new, had = body.vm, _vm_resources(old, level)
     existing = (state.volumes.get(volume.name) for volume in body.volumes)
-    going = sum(volume.size_mib for volume in existing if volume is not None) + _mib(old.disk_bytes)
+    going = sum(volume.size_mib for volume in existing if volume is not None) + _ceil_mib(old.disk_bytes)
     return Amounts(
         vcpus=new.spec.vcpus - had.vcpus,
         memory_mib=new.spec.memory_mib - had.memory_mib,
-        disk_mib=_mib(new.disk_bytes) + sum(volume.size_mib for volume in body.volumes) - going,
+        disk_mib=_ceil_mib(new.disk_bytes) + sum(volume.size_mib for volume in body.volumes) - going,
         images=images,
     )
 
 
-def _handed_over(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: int) -> Amounts:
+def _transfer_usage(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: int) -> Amounts:
     """Return the usage that a transferred VM adds to its new tenant; zero if that is its owner."""
     if body.tenant == vm.owner:
-        return _NOTHING
+        return _ZERO_USAGE
     changed = replace(vm, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)
     changed = replace(changed, drivers_sha256=body.drivers_after(vm))
-    size = _takes(changed, level)
+    size = _vm_resources(changed, level)
     sizes = {volume.name: volume.size_mib for volume in body.volumes}
     for disk in body.spec.disks:
         existing = state.volumes.get(disk.volume)
@@ -259,20 +259,20 @@ def _handed_over(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: int
         vms=1,
         vcpus=size.vcpus,
         memory_mib=size.memory_mib,
-        disk_mib=_mib(max(body.disk_bytes, vm.disk_bytes)) + sum(sizes.values()),
-        images=len(images_with(state, changed)),
+        disk_mib=_ceil_mib(max(body.disk_bytes, vm.disk_bytes)) + sum(sizes.values()),
+        images=len(transferred_images(state, changed)),
     )
 
 
-def _volumes(state: ClusterState, disks: Iterable[DiskSpec], fresh: Iterable[VolumeRecord]) -> int:
+def _added_volume_mib(state: ClusterState, disks: Iterable[DiskSpec], new_volumes: Iterable[VolumeRecord]) -> int:
     """Return the MiB of the new volumes plus the growth of existing volumes."""
     grown = 0
     for disk in disks:
         volume = state.volumes.get(disk.volume)
         if volume is not None:
             grown += max(0, disk.size_mib - volume.size_mib)
-    return grown + sum(volume.size_mib for volume in fresh)
+    return grown + sum(volume.size_mib for volume in new_volumes)
 
 
-def _mib(size_bytes: int) -> int:
+def _ceil_mib(size_bytes: int) -> int:
     return -(-size_bytes // MIB)

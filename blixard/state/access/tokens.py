@@ -12,7 +12,7 @@ from blixard.model.record import TokenRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
-ENDED_KEPT_MS = 30 * 24 * 3600 * 1000
+ENDED_RETENTION_MS = 30 * 24 * 3600 * 1000
 """How long an expired or revoked token stays listed. Much longer than any request result."""
 
 
@@ -29,7 +29,7 @@ def create(
     if command.level >= c.TOKEN_NAMES_LEVEL:
         check_name(others, token.name, state.clock_ms)
     if command.level >= c.FORGETTING_LEVEL:
-        state = _forget(state, others, command.at_ms)
+        state = _prune_ended(state, others, command.at_ms)
     return replace(state, tokens=state.tokens.insert(token.id, token)), token.id
 
 
@@ -51,18 +51,18 @@ def check_name(tokens: Iterable[TokenRecord], name: str, now_ms: int) -> None:
             )
 
 
-def _forget(state: ClusterState, known: Iterable[TokenRecord], now_ms: int) -> ClusterState:
+def _prune_ended(state: ClusterState, existing: Iterable[TokenRecord], now_ms: int) -> ClusterState:
     """Return the state without the tokens that expired or were revoked long ago.
 
-    :param known: all tokens in the state.
+    :param existing: all tokens in the state.
     :param now_ms: the proposer's time. The state's clock can stay ahead after following a wrong
         clock, and would make valid tokens look expired.
     """
     tokens = state.tokens
-    for token in known:
+    for token in existing:
         if token.revoked and not token.expires_at_ms:  # Revoked at an older level, time unknown.
             tokens = tokens.insert(token.id, replace(token, expires_at_ms=now_ms))
-        elif 0 < token.expires_at_ms <= now_ms - ENDED_KEPT_MS:
+        elif 0 < token.expires_at_ms <= now_ms - ENDED_RETENTION_MS:
             tokens = tokens.remove(token.id)
     return replace(state, tokens=tokens)
 

@@ -22,18 +22,18 @@ def import_vm(
     """
     exists = body.image.key in state.images
     image = replace(body.image, tenant=UNSET) if exists else body.image
-    old = restores.replaced(state, body)
-    state, _ = images.put(restores.make_way(state, body), command, c.PutImage(image=image))
+    old = restores.replaced_vm(state, body)
+    state, _ = images.put(restores.remove_replaced_vm(state, body), command, c.PutImage(image=image))
     state, key = vms.create(
         state, command, c.CreateVm(vm=body.vm, volumes=body.volumes, platform=body.platform)
     )
-    return (state if old is None else restores.carried_on(state, old)), key
+    return (state if old is None else restores.inherit_revisions(state, old)), key
 
 
-def arrival(before: ClusterState, command: c.Command, body: c.ImportVm) -> tuple[str, ...]:
+def audit_fields(before: ClusterState, command: c.Command, body: c.ImportVm) -> tuple[str, ...]:
     """Return the audit fields: created or replaced and, for a restored VM, the backup."""
     how = body.vm.restoring
     if how is UNSET:
-        return audit_descriptions.created(before, command, body)
-    source = (f"store={how.store}", f"backup={how.backup}", *restores.fencing_details(before, body))
+        return audit_descriptions.creation_fields(before, command, body)
+    source = (f"store={how.store}", f"backup={how.backup}", *restores.fencing_audit_fields(before, body))
     return ("replaced" if how.revision else "created", *source)

@@ -11,20 +11,20 @@ from blixard.model.record import Restoring, VmRecord, VmReport
 from blixard.model.vm_backup_commands import NoteVmBackups, VmRestored
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
+from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
-from blixard.state.tables.operations import left_there
+from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm import clones, permits
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 
-def why_not_replaced(state: ClusterState, vm: VmRecord) -> str:
+def replace_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM's disks cannot be replaced from a backup now, or '' if they can."""
-    if reason := permits.why_busy(state, vm) or clones.why_left_alone(state, vm):
+    if reason := permits.busy_message(state, vm) or clones.pending_clone_blocker(state, vm):
         return reason
-    if vm.state not in clones.OFF or vm.clone_of is not UNSET:
+    if vm.state not in clones.OFF_STATES or vm.clone_of is not UNSET:
         return f"VM {vm.name} is {vm.state}: stop the VM before replacing its disks"
     if vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
@@ -36,21 +36,21 @@ def why_not_replaced(state: ClusterState, vm: VmRecord) -> str:
 
 
 def replace_reason(vm: VmRecord) -> str:
-    """Return the error reason that belongs to the message of `why_not_replaced`, or ''."""
-    return permits.busy_reason(vm) or ("" if vm.state in clones.OFF else Reason.VM_NOT_STOPPED)
+    """Return the error reason that belongs to the message of `replace_blocker`, or ''."""
+    return permits.busy_reason(vm) or ("" if vm.state in clones.OFF_STATES else Reason.VM_NOT_STOPPED)
 
 
-def why_not_taken_over(state: ClusterState, vm: VmRecord, node: str) -> str:
+def takeover_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Return why a VM whose host is off cannot be restored on `node`, or '' if it can.
 
     The VM's state, snapshots and a pending deletion do not matter: its host cannot change them any
     more, and keeps the disks as old disks.
     """
-    if not why_unknown(state, vm.node):
+    if not unreachable_reason(state, vm.node):
         return f"node {vm.node} is reachable, so its host is not off"
-    if reason := failover.why_resolve_instead(state, vm):
+    if reason := failover.resolve_advice(state, vm):
         return reason
-    operation = left_there(state, vm.uuid, node)
+    operation = leftover_operation(state, vm.uuid, node)
     if vm.moving is not UNSET:
         migration = state.operations[vm.moving]
         if node in {migration.source, migration.target}:
@@ -63,13 +63,13 @@ def why_not_taken_over(state: ClusterState, vm: VmRecord, node: str) -> str:
     return ""
 
 
-def replaced(state: ClusterState, body: c.ImportVm) -> VmRecord | None:
+def replaced_vm(state: ClusterState, body: c.ImportVm) -> VmRecord | None:
     """Return the VM that the restored VM replaces, if any."""
     how = body.vm.restoring
     return state.vms.get(body.vm.uuid) if how is not UNSET and how.revision else None
 
 
-def without(state: ClusterState, vm: VmRecord, volumes: tuple[str, ...]) -> ClusterState:
+def without_vm(state: ClusterState, vm: VmRecord, volumes: tuple[str, ...]) -> ClusterState:
     """Return the state without the VM and without its volumes that have these UUIDs."""
     kept = state.volumes
     for disk in vm.spec.disks:
@@ -78,7 +78,7 @@ def without(state: ClusterState, vm: VmRecord, volumes: tuple[str, ...]) -> Clus
     return replace(vm_table.remove(state, vm), volumes=kept)
 
 
-def make_way(state: ClusterState, body: c.ImportVm) -> ClusterState:
+def remove_replaced_vm(state: ClusterState, body: c.ImportVm) -> ClusterState:
     """Return the state without the VM being replaced, so that the restored VM can be created.
 
     :raises Refused: if the old VM changed meanwhile or cannot be replaced.
@@ -86,38 +86,38 @@ def make_way(state: ClusterState, body: c.ImportVm) -> ClusterState:
     how = body.vm.restoring
     if how is UNSET or not how.revision:
         return state
-    old = replaced(state, body)
+    old = replaced_vm(state, body)
     if how.host_is_off is True:
-        return _taken_over(state, old, body, how)
+        return _fence_and_remove(state, old, body, how)
     if old is None or (old.revision, old.node) != (how.revision, body.vm.node):
         raise Refused(Code.CONFLICT, f"VM {body.vm.name} was changed concurrently")
-    if reason := why_not_replaced(state, old):
+    if reason := replace_blocker(state, old):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="replace", reason=replace_reason(old))
-    return without(state, old, how.volumes)
+    return without_vm(state, old, how.volumes)
 
 
-def _taken_over(
-    state: ClusterState, old: VmRecord | None, body: c.ImportVm, how: Restoring
+def _fence_and_remove(
+    state: ClusterState, old: VmRecord | None, body: c.ImportVm, restoring: Restoring
 ) -> ClusterState:
-    """As `make_way`, for a VM on another node: that node is fenced as in a failover."""
-    if old is None or old.revision != how.revision or old.node == body.vm.node:
+    """As `remove_replaced_vm`, for a VM on another node: that node is fenced as in a failover."""
+    if old is None or old.revision != restoring.revision or old.node == body.vm.node:
         raise Refused(Code.CONFLICT, f"VM {body.vm.name} was changed concurrently")
-    if reason := why_not_taken_over(state, old, body.vm.node):
+    if reason := takeover_blocker(state, old, body.vm.node):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="replace")
-    names = [d.volume for d in old.spec.disks if state.volumes[d.volume].uuid in how.volumes]
-    state = failover.fenced(state, old, names, f"VM {old.name} was restored from a backup")
-    return without(state, state.vms[old.uuid], how.volumes)
+    names = [d.volume for d in old.spec.disks if state.volumes[d.volume].uuid in restoring.volumes]
+    state = failover.fence_old_node(state, old, names, f"VM {old.name} was restored from a backup")
+    return without_vm(state, state.vms[old.uuid], restoring.volumes)
 
 
-def fencing_details(before: ClusterState, body: c.ImportVm) -> tuple[str, ...]:
+def fencing_audit_fields(before: ClusterState, body: c.ImportVm) -> tuple[str, ...]:
     """Return the audit fields: the host that was confirmed to be off, and the VM's new node."""
-    how, old = body.vm.restoring, replaced(before, body)
+    how, old = body.vm.restoring, replaced_vm(before, body)
     if how is UNSET or how.host_is_off is not True or old is None:
         return ()
     return (f"host_is_off={old.node}", f"to={body.vm.node}")
 
 
-def carried_on(state: ClusterState, old: VmRecord) -> ClusterState:
+def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
     """Return the state in which the restored VM continues the revisions and epoch of `old`.
 
     Replicas are not carried over. They may be based on another image, so they are created again.
@@ -140,22 +140,22 @@ def carried_on(state: ClusterState, old: VmRecord) -> ClusterState:
     )
 
 
-def restored(state: ClusterState, command: c.Command, body: VmRestored) -> Step:
+def finish_restore(state: ClusterState, command: c.Command, body: VmRestored) -> RuleResult:
     """Record that a restored VM has its files."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     return vm_table.put(state, replace(vm, restoring=UNSET)), vm.uuid
 
 
-def note(state: ClusterState, command: c.Command, body: NoteVmBackups) -> Step:
+def audit_only(state: ClusterState, command: c.Command, body: NoteVmBackups) -> RuleResult:
     """Change nothing. The command exists only to produce an audit record."""
     return state, body.name
 
 
-def about(state: ClusterState, body: NoteVmBackups) -> str:
+def audit_resource(state: ClusterState, body: NoteVmBackups) -> str:
     """Return the resource name for the audit log: the VM, or else the backup store."""
     return f"vm/{body.name}" if body.name else f"store/{body.store}"
 
 
-def noted(before: ClusterState, command: c.Command, body: NoteVmBackups) -> tuple[str, ...]:
+def audit_fields(before: ClusterState, command: c.Command, body: NoteVmBackups) -> tuple[str, ...]:
     """Return the audit fields: the action, the store and the backups."""
     return (body.action, f"store={body.store}", *(f"backup={backup}" for backup in body.backups))

@@ -24,25 +24,25 @@ from blixard.model.schedule import (
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
-_WHEN = ("every_seconds", "at", "weekdays", "paused", "store")
+_TIMING_FIELDS = ("every_seconds", "at", "weekdays", "paused", "store")
 """The fields whose change restarts the calculation of due times."""
 
 
-def run_of(state: ClusterState, schedule: str, uuid: str) -> RunRecord | None:
+def last_run(state: ClusterState, schedule: str, uuid: str) -> RunRecord | None:
     """Return the schedule's last run for a VM, or None before the first attempt."""
     return next((run for run in state.runs.get(uuid, ()) if run.schedule == schedule), None)
 
 
-def covered(state: ClusterState, schedule: ScheduleRecord) -> list[VmRecord]:
+def covered_vms(state: ClusterState, schedule: ScheduleRecord) -> list[VmRecord]:
     """Return the VMs that a schedule backs up, unordered."""
     named = schedule.spec.vms
-    vms = filter(None, map(state.vm, named)) if named else state.vms_seen()
+    vms = filter(None, map(state.vm, named)) if named else state.visible_vms()
     return [vm for vm in vms if schedule.covers(vm)]
 
 
-def indexed(runs: Iterable[RunRecord]) -> HashTrieMap[str, tuple[RunRecord, ...]]:
+def index_runs(runs: Iterable[RunRecord]) -> HashTrieMap[str, tuple[RunRecord, ...]]:
     """Build the table of runs, keyed by VM UUID and keeping the given order."""
     found: dict[str, tuple[RunRecord, ...]] = {}
     for run in runs:
@@ -50,7 +50,7 @@ def indexed(runs: Iterable[RunRecord]) -> HashTrieMap[str, tuple[RunRecord, ...]
     return HashTrieMap(found)
 
 
-def put(state: ClusterState, command: c.Command, body: PutSchedule) -> Step:
+def put(state: ClusterState, command: c.Command, body: PutSchedule) -> RuleResult:
     """Store a schedule. Drop the runs of VMs it no longer covers, or all if its store changed."""
     name, old = body.spec.name, state.schedules.get(body.spec.name)
     _check_revision(old, body.expect_revision)
@@ -70,23 +70,23 @@ def put(state: ClusterState, command: c.Command, body: PutSchedule) -> Step:
         uuid=body.uuid if old is None else old.uuid,
     )
     if old is not None:
-        if all(getattr(old.spec, field) == getattr(new.spec, field) for field in _WHEN):
+        if all(getattr(old.spec, field) == getattr(new.spec, field) for field in _TIMING_FIELDS):
             new = replace(new, since_ms=old.since_ms)
         same_store = old.spec.store == new.spec.store
-        state = _forgetting(state, name, but=lambda vm: same_store and new.covers(vm))
+        state = _without_runs(state, name, keep=lambda vm: same_store and new.covers(vm))
     return replace(state, schedules=state.schedules.insert(name, new)), name
 
 
-def drop(state: ClusterState, command: c.Command, body: DropSchedule) -> Step:
+def drop(state: ClusterState, command: c.Command, body: DropSchedule) -> RuleResult:
     """Remove a schedule and its runs."""
     _check_revision(state.schedules.get(body.name), body.expect_revision)
-    state = _forgetting(state, body.name, but=lambda vm: False)
+    state = _without_runs(state, body.name, keep=lambda vm: False)
     return replace(state, schedules=state.schedules.discard(body.name)), body.name
 
 
-def begin(state: ClusterState, command: c.Command, body: BeginRun) -> Step:
+def begin_run(state: ClusterState, command: c.Command, body: BeginRun) -> RuleResult:
     """Record the start of a backup attempt, unless the proposer's decision is stale."""
-    schedule, old = state.schedules.get(body.schedule), run_of(state, body.schedule, body.uuid)
+    schedule, old = state.schedules.get(body.schedule), last_run(state, body.schedule, body.uuid)
     _check_revision(schedule, body.expect_revision)
     if schedule is None or not schedule.covers(state.vms[body.uuid]):
         raise Refused(Code.CONFLICT, f"schedule {body.schedule} does not include the VM")
@@ -107,9 +107,9 @@ def begin(state: ClusterState, command: c.Command, body: BeginRun) -> Step:
     return _with_run(state, run), body.uuid
 
 
-def end(state: ClusterState, command: c.Command, body: EndRun) -> Step:
+def end_run(state: ClusterState, command: c.Command, body: EndRun) -> RuleResult:
     """Record the result of a backup attempt."""
-    run = run_of(state, body.schedule, body.uuid)
+    run = last_run(state, body.schedule, body.uuid)
     if run is None or run.number != body.number or run.ended_ms:
         raise Refused(Code.CONFLICT, f"attempt {body.number} is not in progress")
     run = replace(run, ended_ms=command.at_ms, message=body.message[:MESSAGE_MAX])
@@ -120,28 +120,28 @@ def end(state: ClusterState, command: c.Command, body: EndRun) -> Step:
     return _with_run(state, run), body.uuid
 
 
-def changed(before: ClusterState, command: c.Command, body: PutSchedule) -> tuple[str, ...]:
+def put_audit_fields(before: ClusterState, command: c.Command, body: PutSchedule) -> tuple[str, ...]:
     """Return the audit fields: the schedule's settings that changed."""
     old = before.schedules.get(body.spec.name)
-    had, has = _fields(BackupScheduleSpec() if old is None else old.spec), _fields(body.spec)
+    had, has = _audit_values(BackupScheduleSpec() if old is None else old.spec), _audit_values(body.spec)
     differ = (f"{name}={has[name]}" for name in has if name != "name" and has[name] != had[name])
     return (*(("created",) if old is None else ()), *differ)
 
 
-def ended(before: ClusterState, command: c.Command, body: EndRun) -> tuple[str, ...]:
+def end_run_audit_fields(before: ClusterState, command: c.Command, body: EndRun) -> tuple[str, ...]:
     """Return the audit fields: the schedule, and the backup that it made or a failure marker."""
     result = f"backup={body.backup}" if body.backup else "failed"
     return f"schedule={body.schedule}", result
 
 
-def _fields(spec: BackupScheduleSpec) -> dict[str, str]:
+def _audit_values(spec: BackupScheduleSpec) -> dict[str, str]:
     fields = asdict(spec) | {f"keep_{rule}": count for rule, count in asdict(spec.keep).items()}
     del fields["keep"]
     fields["labels"] = tuple(sorted(map("=".join, spec.labels.items())))
-    return {name: _written(value) for name, value in fields.items()}
+    return {name: _format_value(value) for name, value in fields.items()}
 
 
-def _written(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, tuple):
         return ",".join(value)
     return str(value).lower() if isinstance(value, bool) else str(value)
@@ -158,13 +158,13 @@ def _with_run(state: ClusterState, run: RunRecord) -> ClusterState:
     return replace(state, runs=state.runs.insert(run.uuid, runs))
 
 
-def _forgetting(
-    state: ClusterState, schedule: str, *, but: Callable[[VmRecord], bool]
+def _without_runs(
+    state: ClusterState, schedule: str, *, keep: Callable[[VmRecord], bool]
 ) -> ClusterState:
     table = state.runs
     for uuid, runs in state.runs.items():
         left = tuple(run for run in runs if run.schedule != schedule)
         vm = state.vms.get(uuid)  # the removal of a node leaves the runs of its VMs behind
-        if len(left) < len(runs) and (vm is None or not but(vm)):
+        if len(left) < len(runs) and (vm is None or not keep(vm)):
             table = table.insert(uuid, left) if left else table.remove(uuid)
     return replace(state, runs=table)

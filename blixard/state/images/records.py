@@ -10,11 +10,11 @@ from blixard.model.errors import Code
 from blixard.model.record import ImageRecord, VmRecord
 from blixard.model.tenant import SHARED, stored
 from blixard.state.cluster import ClusterState
-from blixard.state.images.witnesses import witnessed
+from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
 
 
-def its_holder(state: ClusterState, command: c.Command, body: c.PutImage | c.ImportVm) -> None:
+def check_importing_proposer(state: ClusterState, command: c.Command, body: c.PutImage | c.ImportVm) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED if the record claims a replica on another node.
@@ -23,7 +23,7 @@ def its_holder(state: ClusterState, command: c.Command, body: c.PutImage | c.Imp
         raise Refused(Code.PERMISSION_DENIED, "a node may report only its own image replicas")
 
 
-def holder(
+def check_replica_proposer(
     state: ClusterState, command: c.Command, body: c.ReportImage | c.HoldImage | c.DropReplica
 ) -> None:
     """Check the proposer.
@@ -40,8 +40,8 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
     old = state.images.get(image.key)
     if old is None:
         if command.level >= c.IMAGE_NAMES_LEVEL:
-            _check_free(state, image)
-        created_at_ms = _date(state, command, image.name)
+            _check_name_unused(state, image)
+        created_at_ms = _creation_time_ms(state, command, image.name)
         image = replace(image, created_at_ms=created_at_ms, tenant=stored(image.owner))
         image = replace(image, witnesses=UNSET)  # A node cannot vouch for other nodes.
     elif body.owner is not UNSET and body.owner != old.owner:
@@ -66,11 +66,11 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
         )
         if command.level >= c.SOURCE_LEVEL and body.image.source is not UNSET:
             image = replace(image, source=body.image.source)
-    image = witnessed(image, command, body.image.manifest)
+    image = with_witness(image, command, body.image.manifest)
     return replace(state, images=state.images.insert(image.key, image)), image.key
 
 
-def _date(state: ClusterState, command: c.Command, name: str) -> int:
+def _creation_time_ms(state: ClusterState, command: c.Command, name: str) -> int:
     """Return the creation time for a new image.
 
     The image recorded last must be the newest of its name, even if a wrong clock dated an earlier
@@ -91,7 +91,7 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
     if image is None:
         raise Refused(Code.NOT_FOUND, f"there is no image {key}", field="name")
     names = [other for other in state.images.values() if other.sha256 == image.sha256]
-    users = state.users_of(image.sha256)
+    users = state.vms_using_image(image.sha256)
     if len(names) > 1:  # The content stays, so only VMs that use this name matter.
         named = command.level >= c.IMAGE_NAMES_LEVEL
         users = [vm for vm in users if named and (key, image.sha256) in vm.images]
@@ -124,7 +124,7 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
     return replace(state, images=state.images.remove(key)), key
 
 
-def _check_free(state: ClusterState, image: ImageRecord) -> None:
+def _check_name_unused(state: ClusterState, image: ImageRecord) -> None:
     """Check that no VM uses the image's name for different content.
 
     A VM can refer to a name that has no record. Older feature levels allowed deleting a name while
@@ -144,7 +144,7 @@ def _check_free(state: ClusterState, image: ImageRecord) -> None:
                 )
 
 
-def check_named(state: ClusterState, old: VmRecord | None, new: VmRecord) -> None:
+def check_image_references(state: ClusterState, old: VmRecord | None, new: VmRecord) -> None:
     """Check that the images that a new or changed VM refers to still have the expected content.
 
     :raises Refused: CONFLICT if an image was deleted or replaced meanwhile.

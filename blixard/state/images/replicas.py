@@ -19,15 +19,15 @@ from blixard.model.image import Placing
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord
 from blixard.model.tenant import SHARED
 from blixard.state.cluster import ClusterState
-from blixard.state.images.witnesses import witnessed
+from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 
-def selects(where: Iterable[str], node: NodeRecord) -> str:
-    """Return the first selector in `where` that matches the node (see `Placing`), or ''."""
-    for selector in where:
+def matching_selector(selectors: Iterable[str], node: NodeRecord) -> str:
+    """Return the first selector in `selectors` that matches the node (see `Placing`), or ''."""
+    for selector in selectors:
         key, is_label, value = selector.partition("=")
         if selector == "*" or (
             node.labels.get(key) == value if is_label else selector == node.name
@@ -36,29 +36,29 @@ def selects(where: Iterable[str], node: NodeRecord) -> str:
     return ""
 
 
-def names_of(state: ClusterState, sha256: str) -> list[ImageRecord]:
+def records_with_sha256(state: ClusterState, sha256: str) -> list[ImageRecord]:
     """Return all image records with that SHA-256."""
     return [image for image in state.images.values() if image.sha256 == sha256]
 
 
-def wanted_replicas(state: ClusterState, records: Iterable[ImageRecord]) -> int:
+def desired_replica_count(state: ClusterState, records: Iterable[ImageRecord]) -> int:
     """Return the desired number of replicas for the content that the records name."""
     return max(
         (image.placed.replicas or state.image_rules.replicas for image in records), default=0
     )
 
 
-def users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
+def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
     """Return, by SHA-256, the first VM that needs each image on the node (see `VmRecord.images`).
 
     The node's own VMs come before the VMs that only have a replica on the node.
     """
     found: dict[str, VmRecord] = {}
     vms = sorted(
-        (state.vms[uuid] for uuid in state.residents.get(node, ())), key=lambda vm: vm.name
+        (state.vms[uuid] for uuid in state.vms_by_node.get(node, ())), key=lambda vm: vm.name
     )
     vms += sorted(
-        (state.vms[uuid] for uuid in state.holdings.get(node, ())), key=lambda vm: vm.name
+        (state.vms[uuid] for uuid in state.replicas_by_node.get(node, ())), key=lambda vm: vm.name
     )
     for vm in vms:
         for _, sha256 in vm.images:
@@ -67,12 +67,12 @@ def users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
 
 
 def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
-    """Return whether `users_on` would include the content. Stops at the first VM that needs it."""
-    uuids = chain(state.residents.get(node, ()), state.holdings.get(node, ()))
+    """Return whether `image_users_on` would include the content. Stops at the first VM that needs it."""
+    uuids = chain(state.vms_by_node.get(node, ()), state.replicas_by_node.get(node, ()))
     return any(needed == sha256 for uuid in uuids for _, needed in state.vms[uuid].images)
 
 
-def place(state: ClusterState, command: c.Command, body: c.PlaceImage) -> Step:
+def set_placement(state: ClusterState, command: c.Command, body: c.PlaceImage) -> RuleResult:
     """Change an image's placement, unless the placement changed since the proposer's decision."""
     key = f"{body.name}:{body.version}"
     image = state.images.get(key)
@@ -84,45 +84,45 @@ def place(state: ClusterState, command: c.Command, body: c.PlaceImage) -> Step:
     return replace(state, images=state.images.insert(key, image)), key
 
 
-def hold(state: ClusterState, command: c.Command, body: c.HoldImage) -> Step:
+def add_replica(state: ClusterState, command: c.Command, body: c.HoldImage) -> RuleResult:
     """Record a node's complete replica under every name of the content, and end its prefetch."""
     images = state.images
-    for old in _known(state, body.sha256):
+    for old in _require_records(state, body.sha256):
         left = tuple(holder for holder in old.placed.prefetch if holder != body.node)
         placing = replace(old.placed, prefetch=left)
         held = replace(
-            without_copy(old, body.node),
+            without_replica(old, body.node),
             holders=tuple(sorted({*old.holders, body.node})),
             manifest=(body.manifest or UNSET) if old.manifest is UNSET else old.manifest,
             placing=UNSET if placing == Placing() else placing,
         )
-        images = images.insert(old.key, witnessed(held, command, body.manifest))
+        images = images.insert(old.key, with_witness(held, command, body.manifest))
     return replace(state, images=images), body.sha256
 
 
-def drop(state: ClusterState, command: c.Command, body: c.DropReplica) -> Step:
+def drop(state: ClusterState, command: c.Command, body: c.DropReplica) -> RuleResult:
     """Drop a node's replica unless it is needed. Succeeds if the node has no replica."""
-    records = names_of(state, body.sha256)
+    records = records_with_sha256(state, body.sha256)
     if all(body.node not in image.holders for image in records):
         return state, body.sha256
-    if reason := why_kept(state, body.sha256, body.node, body.confirmed):
+    if reason := drop_blocker(state, body.sha256, body.node, body.confirmed):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="node")
     images = state.images
     for image in records:
-        images = images.insert(image.key, without_copy(image, body.node))
+        images = images.insert(image.key, without_replica(image, body.node))
     return replace(state, images=images), body.sha256
 
 
-def why_kept(state: ClusterState, sha256: str, node: str, confirmed: Iterable[str]) -> str:
+def drop_blocker(state: ClusterState, sha256: str, node: str, confirmed: Iterable[str]) -> str:
     """Return why a node may not remove its replica of the content, or '' if it may.
 
     :param confirmed: the nodes that have just confirmed that their replica is complete.
     """
-    records = names_of(state, sha256)
+    records = records_with_sha256(state, sha256)
     if not records:
         return ""
     name = min(image.key for image in records)
-    if (vm := users_on(state, node).get(sha256)) is not None:
+    if (vm := image_users_on(state, node).get(sha256)) is not None:
         # A caller who may change the image must not learn of other tenants' VMs on the same
         # content.
         visible = any(image.owner in {vm.owner, SHARED} for image in records)
@@ -131,14 +131,14 @@ def why_kept(state: ClusterState, sha256: str, node: str, confirmed: Iterable[st
         return f"{which} on {node} needs image {name}"
     here = state.nodes.get(node)
     for image in records:
-        if here is not None and (by := selects(image.placed.pins, here)):
+        if here is not None and (by := matching_selector(image.placed.pins, here)):
             return f"image {image.key} is pinned on {by}: unpin it first"
     left = {holder for image in records for holder in image.sources} & {*confirmed} - {node}
     # A replica that other nodes cannot fetch does not count.
     left = {
         holder for holder in left if holder not in state.nodes or state.nodes[holder].shares_images
     }
-    wanted = max(1, wanted_replicas(state, records))
+    wanted = max(1, desired_replica_count(state, records))
     if len(left) < wanted:
         others = ", ".join(sorted(left)) or "none"
         return (
@@ -148,19 +148,19 @@ def why_kept(state: ClusterState, sha256: str, node: str, confirmed: Iterable[st
     return ""
 
 
-def set_rules(state: ClusterState, command: c.Command, body: c.SetImageRules) -> Step:
+def set_rules(state: ClusterState, command: c.Command, body: c.SetImageRules) -> RuleResult:
     """Replace the cluster's rules for image replicas."""
     return replace(state, image_rules=body.rules), "images"
 
 
-def _known(state: ClusterState, sha256: str) -> list[ImageRecord]:
-    records = names_of(state, sha256)
+def _require_records(state: ClusterState, sha256: str) -> list[ImageRecord]:
+    records = records_with_sha256(state, sha256)
     if not records:
         raise Refused(Code.NOT_FOUND, f"there is no image with sha256 {sha256}", field="sha256")
     return records
 
 
-def without_copy(image: ImageRecord, node: str) -> ImageRecord:
+def without_replica(image: ImageRecord, node: str) -> ImageRecord:
     """Return the record without the node's replica and without its damage mark."""
     return replace(
         image,

@@ -10,24 +10,24 @@ from collections.abc import Iterable
 
 from blixard.model.record import ImageRecord
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import names_of
+from blixard.state.images.replicas import records_with_sha256
 
 
-def sources(records: Iterable[ImageRecord]) -> frozenset[str]:
+def source_nodes(records: Iterable[ImageRecord]) -> frozenset[str]:
     """Return the nodes with an undamaged replica of the content that the records name."""
     return frozenset(node for image in records for node in image.sources)
 
 
-def sources_of(state: ClusterState, sha256: str) -> frozenset[str]:
+def source_nodes_of(state: ClusterState, sha256: str) -> frozenset[str]:
     """Return the nodes with an undamaged replica of the content."""
-    return sources(names_of(state, sha256))
+    return source_nodes(records_with_sha256(state, sha256))
 
 
-def holders_of(state: ClusterState, sha256: str) -> frozenset[str]:
+def replica_nodes_of(state: ClusterState, sha256: str) -> frozenset[str]:
     """Return the nodes with a replica of the content, including damaged replicas."""
-    return frozenset(node for image in names_of(state, sha256) for node in image.holders)
+    return frozenset(node for image in records_with_sha256(state, sha256) for node in image.holders)
 
 
-def sources_of_image(state: ClusterState, image: ImageRecord) -> frozenset[str]:
-    """As `sources_of`, for a record that need not be in the state yet."""
-    return sources([image, *names_of(state, image.sha256)])
+def source_nodes_of_record(state: ClusterState, image: ImageRecord) -> frozenset[str]:
+    """As `source_nodes_of`, for a record that need not be in the state yet."""
+    return source_nodes([image, *records_with_sha256(state, image.sha256)])

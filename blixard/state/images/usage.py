@@ -14,22 +14,22 @@ from blixard.model.record import LAUNCHES_FORGOTTEN_MS, LaunchRecord, VmRecord
 from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState
 
-_NEW_VM = (c.CreateVm, c.ImportVm)
+_NEW_VM_COMMANDS = (c.CreateVm, c.ImportVm)
 
 
-def noted(state: ClusterState, body: c.Body) -> ClusterState:
+def record_launches(state: ClusterState, body: c.Body) -> ClusterState:
     """Return the state with the launch records updated for a successfully applied command."""
-    if isinstance(body, _NEW_VM):
-        return _started(state, body.vm) if body.vm.power is Power.RUNNING else state
+    if isinstance(body, _NEW_VM_COMMANDS):
+        return _record_launch(state, body.vm) if body.vm.power is Power.RUNNING else state
     if isinstance(body, c.ChangeVm) and body.power is Power.RUNNING:
-        return _started(state, state.vms[body.uuid])
+        return _record_launch(state, state.vms[body.uuid])
     if isinstance(body, c.DropImage) and state.newest_image(body.name) is None:
         left = {key: launch for key, launch in state.launches.items() if launch.image != body.name}
         return replace(state, launches=HashTrieMap(left))
     return state
 
 
-def _started(state: ClusterState, vm: VmRecord) -> ClusterState:
+def _record_launch(state: ClusterState, vm: VmRecord) -> ClusterState:
     name, now = vm.image.partition(":")[0], state.clock_ms
     old = state.launches.get(f"{name}@{vm.node}")
     recent = old is not None and now - old.last_ms < LAUNCHES_FORGOTTEN_MS

@@ -14,15 +14,15 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.record import ImageRecord
 
-NEEDED = 2
+WITNESSES_REQUIRED = 2
 """The number of witnesses that confirm a manifest."""
 
 
-def witnessed(image: ImageRecord, command: c.Command, manifest: object) -> ImageRecord:
+def with_witness(image: ImageRecord, command: c.Command, manifest: object) -> ImageRecord:
     """Return the record with the proposer as a witness, if its replica has the same manifest."""
     known = image.witnesses or ()
     counts = command.level >= c.WITNESSES_LEVEL and image.manifest and manifest == image.manifest
-    if not counts or command.proposer in known or len(known) >= NEEDED:
+    if not counts or command.proposer in known or len(known) >= WITNESSES_REQUIRED:
         return image
     return replace(image, witnesses=(*known, command.proposer))
 
@@ -32,4 +32,4 @@ def is_confirmed(records: Iterable[ImageRecord], manifest: str) -> bool:
     named = {
         node for image in records if image.manifest == manifest for node in image.witnesses or ()
     }
-    return len(named) >= NEEDED
+    return len(named) >= WITNESSES_REQUIRED

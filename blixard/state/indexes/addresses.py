@@ -9,27 +9,27 @@ from rpds import HashTrieMap
 
 from blixard.model.record import VmRecord
 from blixard.model.vm import NicSpec
-from blixard.state.indexes.unique_keys import moved_keys
+from blixard.state.indexes.unique_keys import update_keys
 
-Addresses: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
+AddressIndex: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
 """Address -> UUIDs of the VMs that have it, sorted."""
 
 
-def index(vms: Iterable[VmRecord]) -> Addresses:
+def build_index(vms: Iterable[VmRecord]) -> AddressIndex:
     """Build the index for the given VMs."""
-    found: Addresses = HashTrieMap()
+    found: AddressIndex = HashTrieMap()
     for vm in vms:
-        found = moved(found, vm.uuid, (), vm.spec.nics)
+        found = update_index(found, vm.uuid, (), vm.spec.nics)
     return found
 
 
-def moved(
-    addresses: Addresses, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]
-) -> Addresses:
+def update_index(
+    addresses: AddressIndex, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]
+) -> AddressIndex:
     """Return the index after a VM's interfaces change from `old` to `new`."""
-    return moved_keys(addresses, uuid, had(old), had(new))
+    return update_keys(addresses, uuid, assigned_addresses(old), assigned_addresses(new))
 
 
-def had(nics: Iterable[NicSpec]) -> set[str]:
+def assigned_addresses(nics: Iterable[NicSpec]) -> set[str]:
     """Return the addresses that are assigned to the interfaces."""
     return {nic.address for nic in nics if nic.address}

@@ -12,7 +12,7 @@ from blixard.model.operation import OperationRecord
 from blixard.model.placement import GROUPS, PlacementSpec
 from blixard.model.record import VmRecord
 
-_NONE = PlacementSpec()
+_UNCONSTRAINED = PlacementSpec()
 
 
 class Group(NamedTuple):
@@ -23,17 +23,17 @@ class Group(NamedTuple):
     name: str
 
 
-Members: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
+GroupMembers: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
 """Node name -> UUIDs of the group's VMs that are on the node or migrating to it."""
-Groups: TypeAlias = "HashTrieMap[Group, Members]"
+GroupIndex: TypeAlias = "HashTrieMap[Group, GroupMembers]"
 """Contains only groups that have at least one VM."""
 Operations: TypeAlias = Mapping[str, OperationRecord]
 
 
-def of(vm: VmRecord) -> list[Group]:
+def groups_of(vm: VmRecord) -> list[Group]:
     """Return the groups that the VM belongs to."""
     placement = vm.spec.placement
-    if placement is _NONE or placement == _NONE:
+    if placement is _UNCONSTRAINED or placement == _UNCONSTRAINED:
         return []
     owner = vm.owner
     return [Group(rule, owner, name) for rule in GROUPS for name in getattr(placement, rule)]
@@ -45,19 +45,19 @@ def nodes_of(vm: VmRecord, operations: Operations) -> set[str]:
     return {vm.node} if migration is None else {vm.node, migration.target}
 
 
-def index(vms: Iterable[VmRecord], operations: Operations) -> Groups:
+def build_index(vms: Iterable[VmRecord], operations: Operations) -> GroupIndex:
     """Build the index for the given VMs."""
-    groups: Groups = HashTrieMap()
+    groups: GroupIndex = HashTrieMap()
     for vm in vms:
-        groups = moved(groups, None, vm, operations)
+        groups = update_index(groups, None, vm, operations)
     return groups
 
 
-def moved(
-    groups: Groups, old: VmRecord | None, new: VmRecord | None, operations: Operations
-) -> Groups:
+def update_index(
+    groups: GroupIndex, old: VmRecord | None, new: VmRecord | None, operations: Operations
+) -> GroupIndex:
     """Return the index after a VM's record changes from `old` to `new`. None means no record."""
-    was, now = _places(old, operations), _places(new, operations)
+    was, now = _memberships(old, operations), _memberships(new, operations)
     if was == now:
         return groups
     uuid = new.uuid if new else old.uuid if old else ""
@@ -73,8 +73,8 @@ def moved(
     return groups
 
 
-def _places(vm: VmRecord | None, operations: Operations) -> set[tuple[Group, str]]:
-    if vm is None or not (groups := of(vm)):
+def _memberships(vm: VmRecord | None, operations: Operations) -> set[tuple[Group, str]]:
+    if vm is None or not (groups := groups_of(vm)):
         return set()
     nodes = nodes_of(vm, operations)
     return {(group, node) for group in groups for node in nodes}

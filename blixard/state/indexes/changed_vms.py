@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-KEPT = 32
+WRITES_TRACKED = 32
 """The number of writes tracked. A watcher further behind does one full scan for all of them."""
 
 
@@ -19,15 +19,15 @@ class VmWrites:
     tables: tuple[object, ...] = field(default=(), compare=False, repr=False)
     uuids: tuple[str, ...] = field(default=(), compare=False, repr=False)
 
-    def after(self, old: object, new: object, uuid: str) -> VmWrites:
+    def with_write(self, old: object, new: object, uuid: str) -> VmWrites:
         """Return the history with one more write: table `new` differs from `old` only in that
         VM.
         """
         if not self.tables or self.tables[-1] is not old:
             return VmWrites((old, new), (uuid,))
-        return VmWrites((*self.tables[-KEPT:], new), (*self.uuids[1 - KEPT :], uuid))
+        return VmWrites((*self.tables[-WRITES_TRACKED:], new), (*self.uuids[1 - WRITES_TRACKED :], uuid))
 
-    def between(self, old: object, new: object) -> tuple[str, ...] | None:
+    def changed_between(self, old: object, new: object) -> tuple[str, ...] | None:
         """Return the UUIDs of the VMs that may differ between two tables, or None if unknown."""
         if old is new:
             return ()

@@ -10,30 +10,30 @@ from rpds import HashTrieMap
 from blixard.model.errors import Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import NicSpec
-from blixard.state.indexes.unique_keys import moved_keys
+from blixard.state.indexes.unique_keys import update_keys
 from blixard.state.outcome import Refused
 
-Macs: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
+MacIndex: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
 """MAC -> sorted UUIDs of the VMs that have it. Only old logs can produce more than one UUID."""
 
 UNIQUE_LEVEL = 2
 """The feature level from which a MAC address must be unique to one VM."""
 
 
-def index(vms: Iterable[VmRecord]) -> Macs:
+def build_index(vms: Iterable[VmRecord]) -> MacIndex:
     """Build the index for the given VMs."""
-    macs: Macs = HashTrieMap()
+    macs: MacIndex = HashTrieMap()
     for vm in vms:
-        macs = moved(macs, vm.uuid, (), vm.spec.nics)
+        macs = update_index(macs, vm.uuid, (), vm.spec.nics)
     return macs
 
 
-def moved(macs: Macs, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]) -> Macs:
+def update_index(macs: MacIndex, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]) -> MacIndex:
     """Return the index after a VM's interfaces change from `old` to `new`."""
-    return moved_keys(macs, uuid, {nic.mac for nic in old}, {nic.mac for nic in new})
+    return update_keys(macs, uuid, {nic.mac for nic in old}, {nic.mac for nic in new})
 
 
-def check(macs: Macs, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]) -> None:
+def check_unique(macs: MacIndex, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]) -> None:
     """Refuse a new MAC address that another VM was given meanwhile."""
     for nic in sorted({nic.mac for nic in new} - {nic.mac for nic in old}):
         if set(macs.get(nic, ())) - {uuid}:

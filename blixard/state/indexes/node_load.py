@@ -25,32 +25,32 @@ Operations: TypeAlias = "HashTrieMap[str, OperationRecord]"
 class Load(NamedTuple):
     """The resource usage of one node.
 
-    `due_mib` and `due_vcpus` are the part that is reserved for guests that will return to the node
-    but are not migrating yet. `off_mib` is the memory that the node's stopped VMs would use; it is
+    `reserved_mib` and `reserved_vcpus` are the part that is reserved for guests that will return to the node
+    but are not migrating yet. `stopped_mib` is the memory that the node's stopped VMs would use; it is
     not reserved.
 
-    `awaited` holds the UUIDs of VMs whose files have not all arrived yet.
+    `incoming` holds the UUIDs of VMs whose files have not all arrived yet.
     """
 
     memory_mib: int = 0
     vcpus: int = 0
-    due_mib: int = 0
-    due_vcpus: int = 0
-    off_mib: int = 0
-    awaited: HashTrieSet[str] = HashTrieSet()
+    reserved_mib: int = 0
+    reserved_vcpus: int = 0
+    stopped_mib: int = 0
+    incoming: HashTrieSet[str] = HashTrieSet()
 
 
-Loads: TypeAlias = "HashTrieMap[str, Load]"
+LoadIndex: TypeAlias = "HashTrieMap[str, Load]"
 """Node name -> the node's load. Nodes without any load are omitted."""
 
-NOTHING = Load()
+ZERO_LOAD = Load()
 _S = VmState
 _OFF = frozenset({_S.CREATING, _S.STOPPED, _S.FAILED, _S.DELETING})
-_DECIDING = attrgetter(
+_LOAD_INPUTS = attrgetter(
     "node", "home", "moving", "power", "deleting", "settled", "report", "reverting_to",
     "kept_snapshots", "spec.vcpus", "spec.memory_mib",
 )  # fmt: skip
-"""Extracts every field of a VM that `held` depends on."""
+"""Extracts every field of a VM that `loads_of_vm` depends on."""
 
 
 def is_on(vm: VmRecord, operations: Operations) -> bool:
@@ -66,45 +66,45 @@ def is_on(vm: VmRecord, operations: Operations) -> bool:
     return False
 
 
-def held(vm: VmRecord, operations: Operations) -> dict[str, Load]:
+def loads_of_vm(vm: VmRecord, operations: Operations) -> dict[str, Load]:
     """Return the load that a VM causes, by node."""
     if vm.moving is UNSET and vm.home in {UNSET, vm.node} and vm.report.state is not _S.CREATING:
-        return {vm.node: _there(vm, on=is_on(vm, operations))}  # The common case.
+        return {vm.node: _local_load(vm, on=is_on(vm, operations))}  # The common case.
     migration = None if vm.moving is UNSET else operations.get(vm.moving)
     nodes = {vm.node} if migration is None else {vm.node, migration.target}
     waits = () if migration is None or migration.target == vm.node else (migration.target,)
     if vm.report.state is _S.CREATING:
         waits = (*waits, vm.node)
     if not is_on(vm, operations):
-        found = {**dict.fromkeys(waits, NOTHING), vm.node: _there(vm, on=False)}
+        found = {**dict.fromkeys(waits, ZERO_LOAD), vm.node: _local_load(vm, on=False)}
     else:
-        takes = _there(vm, on=True)
+        takes = _local_load(vm, on=True)
         found = dict.fromkeys(nodes, takes)
         if vm.home is not UNSET and vm.home not in nodes:
-            found[vm.home] = takes._replace(due_mib=takes.memory_mib, due_vcpus=takes.vcpus)
+            found[vm.home] = takes._replace(reserved_mib=takes.memory_mib, reserved_vcpus=takes.vcpus)
     for node in waits:
-        found[node] = found[node]._replace(awaited=HashTrieSet([vm.uuid]))
+        found[node] = found[node]._replace(incoming=HashTrieSet([vm.uuid]))
     return found
 
 
 def is_unchanged(old: VmRecord, new: VmRecord) -> bool:
-    """Return True if `held` is certain to be equal for both records.
+    """Return True if `loads_of_vm` is certain to be equal for both records.
 
-    This is true for most changes, and cheaper than calling `held`.
+    This is true for most changes, and cheaper than calling `loads_of_vm`.
     """
-    return bool(_DECIDING(old) == _DECIDING(new))
+    return bool(_LOAD_INPUTS(old) == _LOAD_INPUTS(new))
 
 
-def _there(vm: VmRecord, *, on: bool) -> Load:
+def _local_load(vm: VmRecord, *, on: bool) -> Load:
     vcpus, memory_mib = taken_of_host(vm)
-    return Load(memory_mib, vcpus) if on else Load(off_mib=memory_mib)
+    return Load(memory_mib, vcpus) if on else Load(stopped_mib=memory_mib)
 
 
-def index(vms: Iterable[VmRecord], operations: Operations) -> Loads:
+def build_index(vms: Iterable[VmRecord], operations: Operations) -> LoadIndex:
     """Build the index for the given VMs."""
     sums: dict[str, list[Load]] = defaultdict(list)
     for vm in vms:
-        for node, load in held(vm, operations).items():
+        for node, load in loads_of_vm(vm, operations).items():
             sums[node].append(load)
     return HashTrieMap({node: _sum(loads) for node, loads in sums.items()})
 
@@ -113,34 +113,34 @@ def _sum(loads: list[Load]) -> Load:
     return Load(
         memory_mib=sum(load.memory_mib for load in loads),
         vcpus=sum(load.vcpus for load in loads),
-        due_mib=sum(load.due_mib for load in loads),
-        due_vcpus=sum(load.due_vcpus for load in loads),
-        off_mib=sum(load.off_mib for load in loads),
-        awaited=HashTrieSet(uuid for load in loads for uuid in load.awaited),
+        reserved_mib=sum(load.reserved_mib for load in loads),
+        reserved_vcpus=sum(load.reserved_vcpus for load in loads),
+        stopped_mib=sum(load.stopped_mib for load in loads),
+        incoming=HashTrieSet(uuid for load in loads for uuid in load.incoming),
     )
 
 
-def moved(loads: Loads, old: dict[str, Load], new: dict[str, Load]) -> Loads:
-    """Return the index after a VM's load, as returned by `held`, changes from `old` to `new`."""
+def update_index(loads: LoadIndex, old: dict[str, Load], new: dict[str, Load]) -> LoadIndex:
+    """Return the index after a VM's load, as returned by `loads_of_vm`, changes from `old` to `new`."""
     if old == new:
         return loads
     for node in old | new:
-        less, more = old.get(node, NOTHING), new.get(node, NOTHING)
+        less, more = old.get(node, ZERO_LOAD), new.get(node, ZERO_LOAD)
         if less == more:
             continue
-        have = loads.get(node, NOTHING)
-        awaited = have.awaited
-        if less.awaited != more.awaited:  # Each set has at most this one VM.
-            awaited = awaited.update(more.awaited)
-            for uuid in less.awaited.difference(more.awaited):
+        have = loads.get(node, ZERO_LOAD)
+        awaited = have.incoming
+        if less.incoming != more.incoming:  # Each set has at most this one VM.
+            awaited = awaited.update(more.incoming)
+            for uuid in less.incoming.difference(more.incoming):
                 awaited = awaited.remove(uuid)
         sums = Load(
             memory_mib=have.memory_mib - less.memory_mib + more.memory_mib,
             vcpus=have.vcpus - less.vcpus + more.vcpus,
-            due_mib=have.due_mib - less.due_mib + more.due_mib,
-            due_vcpus=have.due_vcpus - less.due_vcpus + more.due_vcpus,
-            off_mib=have.off_mib - less.off_mib + more.off_mib,
-            awaited=awaited,
+            reserved_mib=have.reserved_mib - less.reserved_mib + more.reserved_mib,
+            reserved_vcpus=have.reserved_vcpus - less.reserved_vcpus + more.reserved_vcpus,
+            stopped_mib=have.stopped_mib - less.stopped_mib + more.stopped_mib,
+            incoming=awaited,
         )
-        loads = loads.discard(node) if sums == NOTHING else loads.insert(node, sums)
+        loads = loads.discard(node) if sums == ZERO_LOAD else loads.insert(node, sums)
     return loads

@@ -12,48 +12,48 @@ from typing import NamedTuple, TypeAlias
 from rpds import HashTrieMap
 
 from blixard.model.record import NodeRecord
-from blixard.state.indexes.node_load import NOTHING, Load, Loads
+from blixard.state.indexes.node_load import ZERO_LOAD, Load, LoadIndex
 
-MOST = 255
+PERCENT_MAX = 255
 """The highest percentage that fits in a byte. Higher usage is capped at this value."""
 
 Nodes: TypeAlias = "HashTrieMap[str, NodeRecord]"
 
 
-class Fullness(NamedTuple):
+class MemoryUsageIndex(NamedTuple):
     """The memory usage of all nodes.
 
     `percent` has one byte per node, in order of node name: the percentage of the node's memory that
-    its VMs would use if all were running. `places` maps a node's name to its byte offset.
+    its VMs would use if all were running. `positions` maps a node's name to its byte offset.
     """
 
-    places: Mapping[str, int] = {}
+    positions: Mapping[str, int] = {}
     percent: bytes = b""
 
 
-def index(nodes: Nodes, loads: Loads) -> Fullness:
+def build_index(nodes: Nodes, loads: LoadIndex) -> MemoryUsageIndex:
     """Build the index for the given nodes."""
     names = sorted(nodes)
-    percent = bytes(_percent(nodes[name], loads.get(name, NOTHING)) for name in names)
-    return Fullness({name: place for place, name in enumerate(names)}, percent)
+    percent = bytes(_percent(nodes[name], loads.get(name, ZERO_LOAD)) for name in names)
+    return MemoryUsageIndex({name: place for place, name in enumerate(names)}, percent)
 
 
-def moved(fullness: Fullness, nodes: Nodes, loads: Loads, touched: Iterable[str]) -> Fullness:
-    """Return the index after the loads of the `touched` nodes have changed."""
+def update_index(usage: MemoryUsageIndex, nodes: Nodes, loads: LoadIndex, changed_nodes: Iterable[str]) -> MemoryUsageIndex:
+    """Return the index after the loads of the `changed_nodes` nodes have changed."""
     changed = {}
-    for name in touched:
-        place = fullness.places.get(name)
+    for name in changed_nodes:
+        place = usage.positions.get(name)
         if place is not None:
-            percent = _percent(nodes[name], loads.get(name, NOTHING))
-            if percent != fullness.percent[place]:
+            percent = _percent(nodes[name], loads.get(name, ZERO_LOAD))
+            if percent != usage.percent[place]:
                 changed[place] = percent
     if not changed:
-        return fullness
-    now = bytearray(fullness.percent)
+        return usage
+    now = bytearray(usage.percent)
     for place, percent in changed.items():
         now[place] = percent
-    return fullness._replace(percent=bytes(now))
+    return usage._replace(percent=bytes(now))
 
 
 def _percent(node: NodeRecord, load: Load) -> int:
-    return min(MOST, 100 * (load.memory_mib + load.off_mib) // (node.memory_mib or 1))
+    return min(PERCENT_MAX, 100 * (load.memory_mib + load.stopped_mib) // (node.memory_mib or 1))

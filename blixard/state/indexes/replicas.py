@@ -10,11 +10,11 @@ from rpds import HashTrieMap, HashTrieSet
 
 from blixard.model.record import VmRecord
 
-Holdings: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
+ReplicasByNode: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
 """Node name -> UUIDs of the VMs with a replica on the node. Nodes without replicas are omitted."""
 
 
-def index(vms: Iterable[VmRecord]) -> Holdings:
+def build_index(vms: Iterable[VmRecord]) -> ReplicasByNode:
     """Build the index for the given VMs."""
     by_node: dict[str, list[str]] = defaultdict(list)
     for vm in vms:
@@ -23,16 +23,16 @@ def index(vms: Iterable[VmRecord]) -> Holdings:
     return HashTrieMap({node: HashTrieSet(uuids) for node, uuids in by_node.items()})
 
 
-def moved(holdings: Holdings, uuid: str, old: VmRecord | None, new: VmRecord | None) -> Holdings:
+def update_index(by_node: ReplicasByNode, uuid: str, old: VmRecord | None, new: VmRecord | None) -> ReplicasByNode:
     """Return the index after a VM changes; the same object if its replica nodes are unchanged."""
-    had, has = _holders(old), _holders(new)
+    had, has = _replica_nodes(old), _replica_nodes(new)
     for node in had - has:
-        left = holdings[node].remove(uuid)
-        holdings = holdings.insert(node, left) if left else holdings.remove(node)
+        left = by_node[node].remove(uuid)
+        by_node = by_node.insert(node, left) if left else by_node.remove(node)
     for node in has - had:
-        holdings = holdings.insert(node, holdings.get(node, HashTrieSet()).insert(uuid))
-    return holdings
+        by_node = by_node.insert(node, by_node.get(node, HashTrieSet()).insert(uuid))
+    return by_node
 
 
-def _holders(vm: VmRecord | None) -> set[str]:
+def _replica_nodes(vm: VmRecord | None) -> set[str]:
     return set() if vm is None else {replica.node for replica in vm.kept_standbys}

@@ -7,10 +7,10 @@ from typing import TypeAlias
 
 from rpds import HashTrieMap
 
-Owners: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
+KeyOwners: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
 
 
-def moved_keys(owners: Owners, uuid: str, old: Set[str], new: Set[str]) -> Owners:
+def update_keys(owners: KeyOwners, uuid: str, old: Set[str], new: Set[str]) -> KeyOwners:
     """Return the index after a VM's keys change from `old` to `new`."""
     for key in sorted(old - new):
         left = tuple(other for other in owners.get(key, ()) if other != uuid)

@@ -10,11 +10,11 @@ from rpds import HashTrieMap, HashTrieSet
 
 from blixard.model.record import VmRecord
 
-Residents: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
+VmsByNode: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
 """Node name -> UUIDs of the node's VMs. Nodes without VMs are omitted."""
 
 
-def index(vms: Iterable[VmRecord]) -> Residents:
+def build_index(vms: Iterable[VmRecord]) -> VmsByNode:
     """Build the index for the given VMs."""
     by_node: dict[str, list[str]] = defaultdict(list)
     for vm in vms:
@@ -22,13 +22,13 @@ def index(vms: Iterable[VmRecord]) -> Residents:
     return HashTrieMap({node: HashTrieSet(uuids) for node, uuids in by_node.items()})
 
 
-def arrived(residents: Residents, vm: VmRecord) -> Residents:
+def with_vm(by_node: VmsByNode, vm: VmRecord) -> VmsByNode:
     """Return the index with the VM added."""
-    here: HashTrieSet[str] = residents.get(vm.node, HashTrieSet())
-    return residents.insert(vm.node, here.insert(vm.uuid))
+    here: HashTrieSet[str] = by_node.get(vm.node, HashTrieSet())
+    return by_node.insert(vm.node, here.insert(vm.uuid))
 
 
-def left(residents: Residents, vm: VmRecord) -> Residents:
+def without_vm(by_node: VmsByNode, vm: VmRecord) -> VmsByNode:
     """Return the index with the VM removed."""
-    here = residents[vm.node].remove(vm.uuid)
-    return residents.insert(vm.node, here) if here else residents.remove(vm.node)
+    here = by_node[vm.node].remove(vm.uuid)
+    return by_node.insert(vm.node, here) if here else by_node.remove(vm.node)

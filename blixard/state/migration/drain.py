@@ -31,16 +31,16 @@ from blixard.state.cluster import ClusterState
 from blixard.state.legacy_messages import stored_message
 from blixard.state.outcome import Refused
 from blixard.state.placement import cordons
-from blixard.state.tables.operations import put, with_new
+from blixard.state.tables.operations import put, add
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 _S = OperationState
 
-UNDER_WAY = frozenset({_S.PREPARING, _S.TRANSFERRING})
+ACTIVE_STATES = frozenset({_S.PREPARING, _S.TRANSFERRING})
 """The states of an unfinished batch operation: before and after its first migration begins."""
 
 
-def under_way(state: ClusterState) -> OperationRecord | None:
+def active_batch(state: ClusterState) -> OperationRecord | None:
     """Return the unfinished batch operation. There is at most one."""
     found = (
         operation
@@ -54,17 +54,17 @@ def node_state(state: ClusterState, node: str) -> NodeState:
     """Return whether a node is active, cordoned, draining or drained."""
     if node not in state.cordons:
         return NodeState.ACTIVE
-    operation = under_way(state)
+    operation = active_batch(state)
     if (
         operation is not None
         and operation.kind is OperationKind.DRAIN_NODE
         and operation.source == node
     ):
         return NodeState.DRAINING
-    return NodeState.CORDONED if cordons.guests(state, node) else NodeState.DRAINED
+    return NodeState.CORDONED if cordons.possibly_running_vms(state, node) else NodeState.DRAINED
 
 
-def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> Step:
+def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> RuleResult:
     """Begin a batch operation, unless another is in progress."""
     new = body.operation
     if new.plan is UNSET:
@@ -77,18 +77,18 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> Step:
         raise Refused(
             Code.CONFLICT, f"operation ID {new.id} is already in use: generate another ID"
         )
-    if (other := under_way(state)) is not None:
+    if (other := active_batch(state)) is not None:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"operation {other.id} ({other.kind}) is in progress: wait for it to end, or cancel it",
             reason=Reason.OPERATION_IN_PROGRESS,
         )
     if new.kind is OperationKind.DRAIN_NODE:
-        state = _cordoned(state, command, new)
-        if left := _without_step(state, new.source, new.plan):
+        state = _cordon_for_drain(state, command, new)
+        if left := _vm_without_step(state, new.source, new.plan):
             raise Refused(Code.CONFLICT, f"VM {left} was placed on {new.source} concurrently")
     elif body.uncordon:
-        state = cordons.lifted(state, new.target)
+        state = cordons.lift_cordon(state, new.target)
     new = replace(
         new,
         state=_S.PREPARING,
@@ -96,66 +96,66 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> Step:
         created_at_ms=state.clock_ms,
         since_ms=state.clock_ms,
     )
-    return with_new(state, new), new.id
+    return add(state, new), new.id
 
 
-def _cordoned(state: ClusterState, command: c.Command, new: OperationRecord) -> ClusterState:
+def _cordon_for_drain(state: ClusterState, command: c.Command, operation: OperationRecord) -> ClusterState:
     """Cordon the node to drain. An earlier cordon is kept and outlasts a cancelled drain."""
-    if new.source in state.cordons:
+    if operation.source in state.cordons:
         return state
-    state, _ = cordons.cordon(state, command, c.CordonNode(node=new.source, reason=new.message))
-    cordon = replace(state.cordons[new.source], operation=new.id)
-    return replace(state, cordons=state.cordons.insert(new.source, cordon))
+    state, _ = cordons.cordon(state, command, c.CordonNode(node=operation.source, reason=operation.message))
+    cordon = replace(state.cordons[operation.source], operation=operation.id)
+    return replace(state, cordons=state.cordons.insert(operation.source, cordon))
 
 
-def _without_step(state: ClusterState, node: str, plan: PlanRecord) -> str:
+def _vm_without_step(state: ClusterState, node: str, plan: PlanRecord) -> str:
     """Return the name of a VM that must leave the node but has no step in the plan, or ''."""
     planned = {step.vm for step in plan.steps}
-    return next((vm.name for vm in to_leave(state, node) if vm.uuid not in planned), "")
+    return next((vm.name for vm in vms_needing_step(state, node) if vm.uuid not in planned), "")
 
 
-def to_leave(state: ClusterState, node: str) -> list[VmRecord]:
+def vms_needing_step(state: ClusterState, node: str) -> list[VmRecord]:
     """Return the node's VMs that need a drain step, sorted by name.
 
     The drain only waits for VMs that are already shutting down or being deleted.
     """
-    return [vm for vm in cordons.guests(state, node) if cordons.is_on(vm) and not vm.deleting]
+    return [vm for vm in cordons.possibly_running_vms(state, node) if cordons.is_on(vm) and not vm.deleting]
 
 
-def with_move(state: ClusterState, new: OperationRecord) -> ClusterState:
+def with_step_running(state: ClusterState, migration: OperationRecord) -> ClusterState:
     """Return the state in which the step that a new migration belongs to is running.
 
     :raises Refused: CONFLICT if the step cannot begin yet, or can no longer begin.
     """
-    operation = state.operations.get(new.part_of or "")
+    operation = state.operations.get(migration.part_of or "")
     if (
         operation is None
         or operation.plan is UNSET
         or operation.ended
         or operation.cancel is not UNSET
     ):
-        raise Refused(Code.CONFLICT, f"operation {new.part_of} no longer starts migrations")
+        raise Refused(Code.CONFLICT, f"operation {migration.part_of} no longer starts migrations")
     steps = operation.plan.steps
     running = sum(step.state is StepState.RUNNING for step in steps)
     turn = (
         place
         for place, step in enumerate(steps)
-        if step.vm == new.vm and step.moves and step.state is StepState.WAITING
+        if step.vm == migration.vm and step.moves and step.state is StepState.WAITING
     )
     place = next(turn, None)
     if place is None or running >= operation.plan.at_once:
-        raise Refused(Code.CONFLICT, f"VM {new.name} is not next in operation {operation.id}")
+        raise Refused(Code.CONFLICT, f"VM {migration.name} is not next in operation {operation.id}")
     step = replace(
         steps[place],
         state=StepState.RUNNING,
-        way=PlannedWay(new.way.value),
-        target=new.target,
-        operation=new.id,
+        way=PlannedWay(migration.way.value),
+        target=migration.target,
+        operation=migration.id,
     )
-    return put(state, _further(state, operation, _S.TRANSFERRING, {place: step}))
+    return put(state, _with_steps(state, operation, _S.TRANSFERRING, {place: step}))
 
 
-def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> Step:
+def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> RuleResult:
     """Record the leader's progress on a batch operation."""
     old = state.operations.get(body.id)
     if old is None or old.plan is UNSET:
@@ -167,39 +167,39 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> Ste
         )
     if old.ended or old.turns != body.turn:
         raise Refused(Code.CONFLICT, f"operation {old.id} advanced concurrently")
-    if body.state not in UNDER_WAY | ENDED:
+    if body.state not in ACTIVE_STATES | ENDED:
         raise Refused(Code.INVALID_ARGUMENT, f"operation {old.id} cannot enter state {body.state}")
-    new = replace(_further(state, old, body.state, body.steps), message=body.message)
+    new = replace(_with_steps(state, old, body.state, body.steps), message=body.message)
     for place, step in body.steps.items():
         before = old.plan.steps[place] if place < len(old.plan.steps) else None
         if step.state is StepState.RUNNING and (before is None or before.state is not step.state):
-            state = _ordered(state, step, body.stop_timeout_seconds)
+            state = _apply_power_step(state, step, body.stop_timeout_seconds)
     if body.state is _S.COMPLETED and new.kind is OperationKind.DRAIN_NODE:
-        if left := still_there(state, new):
+        if left := remaining_vms(state, new):
             raise Refused(Code.CONFLICT, f"VM {left[0].name} is on {new.source} again")
     elif body.state is _S.CANCELLED and new.kind is OperationKind.DRAIN_NODE:
-        state = _as_before(state, new)
+        state = _undo_drain(state, new)
     return put(state, new), new.id
 
 
-def _ordered(state: ClusterState, step: StepRecord, stop_timeout_seconds: int) -> ClusterState:
+def _apply_power_step(state: ClusterState, step: StepRecord, stop_timeout_seconds: int) -> ClusterState:
     """Return the state in which the step's VM is set to start or to shut down."""
     vm = state.vms.get(step.vm)
     if vm is None or vm.deleting or vm.moving is not UNSET:
         raise Refused(Code.CONFLICT, f"VM {step.name} was changed concurrently")
     if step.way is PlannedWay.START:
-        if reason := cordons.why_cordoned(state, vm.node):
+        if reason := cordons.cordon_message(state, vm.node):
             raise Refused(Code.FAILED_PRECONDITION, reason)
         return cordons.with_power(state, vm, Power.RUNNING)
     if step.way is not PlannedWay.SHUT_DOWN:
         raise Refused(
             Code.INVALID_ARGUMENT, f"the step of VM {step.name} starts together with its migration"
         )
-    state = cordons.with_stopped(state, vm)
+    state = cordons.mark_stopped_by_drain(state, vm)
     return cordons.with_power(state, vm, Power.STOPPED, stop_timeout_seconds)
 
 
-def still_there(state: ClusterState, operation: OperationRecord) -> list[VmRecord]:
+def remaining_vms(state: ClusterState, operation: OperationRecord) -> list[VmRecord]:
     """Return the VMs that keep a drain from completing.
 
     These are the guests on the node, except those that the plan leaves there, and the VMs that were
@@ -207,13 +207,13 @@ def still_there(state: ClusterState, operation: OperationRecord) -> list[VmRecor
     """
     steps = () if operation.plan is UNSET else operation.plan.steps
     stay = {step.vm for step in steps if step.way is PlannedWay.LEAVE}
-    on_node = [vm for vm in cordons.guests(state, operation.source) if vm.uuid not in stay]
+    on_node = [vm for vm in cordons.possibly_running_vms(state, operation.source) if vm.uuid not in stay]
     moves = [move for move in state.operations_sorted() if not move.ended]
     coming = [state.vms.get(move.vm) for move in moves if move.target == operation.source]
     return on_node + [vm for vm in coming if vm is not None]
 
 
-def cancelled(state: ClusterState, operation: OperationRecord) -> ClusterState:
+def cancel_batch(state: ClusterState, operation: OperationRecord) -> ClusterState:
     """Return the state in which no more steps begin and running migrations are cancelled."""
     steps = () if operation.plan is UNSET else operation.plan.steps
     for step in steps:
@@ -223,31 +223,31 @@ def cancelled(state: ClusterState, operation: OperationRecord) -> ClusterState:
     return put(state, replace(operation, cancel=True, turn=operation.turns + 1))
 
 
-def uncordon(state: ClusterState, command: c.Command, body: c.UncordonNode) -> Step:
+def uncordon(state: ClusterState, command: c.Command, body: c.UncordonNode) -> RuleResult:
     """Uncordon a node, start the VMs that its drain shut down, and cancel a drain in progress."""
     if body.node not in state.nodes:
         raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="name")
-    operation = under_way(state)
+    operation = active_batch(state)
     if (
         operation is not None
         and operation.kind is OperationKind.DRAIN_NODE
         and operation.source == body.node
     ):
-        state = cancelled(state, operation)
-    return cordons.lifted(state, body.node), body.node
+        state = cancel_batch(state, operation)
+    return cordons.lift_cordon(state, body.node), body.node
 
 
 def without_node(state: ClusterState, node: str) -> ClusterState:
     """Return the state after a node is removed: a drain of the node or a move back to it fails."""
-    operation = under_way(state)
+    operation = active_batch(state)
     if operation is None or node not in {operation.source, operation.target}:
         return state
     message = stored_message(state.level, f"{node} was removed from the cluster")
     over = replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=message)
-    return put(cancelled(state, operation), replace(over, turn=operation.turns + 1))
+    return put(cancel_batch(state, operation), replace(over, turn=operation.turns + 1))
 
 
-def _as_before(state: ClusterState, operation: OperationRecord) -> ClusterState:
+def _undo_drain(state: ClusterState, operation: OperationRecord) -> ClusterState:
     """Return the state after a cancelled drain.
 
     The node is uncordoned if the drain cordoned it, and the VMs that the drain shut down start.
@@ -256,16 +256,16 @@ def _as_before(state: ClusterState, operation: OperationRecord) -> ClusterState:
     if cordon is None:
         return state  # The node was uncordoned, which already started the VMs.
     if cordon.operation == operation.id:
-        return cordons.lifted(state, operation.source)
+        return cordons.lift_cordon(state, operation.source)
     steps = () if operation.plan is UNSET else operation.plan.steps
     off = {step.vm for step in steps if step.way is PlannedWay.SHUT_DOWN}
-    return cordons.with_started(state, operation.source, off & set(cordon.stopped or ()))
+    return cordons.restart_stopped_vms(state, operation.source, off & set(cordon.stopped or ()))
 
 
-def _further(
+def _with_steps(
     state: ClusterState,
     operation: OperationRecord,
-    now: OperationState,
+    new_state: OperationState,
     changed: Mapping[int, StepRecord],
 ) -> OperationRecord:
     """Return the operation with the `changed` steps, keyed by position, replaced or appended.
@@ -282,8 +282,8 @@ def _further(
         steps[place : place + 1] = [step]
     return replace(
         operation,
-        state=now,
+        state=new_state,
         turn=operation.turns + 1,
         plan=replace(operation.plan, steps=tuple(steps)),
-        since_ms=operation.since_ms if now is operation.state else state.clock_ms,
+        since_ms=operation.since_ms if new_state is operation.state else state.clock_ms,
     )

@@ -1,6 +1,6 @@
 """Rules for migrations, including the transfer of a VM's run permit.
 
-A VM belongs to one node. A migration changes that node only in `_moved`: when the source reports
+A VM belongs to one node. A migration changes that node only in `_transfer_to_target`: when the source reports
 that the guest has left, or an operator confirms that the source's host is off. Files that an
 operation left on a node must be removed before the VM may migrate there again. The only other way
 to change a VM's node is in `blixard.state.failover`.
@@ -24,21 +24,21 @@ from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.legacy_messages import stored_message
-from blixard.state.liveness import why_unknown
-from blixard.state.migration import drain as plans
+from blixard.state.liveness import unreachable_reason
+from blixard.state.migration import drain as drain_rules
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, cordons
-from blixard.state.replication import replicas as standbys
-from blixard.state.replication.old_disks import why_in_the_way
+from blixard.state.replication import replicas as replica_rules
+from blixard.state.replication.old_disks import old_files_blocker
 from blixard.state.tables import vms as vm_table
-from blixard.state.tables.operations import left_there, put, with_new
+from blixard.state.tables.operations import leftover_operation, put, add
 from blixard.state.vm import addresses, permits
-from blixard.state.vm.clones import why_left_alone
+from blixard.state.vm.clones import pending_clone_blocker
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 _S = OperationState
 
-_ON_THE_WAY = frozenset({_S.TRANSFERRING, _S.SWITCHING})
+_IN_FLIGHT_STATES = frozenset({_S.TRANSFERRING, _S.SWITCHING})
 """States that share one `turn`, the counter that detects stale commands.
 
 The report that the guest is paused for switchover is only informational, and must not make another
@@ -46,7 +46,7 @@ command stale: the guest stays paused until the report that it has left is appli
 """
 
 _SOURCE, _TARGET = "source", "target"
-_STEPS: Mapping[tuple[OperationState, OperationState], frozenset[str]] = {
+_TRANSITIONS: Mapping[tuple[OperationState, OperationState], frozenset[str]] = {
     (_S.PREPARING, _S.TRANSFERRING): frozenset({_TARGET}),
     (_S.PREPARING, _S.FAILED): frozenset({_SOURCE, _TARGET}),
     (_S.PREPARING, _S.CANCELLED): frozenset({_SOURCE}),
@@ -64,22 +64,22 @@ _STEPS: Mapping[tuple[OperationState, OperationState], frozenset[str]] = {
 """The side that may propose each transition. Both sides may send updates within a state."""
 
 
-def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> Step:
+def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> RuleResult:
     """Begin a migration, if the VM has not changed since the proposer's decision."""
     new = body.operation
-    vm = permits.known(state, new.vm)
+    vm = permits.require_vm(state, new.vm)
     if vm.revision != body.expect_revision or vm.node != new.source:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     if new.id in state.operations:
         raise Refused(
             Code.CONFLICT, f"operation ID {new.id} is already in use: generate another ID"
         )
-    if reason := why_not_moved(state, vm, new.target):
+    if reason := migration_blocker(state, vm, new.target):
         raise Refused(
             Code.FAILED_PRECONDITION, reason, field="name", reason=permits.busy_reason(vm)
         )
     if body.forced is not True:
-        going = affinity.going_with(state, new.part_of)
+        going = affinity.pending_batch_vms(state, new.part_of)
         affinity.check(state, command, vm, new.target, going)
     new = replace(
         new,
@@ -92,45 +92,45 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> St
         volumes=tuple(state.volumes[disk.volume].uuid for disk in vm.spec.disks) or UNSET,
     )
     if new.part_of is not UNSET:
-        state = plans.with_move(state, new)
+        state = drain_rules.with_step_running(state, new)
     vm = replace(vm, moving=new.id, revision=vm.revision + 1)
-    return vm_table.put(with_new(state, new), vm), new.id
+    return vm_table.put(add(state, new), vm), new.id
 
 
-def why_not_moved(state: ClusterState, vm: VmRecord, target: str) -> str:
+def migration_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
     """Return why the VM cannot migrate to `target` now, or ''. Capacity and CPU are not checked."""
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
-    if reason := permits.why_busy(state, vm):
+    if reason := permits.busy_message(state, vm):
         return reason
     if target not in state.nodes:
         return f"there is no node {target}"
     if target == vm.node:
         return f"VM {vm.name} is already on node {target}"
-    if reason := cordons.why_cordoned(state, target):
+    if reason := cordons.cordon_message(state, target):
         return reason
     if vm.report.state is VmState.CREATING or vm.clone_of is not UNSET:
         return f"VM {vm.name} has no disk yet: wait until the disk is created"
-    if reason := why_left_alone(state, vm):
+    if reason := pending_clone_blocker(state, vm):
         return reason
     if vm.detaching is not UNSET:
         return f"the guest of VM {vm.name} has not released the volumes {', '.join(vm.detaching)}"
-    if old := left_there(state, vm.uuid, target):
+    if old := leftover_operation(state, vm.uuid, target):
         return (
             f"node {target} still has files of VM {vm.name} from operation {old}: the node "
             "removes them automatically when it is reachable again"
         )
-    return why_in_the_way(state, vm, target)
+    return old_files_blocker(state, vm, target)
 
 
-def who_takes_part(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> None:
+def check_participant_proposer(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED if the node may not propose this transition.
     """
-    operation = _known(state, body.id)
+    operation = _require_migration(state, body.id)
     part = {operation.source: _SOURCE, operation.target: _TARGET}.get(command.proposer, "")
-    steps = _STEPS.get((body.seen, body.state), frozenset())
+    steps = _TRANSITIONS.get((body.seen, body.state), frozenset())
     if not part or (body.seen is not body.state and part not in steps):
         raise Refused(
             Code.PERMISSION_DENIED,
@@ -139,10 +139,10 @@ def who_takes_part(state: ClusterState, command: c.Command, body: c.AdvanceOpera
         )
 
 
-def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> Step:
+def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> RuleResult:
     """Record a migration's progress. The transition to COMPLETING transfers the run permit."""
-    old = _known(state, body.id)
-    if old.state is not body.seen and not {old.state, body.seen} <= _ON_THE_WAY:
+    old = _require_migration(state, body.id)
+    if old.state is not body.seen and not {old.state, body.seen} <= _IN_FLIGHT_STATES:
         raise Refused(Code.CONFLICT, f"operation {old.id} is {old.state}, not {body.seen}")
     if old.turn != body.turn:
         raise Refused(Code.CONFLICT, f"operation {old.id} advanced concurrently")
@@ -163,19 +163,19 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
             new = replace(new, sent_at_ms=state.clock_ms)
     if new.state is not old.state or (body.arrived and old.arrived is not True):
         new = replace(new, since_ms=state.clock_ms)
-    if new.state is not old.state and not {new.state, old.state} <= _ON_THE_WAY:
+    if new.state is not old.state and not {new.state, old.state} <= _IN_FLIGHT_STATES:
         new = replace(new, turn=old.turns + 1)
     if body.state is _S.PREPARING and old.state is not _S.PREPARING:
         tried = 0 if old.attempts is UNSET else old.attempts
         new = replace(new, attempts=tried + 1, arrived=UNSET, sending=UNSET)
     if body.state is _S.COMPLETING:
-        return _moved(state, new) if old.state is not _S.COMPLETING else (put(state, new), new.id)
+        return _transfer_to_target(state, new) if old.state is not _S.COMPLETING else (put(state, new), new.id)
     if body.state in ENDED:
-        return _over(state, new), new.id
+        return _end_operation(state, new), new.id
     return put(state, new), new.id
 
 
-def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> Step:
+def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> RuleResult:
     """Request cancellation. The source aborts the migration if that is still possible.
 
     A batch operation begins no further steps.
@@ -185,8 +185,8 @@ def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> 
         if operation.ended:
             why = f"operation {operation.id} is {operation.state}"
             raise Refused(Code.FAILED_PRECONDITION, why, field="id")
-        return plans.cancelled(state, operation), operation.id
-    operation = _known(state, body.id)
+        return drain_rules.cancel_batch(state, operation), operation.id
+    operation = _require_migration(state, body.id)
     if operation.ended or operation.state is _S.COMPLETING:
         where = (
             operation.source if operation.state in {_S.FAILED, _S.CANCELLED} else operation.target
@@ -200,37 +200,37 @@ def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> 
     return put(state, replace(operation, cancel=True)), operation.id
 
 
-def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> Step:
+def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> RuleResult:
     """End a migration that has missed a deadline, or mark it as overdue if that is not safe.
 
     The target removes its copy when a migration ends, and once the source has begun to send, that
     copy may be the only one. The source aborts an overdue migration and then ends it.
     """
-    old = _known(state, body.id)
+    old = _require_migration(state, body.id)
     if old.ended or old.state is not body.seen or old.turns != body.turn:
         raise Refused(Code.CONFLICT, f"operation {old.id} made progress concurrently")
     if old.may_have_left:
         return put(state, replace(old, overdue=body.reason)), old.id
     end = _S.CANCELLED if body.cancelled else _S.FAILED
     new = replace(old, state=end, since_ms=state.clock_ms, message=body.reason)
-    return _over(state, new), old.id
+    return _end_operation(state, new), old.id
 
 
-def expired(before: ClusterState, command: c.Command, body: c.ExpireOperation) -> tuple[str, ...]:
+def expire_audit_fields(before: ClusterState, command: c.Command, body: c.ExpireOperation) -> tuple[str, ...]:
     """Return the audit fields: the state in which the migration missed its deadline."""
     return (f"operation={body.id}", f"deadline_missed={body.seen.value}")
 
 
-def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -> Step:
+def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -> RuleResult:
     """Let the VM continue from the target's complete copy, after an operator fenced the source."""
-    operation = _known(state, body.id)
+    operation = _require_migration(state, body.id)
     if operation.ended or operation.state is _S.COMPLETING:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"operation {operation.id} is {operation.state}: there is nothing to resolve",
             field="id",
         )
-    if not why_unknown(state, operation.source):
+    if not unreachable_reason(state, operation.source):
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"node {operation.source} is reachable, and will itself finish the migration of VM "
@@ -247,12 +247,12 @@ def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -
     message = stored_message(
         state.level, f"an operator confirmed that the host of {operation.source} is off"
     )
-    return _moved(
+    return _transfer_to_target(
         state, replace(operation, state=_S.COMPLETING, since_ms=state.clock_ms, message=message)
     )
 
 
-def itself(state: ClusterState, command: c.Command, body: c.TidyOperation) -> None:
+def check_cleanup_proposer(state: ClusterState, command: c.Command, body: c.TidyOperation) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED for a report about another node's files.
@@ -261,9 +261,9 @@ def itself(state: ClusterState, command: c.Command, body: c.TidyOperation) -> No
         raise Refused(Code.PERMISSION_DENIED, "a node may report only its own files")
 
 
-def tidy(state: ClusterState, command: c.Command, body: c.TidyOperation) -> Step:
+def record_cleanup(state: ClusterState, command: c.Command, body: c.TidyOperation) -> RuleResult:
     """Record that a node has removed its leftover files of a finished operation."""
-    operation = _known(state, body.id)
+    operation = _require_migration(state, body.id)
     return _without_leftover(state, operation, body.node), operation.id
 
 
@@ -273,31 +273,31 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
     The node's VMs must already be removed from the state. A migration whose guest has already left
     the node continues.
     """
-    state = plans.without_node(state, node)
+    state = drain_rules.without_node(state, node)
     for old in tuple(state.operations.values()):
         if old.plan is not UNSET:
             continue
         has_left = old.state is _S.COMPLETING and node == old.source
         if not old.ended and node in {old.source, old.target} and not has_left:
-            state = given_up(state, old, f"{node} was removed from the cluster")
+            state = fail_migration(state, old, f"{node} was removed from the cluster")
         state = _without_leftover(state, state.operations[old.id], node)
     return state
 
 
-def given_up(state: ClusterState, operation: OperationRecord, why: str) -> ClusterState:
+def fail_migration(state: ClusterState, operation: OperationRecord, reason: str) -> ClusterState:
     """Return the state in which a migration has failed, regardless of its source and target."""
-    return _over(
+    return _end_operation(
         state,
         replace(
             operation,
             state=_S.FAILED,
             since_ms=state.clock_ms,
-            message=stored_message(state.level, why),
+            message=stored_message(state.level, reason),
         ),
     )
 
 
-def not_to_be_tidied(state: ClusterState, vm: str, node: str) -> ClusterState:
+def cancel_cleanup(state: ClusterState, vm: str, node: str) -> ClusterState:
     """Return the state in which no operation requires `node` to remove its files of the VM."""
     for operation in tuple(state.operations.values()):
         if operation.vm == vm:
@@ -314,9 +314,9 @@ def _without_leftover(state: ClusterState, operation: OperationRecord, node: str
     )
 
 
-def _moved(state: ClusterState, operation: OperationRecord) -> Step:
+def _transfer_to_target(state: ClusterState, operation: OperationRecord) -> RuleResult:
     """Transfer the VM, its volumes and the run permit to the migration's target."""
-    vm = permits.known(state, operation.vm)
+    vm = permits.require_vm(state, operation.vm)
     if (
         vm.moving != operation.id
         or vm.node != operation.source
@@ -328,12 +328,12 @@ def _moved(state: ClusterState, operation: OperationRecord) -> Step:
         volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=operation.target))
     moved = replace(vm, node=operation.target, epoch=operation.epoch + 1, revision=vm.revision + 1)
     # A replica on the VM's own node protects nothing.
-    moved = standbys.without(moved, operation.target)
-    state = vm_table.put(replace(state, volumes=volumes), addresses.arrived(state, moved))
+    moved = replica_rules.without_replica(moved, operation.target)
+    state = vm_table.put(replace(state, volumes=volumes), addresses.drop_unusable_addresses(state, moved))
     return put(state, replace(operation, overdue=UNSET)), operation.id
 
 
-def _over(state: ClusterState, operation: OperationRecord) -> ClusterState:
+def _end_operation(state: ClusterState, operation: OperationRecord) -> ClusterState:
     """Return the state with the operation ended, its VM released and nodes with leftovers noted."""
     vm = state.vms.get(operation.vm)
     left = [node for node in (operation.source, operation.target) if vm is None or node != vm.node]
@@ -344,20 +344,20 @@ def _over(state: ClusterState, operation: OperationRecord) -> ClusterState:
     return vm_table.put(state, replace(vm, moving=UNSET, revision=vm.revision + 1))
 
 
-def _known(state: ClusterState, name: str) -> OperationRecord:
+def _require_migration(state: ClusterState, operation_id: str) -> OperationRecord:
     """Return the migration of a single VM.
 
     :raises Refused: if no operation has that ID, or the operation is a batch.
     """
-    found = state.operations.get(name)
+    found = state.operations.get(operation_id)
     if found is None:
         raise Refused(
             Code.NOT_FOUND,
-            f"there is no operation {name}",
+            f"there is no operation {operation_id}",
             field="id",
             reason=Reason.OPERATION_NOT_FOUND,
         )
     if found.plan is not UNSET:
-        why = f"operation {name} is a batch operation: specify the migration of a single VM"
+        why = f"operation {operation_id} is a batch operation: specify the migration of a single VM"
         raise Refused(Code.FAILED_PRECONDITION, why, field="id")
     return found

@@ -21,7 +21,7 @@ def report(
     return replace(state, wrong_clocks=nodes), node
 
 
-def why_clock_wrong(state: ClusterState, node: str) -> str:
+def clock_skew_error(state: ClusterState, node: str) -> str:
     """Return a message with the remedy if the node's clock is known to be wrong, or else ''."""
     if node not in state.wrong_clocks:
         return ""

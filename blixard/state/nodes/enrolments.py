@@ -7,14 +7,14 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.member import EnrolmentRecord, MemberRole
-from blixard.state.access.tokens import ENDED_KEPT_MS
+from blixard.state.access.tokens import ENDED_RETENTION_MS
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 
-def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> Step:
+def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> RuleResult:
     """Add an enrolment token. IDs are random, so an existing ID belongs to another token."""
     enrolment = body.enrolment
     if enrolment.id in state.enrolments:
@@ -36,20 +36,20 @@ def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> 
             field="role",
         )
     if command.level >= c.FORGETTING_LEVEL:
-        state = _forget(state, command.at_ms)
+        state = _prune_expired(state, command.at_ms)
     return _put(state, enrolment)
 
 
-def _forget(state: ClusterState, now_ms: int) -> ClusterState:
+def _prune_expired(state: ClusterState, now_ms: int) -> ClusterState:
     """Return the state without long-expired tokens. Uses the proposer's time, as for API tokens."""
     enrolments = state.enrolments
     for enrolment in state.enrolments.values():
-        if enrolment.expires_at_ms <= now_ms - ENDED_KEPT_MS:
+        if enrolment.expires_at_ms <= now_ms - ENDED_RETENTION_MS:
             enrolments = enrolments.remove(enrolment.id)
     return replace(state, enrolments=enrolments)
 
 
-def revoke(state: ClusterState, command: c.Command, body: c.RevokeEnrolment) -> Step:
+def revoke(state: ClusterState, command: c.Command, body: c.RevokeEnrolment) -> RuleResult:
     """Revoke an enrolment token. Idempotent."""
     enrolment = state.enrolments.get(body.id)
     if enrolment is None:
@@ -57,7 +57,7 @@ def revoke(state: ClusterState, command: c.Command, body: c.RevokeEnrolment) -> 
     return _put(state, replace(enrolment, revoked=True))
 
 
-def why_not_used(enrolment: EnrolmentRecord | None, now_ms: int) -> str:
+def enrolment_blocker(enrolment: EnrolmentRecord | None, now_ms: int) -> str:
     """Return why a host cannot join with the token now, or '' if it can."""
     if enrolment is None:
         return "this cluster does not know the enrolment token"
@@ -70,10 +70,10 @@ def why_not_used(enrolment: EnrolmentRecord | None, now_ms: int) -> str:
     return ""
 
 
-def use(state: ClusterState, token_id: str, role: MemberRole) -> ClusterState:
+def record_use(state: ClusterState, token_id: str, role: MemberRole) -> ClusterState:
     """Return the state after one more host has joined with the token, in the given role."""
     enrolment = state.enrolments.get(token_id)
-    if reason := why_not_used(enrolment, state.clock_ms):
+    if reason := enrolment_blocker(enrolment, state.clock_ms):
         raise Refused(Code.UNAUTHENTICATED, f"{reason}: request a new token", field="token")
     assert enrolment is not None
     if role is not enrolment.role:
@@ -85,6 +85,6 @@ def use(state: ClusterState, token_id: str, role: MemberRole) -> ClusterState:
     return _put(state, replace(enrolment, uses_left=enrolment.uses_left - 1))[0]
 
 
-def _put(state: ClusterState, enrolment: EnrolmentRecord) -> Step:
+def _put(state: ClusterState, enrolment: EnrolmentRecord) -> RuleResult:
     enrolments = state.enrolments.insert(enrolment.id, enrolment)
     return replace(state, enrolments=enrolments), enrolment.id

@@ -13,7 +13,7 @@ from blixard.model.member import MemberRecord, MemberRole
 from blixard.state.cluster import ClusterState
 
 
-def alone(state: ClusterState, name: str, number: int) -> ClusterState:
+def with_single_member(state: ClusterState, name: str, member_id: int) -> ClusterState:
     """Return the state with `name` as the only member and without enrolment tokens.
 
     The IDs of all other members are refused from now on, because their logs have diverged.
@@ -22,12 +22,12 @@ def alone(state: ClusterState, name: str, number: int) -> ClusterState:
     address = "" if old is None else old.address
     own = MemberRecord(
         name=name,
-        id=number,
+        id=member_id,
         role=MemberRole.VOTER,
         address=address,
         joined_at_ms=state.clock_ms if old is None else old.joined_at_ms,
     )
-    gone = {member.id for member in state.members.values()} - {number}
+    gone = {member.id for member in state.members.values()} - {member_id}
     return replace(
         state,
         members=HashTrieMap({name: own}),
@@ -36,7 +36,7 @@ def alone(state: ClusterState, name: str, number: int) -> ClusterState:
     )
 
 
-def without_tokens(state: ClusterState) -> ClusterState:
+def revoke_all_tokens(state: ClusterState) -> ClusterState:
     """Return the state with all API tokens revoked, because a backup misses later revocations."""
     revoked = {key: replace(token, revoked=True) for key, token in state.tokens.items()}
     return replace(state, tokens=HashTrieMap(revoked))

@@ -16,16 +16,16 @@ from blixard.state.nodes import enrolments, removal
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 
-def is_stranger(state: ClusterState, command: c.Command) -> bool:
+def is_from_non_member(state: ClusterState, command: c.Command) -> bool:
     """Return whether the command's proposer is not, or is no longer, a member."""
     known = not state.members or command.proposer in state.members
     return command.level >= c.MEMBERS_LEVEL and not known
 
 
-def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> Step:
+def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleResult:
     """Add a member. Every member except the first needs an enrolment token."""
     member = body.member
     if member.name in state.members:
@@ -36,7 +36,7 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> Step:
         )
     if not 1 <= member.id <= MEMBER_ID_MAX:
         raise Refused(Code.INVALID_ARGUMENT, f"invalid member ID {member.id}", field="id")
-    if member.id in state.removed_members or state.member_of(member.id) is not None:
+    if member.id in state.removed_members or state.member_by_id(member.id) is not None:
         raise Refused(
             Code.CONFLICT, f"member ID {member.id} was used before: generate another ID", field="id"
         )
@@ -49,21 +49,21 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> Step:
     if body.enrolment and not state.members:
         raise Refused(Code.CONFLICT, "the node that bootstraps the cluster is not a member yet")
     if state.members:
-        state = enrolments.use(state, body.enrolment, member.role)
+        state = enrolments.record_use(state, body.enrolment, member.role)
     if member.role is MemberRole.VOTER:
-        if body.enrolment and state.enrolments[body.enrolment].or_agent is True and _full(state):
+        if body.enrolment and state.enrolments[body.enrolment].or_agent is True and _has_max_voters(state):
             member = replace(member, role=MemberRole.AGENT)
         else:
-            _check_room(state)
+            _check_voter_limit(state)
     return _put(state, replace(member, joined_at_ms=state.clock_ms))
 
 
-def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> Step:
+def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> RuleResult:
     """Change a member's role or address."""
-    member = _known(state, body.name)
+    member = _require_member(state, body.name)
     if body.role is not None and body.role is not member.role:
         if body.role is MemberRole.VOTER:
-            _check_room(state)
+            _check_voter_limit(state)
         else:
             _check_other_voter(state, member)
         member = replace(member, role=body.role)
@@ -72,7 +72,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> Ste
     return _put(state, member)
 
 
-def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Step:
+def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> RuleResult:
     """Remove a member, its node and the data that only it had. Its ID is refused from then on.
 
     A voter must be demoted first. Otherwise the other nodes would reject its messages while the
@@ -90,14 +90,14 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Ste
             f"{body.name} is a voter: demote it to a learner before removing it",
             field="name",
         )
-    if not body.data_lost and (kept := removal.described(state, body.name)):
+    if not body.data_lost and (kept := removal.describe_data_loss(state, body.name)):
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"only {body.name} has {kept}: delete them first, or confirm that the data is lost",
             field="data_lost",
-            reason=Reason.NODE_HAS_VMS if state.residents.get(body.name) else "",
+            reason=Reason.NODE_HAS_VMS if state.vms_by_node.get(body.name) else "",
         )
-    state = removal.without(state, body.name)
+    state = removal.without_node(state, body.name)
     state = vm_table.with_nodes(state, state.nodes.discard(body.name))
     state = replace(
         state, cordons=state.cordons.discard(body.name), rooms=state.rooms.discard(body.name)
@@ -110,19 +110,19 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Ste
     return state, body.name
 
 
-def _known(state: ClusterState, name: str) -> MemberRecord:
+def _require_member(state: ClusterState, name: str) -> MemberRecord:
     member = state.members.get(name)
     if member is None:
         raise Refused(Code.NOT_FOUND, f"there is no member {name}", field="name")
     return member
 
 
-def _full(state: ClusterState) -> bool:
+def _has_max_voters(state: ClusterState) -> bool:
     return len(state.voters()) >= VOTERS_MAX
 
 
-def _check_room(state: ClusterState) -> None:
-    if _full(state):
+def _check_voter_limit(state: ClusterState) -> None:
+    if _has_max_voters(state):
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"the cluster has the maximum of {VOTERS_MAX} voters, because more would slow down "
@@ -141,5 +141,5 @@ def _check_other_voter(state: ClusterState, member: MemberRecord) -> None:
         )
 
 
-def _put(state: ClusterState, member: MemberRecord) -> Step:
+def _put(state: ClusterState, member: MemberRecord) -> RuleResult:
     return replace(state, members=state.members.insert(member.name, member)), member.name

@@ -32,7 +32,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutNode) -> tuple[Clust
     return replace(state, nodes=nodes), new.name
 
 
-def itself(state: ClusterState, command: c.Command, body: c.PutNode) -> None:
+def check_proposer(state: ClusterState, command: c.Command, body: c.PutNode) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED for the description of another node.

@@ -11,64 +11,64 @@ from rpds import HashTrieMap
 from blixard.model.command import INTEGRITY_LEVEL
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import without_copy
+from blixard.state.images.replicas import without_replica
 from blixard.state.migration import operations
-from blixard.state.replication import replicas as standbys
-from blixard.state.replication.last_copies import last_copies
+from blixard.state.replication import replicas as replica_rules
+from blixard.state.replication.last_copies import vms_with_last_replica_on
 from blixard.state.tables import vms as vm_table
 
-NAMED_MAX = 5
+NAMES_SHOWN = 5
 
 
-def described(state: ClusterState, node: str, last: Mapping[str, str] | None = None) -> str:
+def describe_data_loss(state: ClusterState, node: str, last_replicas: Mapping[str, str] | None = None) -> str:
     """Return a description of the data that only this node has, or '' if there is none.
 
-    :param last: replaces the result of `last_copies`, if the caller knows more than the state.
+    :param last_replicas: replaces the result of `vms_with_last_replica_on`, if the caller knows more than the state.
     """
-    if last is None:
-        last = last_copies(state, node) if state.level >= INTEGRITY_LEVEL else {}
-    saved = failover.saved_from(state, node)
+    if last_replicas is None:
+        last_replicas = vms_with_last_replica_on(state, node) if state.level >= INTEGRITY_LEVEL else {}
+    saved = failover.fail_over_removed_node(state, node)
     stay = [vm.name for vm in state.vms_sorted() if vm.node == node != saved.vms[vm.uuid].node]
     kinds = {
         "VMs": [vm.name for vm in saved.vms_sorted() if vm.node == node],
         "volumes": [volume.name for volume in saved.volumes_sorted() if volume.node == node],
         "images": [image.key for image in state.images_sorted() if image.holders == (node,)],
     }
-    found = [f"the {kind} {_listed(names)}" for kind, names in kinds.items() if names]
+    found = [f"the {kind} {_join_truncated(names)}" for kind, names in kinds.items() if names]
     if stay:
         found.append(
-            f"the data that the VMs {_listed(stay)} wrote since their last replication (these VMs "
+            f"the data that the VMs {_join_truncated(stay)} wrote since their last replication (these VMs "
             "would fail over to their replicas and stay stopped)"
         )
-    if last:
-        names = [f"VM {name} ({reason})" for name, reason in sorted(last.items())]
-        found.append(f"what may be the last copy of {_listed(names)}")
+    if last_replicas:
+        names = [f"VM {name} ({reason})" for name, reason in sorted(last_replicas.items())]
+        found.append(f"what may be the last copy of {_join_truncated(names)}")
     return "; ".join(found)
 
 
-def _listed(names: list[str]) -> str:
-    return ", ".join(names[:NAMED_MAX]) + (" ..." if len(names) > NAMED_MAX else "")
+def _join_truncated(names: list[str]) -> str:
+    return ", ".join(names[:NAMES_SHOWN]) + (" ..." if len(names) > NAMES_SHOWN else "")
 
 
-def without(state: ClusterState, node: str) -> ClusterState:
+def without_node(state: ClusterState, node: str) -> ClusterState:
     """Return the state after a node and its disks are gone.
 
     VMs that have a replica fail over to the replica's node. The records of the node's other VMs and
     volumes are removed, as are images that had their only replica on the node. The node is removed
     from the replica lists of all other images. VMs whose home was this node no longer have a home.
     """
-    state = failover.saved_from(state, node)
-    if node in state.residents:
-        state = vm_table.filled(state, [vm for vm in state.vms.values() if vm.node != node])
+    state = failover.fail_over_removed_node(state, node)
+    if node in state.vms_by_node:
+        state = vm_table.with_all_vms(state, [vm for vm in state.vms.values() if vm.node != node])
     for vm in [vm for vm in state.vms.values() if vm.home == node]:
         state = vm_table.put(state, replace(vm, home=UNSET, revision=vm.revision + 1))
-    state = standbys.without_holder(state, node)
+    state = replica_rules.without_replica_node(state, node)
     started = {key: launch for key, launch in state.launches.items() if launch.node != node}
     if len(started) != len(state.launches):
         state = replace(state, launches=HashTrieMap(started))
     volumes = {name: volume for name, volume in state.volumes.items() if volume.node != node}
     images = {
-        key: without_copy(image, node)
+        key: without_replica(image, node)
         for key, image in state.images.items()
         if image.holders != (node,)
     }

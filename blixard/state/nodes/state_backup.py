@@ -11,25 +11,25 @@ import hashlib
 from blixard.state import codec
 from blixard.state.cluster import ClusterState
 
-HEAD = b"blixard backup 1\n"
+HEADER = b"blixard backup 1\n"
 _DIGEST_BYTES = 64
 
 
 def pack(state: ClusterState) -> bytes:
     """Return the content of a backup file for `state`."""
     data = codec.encode(state)
-    return b"".join((HEAD, hashlib.sha256(data).hexdigest().encode(), b"\n", data))
+    return b"".join((HEADER, hashlib.sha256(data).hexdigest().encode(), b"\n", data))
 
 
-def data_of(content: bytes) -> bytes:
+def extract_snapshot(content: bytes) -> bytes:
     """Return the snapshot in a backup file.
 
     :raises ValueError: if the file is not a state backup or is damaged.
     """
-    if not content.startswith(HEAD):
+    if not content.startswith(HEADER):
         raise ValueError("the file is not a backup of a cluster's state")
-    at = len(HEAD) + _DIGEST_BYTES
-    digest, data = content[len(HEAD) : at], memoryview(content)[at + 1 :]
+    at = len(HEADER) + _DIGEST_BYTES
+    digest, data = content[len(HEADER) : at], memoryview(content)[at + 1 :]
     if hashlib.sha256(data).hexdigest().encode() != digest:
         raise ValueError("the file is damaged or incomplete: its SHA-256 does not match")
     return bytes(data)  # copied only now, so that a damaged file is in memory once
@@ -38,6 +38,6 @@ def data_of(content: bytes) -> bytes:
 def unpack(content: bytes) -> ClusterState:
     """Return the state in a backup file.
 
-    :raises ValueError: as `data_of`, and for a backup made by a newer version.
+    :raises ValueError: as `extract_snapshot`, and for a backup made by a newer version.
     """
-    return codec.decode(data_of(content))
+    return codec.decode(extract_snapshot(content))

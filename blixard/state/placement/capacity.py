@@ -23,19 +23,19 @@ from blixard.state.indexes import node_load
 from blixard.state.outcome import Refused
 from blixard.state.scope import ScopedState
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
-_SUM = re.compile(r"\b\d+ are (in use|taken)\b")
+_USAGE_TOTAL = re.compile(r"\b\d+ are (in use|taken)\b")
 """The usage total in a capacity message. A stored result may have the legacy wording."""
 
 
-def load(state: ClusterState, node: str) -> NodeLoad:
+def node_capacity(state: ClusterState, node: str) -> NodeLoad:
     """Return a node's usage and limits. Both are empty for a tenant-scoped state."""
     if isinstance(state, ScopedState):
         return NodeLoad()
     record, room = state.nodes.get(node), state.rooms.get(node)
-    most = Taken(0, 0) if record is None else most_of(state.placement_rules, record)
-    has = state.loads.get(node, node_load.NOTHING)
+    most = Taken(0, 0) if record is None else guest_limits(state.placement_rules, record)
+    has = state.loads.get(node, node_load.ZERO_LOAD)
     return NodeLoad(
         memory_mib=has.memory_mib,
         most_memory_mib=most.memory_mib,
@@ -46,27 +46,27 @@ def load(state: ClusterState, node: str) -> NodeLoad:
     )
 
 
-def why_no_room(state: ClusterState, node: str, vm: VmRecord, *, on: bool | None = None) -> str:
+def capacity_blocker(state: ClusterState, node: str, vm: VmRecord, *, on: bool | None = None) -> str:
     """Return why `node` lacks capacity for the record `vm`, or '' if the VM fits.
 
     Capacity that the node already reserves for this VM counts as available.
 
     :param on: whether the guest will run on the node; None to derive this from the record.
     """
-    reason, _ = next(_objections(state, node, vm, on=on), ("", ""))
-    return quiet(reason) if isinstance(state, ScopedState) else reason
+    reason, _ = next(_shortages(state, node, vm, on=on), ("", ""))
+    return redact_usage(reason) if isinstance(state, ScopedState) else reason
 
 
-def why_no_memory(state: ClusterState, node: str, vm: VmRecord) -> str:
-    """Like `why_no_room`, but check only memory and CPUs, for a VM whose files are on the node."""
-    found = _objections(state, node, vm, on=None)
+def compute_blocker(state: ClusterState, node: str, vm: VmRecord) -> str:
+    """Like `capacity_blocker`, but check only memory and CPUs, for a VM whose files are on the node."""
+    found = _shortages(state, node, vm, on=None)
     reason = next((reason for reason, kind in found if kind != "disk"), "")
-    return quiet(reason) if isinstance(state, ScopedState) else reason
+    return redact_usage(reason) if isinstance(state, ScopedState) else reason
 
 
-def quiet(reason: str) -> str:
+def redact_usage(reason: str) -> str:
     """Remove the usage totals from a reason, for callers who may not see other tenants' usage."""
-    return _SUM.sub("too much is in use", reason)
+    return _USAGE_TOTAL.sub("too much is in use", reason)
 
 
 def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
@@ -84,18 +84,18 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
     code = Code.CONFLICT if placed else Code.RESOURCE_EXHAUSTED
     again = isinstance(body, c.ChangeVm) and body.again is True
     if before.placement_rules.enforced and not again:
-        for reason, kind in _lacking(before, after, body):
-            raise Refused(code, reason, field=_field(body, kind), reason=Reason.NODE_FULL)
+        for reason, kind in _exceeded_limits(before, after, body):
+            raise Refused(code, reason, field=_request_field(body, kind), reason=Reason.NODE_FULL)
 
 
 def warnings(before: ClusterState, after: ClusterState, body: c.Body) -> tuple[str, ...]:
     """Return the capacity limits that a command exceeds, if the limits are not enforced."""
     if before.placement_rules.enforced or before.level < c.PLACEMENT_LEVEL:
         return ()
-    return tuple(reason for reason, _ in _lacking(before, after, body))
+    return tuple(reason for reason, _ in _exceeded_limits(before, after, body))
 
 
-def fitting(state: ClusterState) -> PlacementRules:
+def initial_rules(state: ClusterState) -> PlacementRules:
     """Return initial placement rules for a cluster that had none.
 
     The limits allow all existing VMs to run at once, and exceeding them only causes a warning.
@@ -120,12 +120,12 @@ def fitting(state: ClusterState) -> PlacementRules:
     return replace(rules, memory_per_mille=max(memory), cpus_per_mille=max(cpus))
 
 
-def _per_mille(part: int, whole: int) -> int:
-    """Return `part` in thousandths of `whole`, rounded up."""
-    return -(-part * 1000 // whole)
+def _per_mille(part: int, total: int) -> int:
+    """Return `part` in thousandths of `total`, rounded up."""
+    return -(-part * 1000 // total)
 
 
-def _lacking(before: ClusterState, after: ClusterState, body: c.Body) -> Iterator[tuple[str, str]]:
+def _exceeded_limits(before: ClusterState, after: ClusterState, body: c.Body) -> Iterator[tuple[str, str]]:
     """Yield (reason, resource kind) for each limit that a command's added demand exceeds."""
     match body:
         case c.CreateVm() | c.ImportVm():
@@ -140,8 +140,8 @@ def _lacking(before: ClusterState, after: ClusterState, body: c.Body) -> Iterato
     if vm is None:
         return
     node = body.operation.target if isinstance(body, c.BeginMigration) else vm.node
-    has = _takes(before, old, node)
-    takes = _takes(after, vm, node)
+    has = _vm_resources_on(before, old, node)
+    takes = _vm_resources_on(after, vm, node)
     grown = {
         "memory": takes.memory_mib > has.memory_mib,
         "vcpus": takes.vcpus > has.vcpus,
@@ -149,12 +149,12 @@ def _lacking(before: ClusterState, after: ClusterState, body: c.Body) -> Iterato
     }
     # A migration's operation has its transfer size.
     known = replace(before, operations=after.operations)
-    for reason, kind in _objections(known, node, vm, on=None):
+    for reason, kind in _shortages(known, node, vm, on=None):
         if grown[kind]:
             yield reason, kind
 
 
-def _field(body: c.Body, kind: str) -> str:
+def _request_field(body: c.Body, kind: str) -> str:
     """Return the request field to blame for the exceeded limit."""
     match body:
         case c.BeginMigration():
@@ -165,7 +165,7 @@ def _field(body: c.Body, kind: str) -> str:
             return {"memory": "spec.memory_mib", "vcpus": "spec.vcpus"}.get(kind, "spec.image")
 
 
-def _takes(state: ClusterState, vm: VmRecord | None, node: str) -> Taken:
+def _vm_resources_on(state: ClusterState, vm: VmRecord | None, node: str) -> Taken:
     """Return the CPUs and memory that a VM uses on `node`, its current node or migration target."""
     if vm is None or not node_load.is_on(vm, state.operations):
         return Taken(0, 0)
@@ -174,7 +174,7 @@ def _takes(state: ClusterState, vm: VmRecord | None, node: str) -> Taken:
     return taken_of_host(vm) if on_node else Taken(0, 0)
 
 
-def _objections(
+def _shortages(
     state: ClusterState, node: str, vm: VmRecord, *, on: bool | None
 ) -> Iterator[tuple[str, str]]:
     """Yield (reason, resource kind) for each resource that `node` lacks for the VM."""
@@ -183,15 +183,15 @@ def _objections(
         yield f"there is no node {node}", "memory"
         return
     old = state.vms.get(vm.uuid)
-    own = node_load.NOTHING
+    own = node_load.ZERO_LOAD
     if old is not None:
-        own = node_load.held(old, state.operations).get(node, node_load.NOTHING)
+        own = node_load.loads_of_vm(old, state.operations).get(node, node_load.ZERO_LOAD)
     if node_load.is_on(vm, state.operations) if on is None else on:
-        rules, has = state.placement_rules, state.loads.get(node, node_load.NOTHING)
+        rules, has = state.placement_rules, state.loads.get(node, node_load.ZERO_LOAD)
         # Of the VMs that return to this node, the first to arrive gets the capacity.
         if vm.home == node:
-            has, own = _without_due(has), _without_due(own)
-        most, needs = most_of(rules, record), taken_of_host(vm)
+            has, own = _without_reservations(has), _without_reservations(own)
+        most, needs = guest_limits(rules, record), taken_of_host(vm)
         taken = has.memory_mib - own.memory_mib
         if taken + needs.memory_mib > most.memory_mib:
             yield (
@@ -206,20 +206,20 @@ def _objections(
                 f"{vm.name} needs {needs.vcpus}",
                 "vcpus",
             )
-    if reason := why_no_disk(state, node, vm):
+    if reason := disk_space_blocker(state, node, vm):
         yield reason, "disk"
 
 
-def why_no_disk(state: ClusterState, node: str, vm: VmRecord, *, brings: int = 0) -> str:
+def disk_space_blocker(state: ClusterState, node: str, vm: VmRecord, *, extra_bytes: int = 0) -> str:
     """Return why the node lacks disk space for the VM's files, or '' if they fit.
 
-    :param brings: bytes to be copied to the node, in addition to the images that it lacks.
+    :param extra_bytes: bytes to be copied to the node, in addition to the images that it lacks.
     """
     room = state.rooms.get(node)
     if room is None:
         return ""
     spare = room.disk_mib * state.placement_rules.free_disk_per_mille // 1000
-    awaited, files = _files(state, node, vm, brings)
+    awaited, files = _disk_demand_mib(state, node, vm, extra_bytes)
     free = max(room.free_mib - spare - awaited, 0)
     if files <= free:
         return ""
@@ -228,14 +228,14 @@ def why_no_disk(state: ClusterState, node: str, vm: VmRecord, *, brings: int = 0
     )
 
 
-def _without_due(load: node_load.Load) -> node_load.Load:
+def _without_reservations(load: node_load.Load) -> node_load.Load:
     """Return the load without the reservations for guests that will return to the node later."""
     return load._replace(
-        memory_mib=load.memory_mib - load.due_mib, vcpus=load.vcpus - load.due_vcpus
+        memory_mib=load.memory_mib - load.reserved_mib, vcpus=load.vcpus - load.reserved_vcpus
     )
 
 
-def most_of(rules: PlacementRules, node: NodeRecord) -> Taken:
+def guest_limits(rules: PlacementRules, node: NodeRecord) -> Taken:
     """Return the CPUs and memory that a node's guests may use in total."""
     own_mib = min(rules.host_memory_mib, node.memory_mib)
     return Taken(
@@ -244,18 +244,18 @@ def most_of(rules: PlacementRules, node: NodeRecord) -> Taken:
     )
 
 
-def _files(state: ClusterState, node: str, vm: VmRecord, brings: int) -> tuple[int, int]:
+def _disk_demand_mib(state: ClusterState, node: str, vm: VmRecord, extra_bytes: int) -> tuple[int, int]:
     """Return the MiB of files already bound for `node`, and the additional MiB that `vm` needs.
 
     An image that several VMs wait for is counted once.
     """
     images: dict[str, int] = {}
     moved = 0
-    for uuid in state.loads.get(node, node_load.NOTHING).awaited:
+    for uuid in state.loads.get(node, node_load.ZERO_LOAD).incoming:
         if uuid != vm.uuid and (other := state.vms.get(uuid)) is not None:
             images |= _missing_images(state, node, other)
-            moved += _to_move(state, node, other)
-    for uuid in state.holdings.get(node, ()):
+            moved += _remaining_migration_bytes(state, node, other)
+    for uuid in state.replicas_by_node.get(node, ()):
         other = state.vms[uuid]
         if (
             uuid != vm.uuid
@@ -266,7 +266,7 @@ def _files(state: ClusterState, node: str, vm: VmRecord, brings: int) -> tuple[i
             moved += replica.size_bytes
     own = _missing_images(state, node, vm)
     more = sum(size for sha256, size in own.items() if sha256 not in images)
-    return _mib(sum(images.values()) + moved), _mib(more + brings + _to_move(state, node, vm))
+    return _ceil_mib(sum(images.values()) + moved), _ceil_mib(more + extra_bytes + _remaining_migration_bytes(state, node, vm))
 
 
 def _missing_images(state: ClusterState, node: str, vm: VmRecord) -> dict[str, int]:
@@ -279,7 +279,7 @@ def _missing_images(state: ClusterState, node: str, vm: VmRecord) -> dict[str, i
     }
 
 
-def _to_move(state: ClusterState, node: str, vm: VmRecord) -> int:
+def _remaining_migration_bytes(state: ClusterState, node: str, vm: VmRecord) -> int:
     """Return the bytes that a migration still has to send to `node`, as its source reported."""
     migration = None if vm.moving is UNSET else state.operations.get(vm.moving)
     if migration is None or migration.target != node or vm.node == node:
@@ -287,21 +287,21 @@ def _to_move(state: ClusterState, node: str, vm: VmRecord) -> int:
     return max(migration.progress.bytes_total - migration.progress.bytes_done, 0)
 
 
-def _mib(size_bytes: int) -> int:
+def _ceil_mib(size_bytes: int) -> int:
     return -(-size_bytes // MIB)
 
 
-def set_rules(state: ClusterState, command: c.Command, body: c.SetPlacementRules) -> Step:
+def set_rules(state: ClusterState, command: c.Command, body: c.SetPlacementRules) -> RuleResult:
     """Replace the cluster's capacity and overcommit rules."""
     return replace(state, placement_rules=body.rules), "placement"
 
 
-def report_room(state: ClusterState, command: c.Command, body: c.ReportRoom) -> Step:
+def report_disk_space(state: ClusterState, command: c.Command, body: c.ReportRoom) -> RuleResult:
     """Record a node's free disk space."""
     return replace(state, rooms=state.rooms.insert(body.room.node, body.room)), body.room.node
 
 
-def itself(state: ClusterState, command: c.Command, body: c.ReportRoom) -> None:
+def check_proposer(state: ClusterState, command: c.Command, body: c.ReportRoom) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED for a report about another node's disk.

@@ -21,12 +21,12 @@ from blixard.state.indexes import node_load
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 _ON = frozenset({VmState.RUNNING, VmState.PAUSED})
 
 
-def cordon(state: ClusterState, command: c.Command, body: c.CordonNode) -> Step:
+def cordon(state: ClusterState, command: c.Command, body: c.CordonNode) -> RuleResult:
     """Cordon a node. An explicit cordon stays in place even if a drain is cancelled."""
     if body.node not in state.nodes:
         raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="name")
@@ -46,28 +46,28 @@ def cordon(state: ClusterState, command: c.Command, body: c.CordonNode) -> Step:
 def check(state: ClusterState, body: c.Body) -> None:
     """Check that a command does not create or start a VM on a cordoned node.
 
-    For migrations, see :func:`blixard.state.migration.operations.why_not_moved`.
+    For migrations, see :func:`blixard.state.migration.operations.migration_blocker`.
 
     :raises Refused: FAILED_PRECONDITION if it does.
     """
-    if state.cordons and (reason := why_refused(state, body)):
+    if state.cordons and (reason := cordon_blocker(state, body)):
         field = "on_node" if isinstance(body, c.CreateVm | c.ImportVm) else "name"
         raise Refused(Code.FAILED_PRECONDITION, reason, field=field)
 
 
-def why_refused(state: ClusterState, body: c.Body | None) -> str:
+def cordon_blocker(state: ClusterState, body: c.Body | None) -> str:
     """Return why a cordon blocks the command, or '' if none does."""
     match body:
         case c.CreateVm() | c.ImportVm():
-            return why_cordoned(state, body.vm.node)
+            return cordon_message(state, body.vm.node)
         case c.ChangeVm() | c.RevertVm() if body.power not in {None, Power.STOPPED}:
             vm = state.vms.get(body.uuid)
-            if vm is not None and not is_on(vm) and (why := why_cordoned(state, vm.node)):
+            if vm is not None and not is_on(vm) and (why := cordon_message(state, vm.node)):
                 return f"VM {vm.name} is off, and {why}"
     return ""
 
 
-def why_cordoned(state: ClusterState, node: str) -> str:
+def cordon_message(state: ClusterState, node: str) -> str:
     """Return a message if the node is cordoned, or else ''."""
     found = state.cordons.get(node)
     if found is None:
@@ -79,7 +79,7 @@ def why_cordoned(state: ClusterState, node: str) -> str:
     )
 
 
-def why_off(state: ClusterState, vm: VmRecord) -> str:
+def drain_shutdown_message(state: ClusterState, vm: VmRecord) -> str:
     """Return a message if a drain of its node shut the VM down, or else ''."""
     cordon = state.cordons.get(vm.node)
     if cordon is None or cordon.stopped is UNSET or vm.uuid not in cordon.stopped:
@@ -94,7 +94,7 @@ def is_on(vm: VmRecord) -> bool:
     return vm.report.state in _ON if vm.settled else vm.power is not Power.STOPPED
 
 
-def guests(state: ClusterState, node: str) -> list[VmRecord]:
+def possibly_running_vms(state: ClusterState, node: str) -> list[VmRecord]:
     """Return the node's VMs whose guests may be running, sorted by name.
 
     The host must not be shut down while any remain. A VM with a pending power change counts,
@@ -109,7 +109,7 @@ def _may_be_on(state: ClusterState, vm: VmRecord) -> bool:
     return vm.deleting or not vm.settled or node_load.is_on(vm, state.operations)
 
 
-def with_stopped(state: ClusterState, vm: VmRecord) -> ClusterState:
+def mark_stopped_by_drain(state: ClusterState, vm: VmRecord) -> ClusterState:
     """Return the state in which the VM is marked to start when its node is uncordoned."""
     old = state.cordons.get(vm.node)
     if old is None:
@@ -119,16 +119,16 @@ def with_stopped(state: ClusterState, vm: VmRecord) -> ClusterState:
     return replace(state, cordons=state.cordons.insert(vm.node, new))
 
 
-def lifted(state: ClusterState, node: str) -> ClusterState:
+def lift_cordon(state: ClusterState, node: str) -> ClusterState:
     """Return the state with the node uncordoned and the VMs that its drain stopped set to run."""
     old = state.cordons.get(node)
     if old is None:
         return state
-    state = with_started(state, node, () if old.stopped is UNSET else old.stopped)
+    state = restart_stopped_vms(state, node, () if old.stopped is UNSET else old.stopped)
     return replace(state, cordons=state.cordons.discard(node))
 
 
-def with_started(state: ClusterState, node: str, uuids: Collection[str]) -> ClusterState:
+def restart_stopped_vms(state: ClusterState, node: str, uuids: Collection[str]) -> ClusterState:
     """Return the state in which the given VMs, which a drain shut down, are set to run again.
 
     VMs that have left the node, are being deleted or are no longer set to be stopped are skipped.

@@ -21,7 +21,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[C
     return replace(state, platforms=state.platforms.insert(new.number, new)), str(new.number)
 
 
-def for_new_vm(
+def ensure_for_new_vm(
     state: ClusterState, command: c.Command, first: Platform | UnsetType, number: int | UnsetType
 ) -> ClusterState:
     """Add the first CPU baseline if the new VM brings one, and check that the VM's baseline
@@ -29,11 +29,11 @@ def for_new_vm(
     """
     if first is not UNSET:
         state, _ = put(state, command, c.PutPlatform(platform=first))
-    check(state, number)
+    check_exists(state, number)
     return state
 
 
-def check(state: ClusterState, number: int | UnsetType) -> None:
+def check_exists(state: ClusterState, number: int | UnsetType) -> None:
     """Check that a CPU baseline exists.
 
     :raises Refused: NOT_FOUND if it does not.

@@ -6,13 +6,13 @@ from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeState
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import why_unknown
-from blixard.state.vm.disk_damage import described, known_damage
+from blixard.state.liveness import unreachable_reason
+from blixard.state.vm.disk_damage import describe_damage, known_damage
 
 
-def replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
+def vms_replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
     """Return the VMs of other nodes that have a complete replica on `node`, sorted by name."""
-    vms = (state.vms[uuid] for uuid in state.holdings.get(node, ()))
+    vms = (state.vms[uuid] for uuid in state.replicas_by_node.get(node, ()))
     found = (
         vm
         for vm in vms
@@ -31,17 +31,17 @@ def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
         other.is_whole
         and other.node not in {node, vm.node}
         and other.taken_at_ms >= replica.taken_at_ms
-        and not why_unknown(state, other.node)
+        and not unreachable_reason(state, other.node)
         for other in vm.kept_standbys
     )
 
 
-def why_source_in_doubt(state: ClusterState, vm: VmRecord) -> str:
+def source_doubt_reason(state: ClusterState, vm: VmRecord) -> str:
     """Return why the disks on the VM's own node may be lost, or '' if nothing suggests it."""
-    if silent := why_unknown(state, vm.node):
+    if silent := unreachable_reason(state, vm.node):
         return silent
     if damage := known_damage(vm):
-        return f"on node {vm.node}, {described(damage)}"
+        return f"on node {vm.node}, {describe_damage(damage)}"
     if vm.report.state is VmState.FAILED:
         return f"the VM has failed on node {vm.node}"
     if vm.recovering:
@@ -52,20 +52,20 @@ def why_source_in_doubt(state: ClusterState, vm: VmRecord) -> str:
     return ""
 
 
-def last_copies(state: ClusterState, node: str) -> dict[str, str]:
+def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
     """Return the VMs whose last good disks may be on `node`, by name, each with the reason.
 
     Those disks are a replica, or the old disk of a failover that has not promoted its replica yet.
     """
     found = {
         vm.name: reason
-        for vm in replicated_on(state, node)
-        if not has_equal_replica(state, vm, node) and (reason := why_source_in_doubt(state, vm))
+        for vm in vms_replicated_on(state, node)
+        if not has_equal_replica(state, vm, node) and (reason := source_doubt_reason(state, vm))
     }
     for old in state.old_disks.values():
         vm = state.vms.get(old.vm)
         if vm is None or vm.node == node or old.node != node or old.deleting or vm.deleting:
             continue
         if vm.recovering:
-            found[vm.name] = why_source_in_doubt(state, vm)
+            found[vm.name] = source_doubt_reason(state, vm)
     return found

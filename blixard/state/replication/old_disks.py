@@ -24,11 +24,11 @@ from blixard.model.vm_recovery import (
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 ID_CHARACTERS = 8
 
 
-def left(state: ClusterState, vm: VmRecord, node: str, volumes: Iterable[str]) -> ClusterState:
+def record_old_disk(state: ClusterState, vm: VmRecord, node: str, volumes: Iterable[str]) -> ClusterState:
     """Return the state in which `node` must set aside its files of the VM and of the volumes.
 
     :param volumes: the names of the volumes.
@@ -48,7 +48,7 @@ def left(state: ClusterState, vm: VmRecord, node: str, volumes: Iterable[str]) -
     return _put(state, record)
 
 
-def why_in_the_way(state: ClusterState, vm: VmRecord, node: str) -> str:
+def old_files_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Return a reason if old files on `node` still occupy the VM's paths, or else ''."""
     for old_disk in state.old_disks.values():
         if old_disk.node == node and old_disk.awaited:
@@ -70,45 +70,45 @@ def state_of(state: ClusterState, old_disk: OldDiskRecord) -> OldDiskState:
     return OldDiskState.AWAITED if old_disk.awaited else OldDiskState.KEPT
 
 
-def counted(state: ClusterState) -> list[OldDiskRecord]:
+def disks_using_space(state: ClusterState) -> list[OldDiskRecord]:
     """Return the old disks that use, or may use, space on a node of the cluster."""
     return [old_disk for old_disk in state.old_disks.values() if old_disk.node in state.nodes]
 
 
-def its_node(
+def check_proposer(
     state: ClusterState, command: c.Command, body: ReportOldDisk | ReportSplitBrain
 ) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED for an old disk on another node.
     """
-    if _known(state, body.id).node != command.proposer:
+    if _require_old_disk(state, body.id).node != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, "a node may report only its own files")
 
 
-def report(state: ClusterState, command: c.Command, body: ReportOldDisk) -> Step:
+def report(state: ClusterState, command: c.Command, body: ReportOldDisk) -> RuleResult:
     """Record the files that the node keeps. If no files remain, remove the record."""
-    old_disk = _known(state, body.id)
+    old_disk = _require_old_disk(state, body.id)
     if not body.paths:
-        return _forgotten(state, old_disk), old_disk.id
+        return _without_record(state, old_disk), old_disk.id
     return _put(state, replace(old_disk, paths=body.paths, size_bytes=body.size_bytes)), old_disk.id
 
 
-def delete(state: ClusterState, command: c.Command, body: DeleteOldDisk) -> Step:
+def delete(state: ClusterState, command: c.Command, body: DeleteOldDisk) -> RuleResult:
     """Mark an old disk for deletion. If its node has left the cluster, only remove the record."""
-    old_disk = _known(state, body.id)
+    old_disk = _require_old_disk(state, body.id)
     if old_disk.node not in state.nodes:
-        return _forgotten(state, old_disk), old_disk.id
+        return _without_record(state, old_disk), old_disk.id
     return _put(state, replace(old_disk, deleting=True)), old_disk.id
 
 
-def about(before: ClusterState, body: DeleteOldDisk) -> str:
+def audit_resource(before: ClusterState, body: DeleteOldDisk) -> str:
     """Return the resource name for the audit log."""
     old_disk = before.old_disks.get(body.id)
     return f"old-disk/{body.id}" if old_disk is None else f"vm/{old_disk.name}"
 
 
-def details(before: ClusterState, command: c.Command, body: DeleteOldDisk) -> tuple[str, ...]:
+def audit_fields(before: ClusterState, command: c.Command, body: DeleteOldDisk) -> tuple[str, ...]:
     """Return the audit fields: the old disk's ID and node."""
     old_disk = before.old_disks.get(body.id)
     return (f"old_disk={body.id}", *(() if old_disk is None else (f"node={old_disk.node}",)))
@@ -118,11 +118,11 @@ def _put(state: ClusterState, old_disk: OldDiskRecord) -> ClusterState:
     return replace(state, old_disks=state.old_disks.insert(old_disk.id, old_disk))
 
 
-def _forgotten(state: ClusterState, old_disk: OldDiskRecord) -> ClusterState:
+def _without_record(state: ClusterState, old_disk: OldDiskRecord) -> ClusterState:
     return replace(state, old_disks=state.old_disks.remove(old_disk.id))
 
 
-def _known(state: ClusterState, key: str) -> OldDiskRecord:
+def _require_old_disk(state: ClusterState, key: str) -> OldDiskRecord:
     found = state.old_disks.get(key)
     if found is None:
         raise Refused(

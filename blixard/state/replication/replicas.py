@@ -14,14 +14,14 @@ from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 
-def report(state: ClusterState, command: c.Command, body: ReportStandbys) -> Step:
+def report(state: ClusterState, command: c.Command, body: ReportStandbys) -> RuleResult:
     """Record the replicas that the VM's node reports, if the report has the current permit
     epoch.
     """
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if body.epoch != vm.permit_epoch:
         raise Refused(Code.CONFLICT, f"the run permit of VM {vm.name} has changed")
     nodes = [replica.node for replica in body.standbys]
@@ -33,9 +33,9 @@ def report(state: ClusterState, command: c.Command, body: ReportStandbys) -> Ste
     return vm_table.put(state, replace(vm, standbys=body.standbys or UNSET)), vm.uuid
 
 
-def lose(state: ClusterState, command: c.Command, body: LoseStandby) -> Step:
+def record_loss(state: ClusterState, command: c.Command, body: LoseStandby) -> RuleResult:
     """Record that a node lost its complete replica, unless a newer replica has arrived since."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     old = vm.standby_on(body.node)
     if old is None or old.checkpoint != body.checkpoint:
         raise Refused(
@@ -46,7 +46,7 @@ def lose(state: ClusterState, command: c.Command, body: LoseStandby) -> Step:
     return vm_table.put(state, replace(vm, standbys=standbys)), vm.uuid
 
 
-def its_holder(state: ClusterState, command: c.Command, body: LoseStandby) -> None:
+def check_proposer(state: ClusterState, command: c.Command, body: LoseStandby) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED for a replica on another node.
@@ -55,14 +55,14 @@ def its_holder(state: ClusterState, command: c.Command, body: LoseStandby) -> No
         raise Refused(Code.PERMISSION_DENIED, "a node may report only its own VM replicas")
 
 
-def without(vm: VmRecord, node: str) -> VmRecord:
+def without_replica(vm: VmRecord, node: str) -> VmRecord:
     """Return the VM's record without its replica on `node`."""
     left = tuple(replica for replica in vm.kept_standbys if replica.node != node)
     return replace(vm, standbys=left or UNSET)
 
 
-def without_holder(state: ClusterState, node: str) -> ClusterState:
+def without_replica_node(state: ClusterState, node: str) -> ClusterState:
     """Return the state without the replicas that a removed node stored."""
-    for uuid in sorted(state.holdings.get(node, ())):
-        state = vm_table.put(state, without(state.vms[uuid], node))
+    for uuid in sorted(state.replicas_by_node.get(node, ())):
+        state = vm_table.put(state, without_replica(state.vms[uuid], node))
     return state

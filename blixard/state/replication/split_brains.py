@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.vm_recovery import OldDiskRecord, ReportSplitBrain
 from blixard.state.cluster import ClusterState
-from blixard.state.replication.old_disks import counted
+from blixard.state.replication.old_disks import disks_using_space
 
 
 def report(
@@ -28,40 +28,40 @@ def report(
     return state, old.id
 
 
-def about(before: ClusterState, body: ReportSplitBrain) -> str:
+def audit_resource(before: ClusterState, body: ReportSplitBrain) -> str:
     """Return the audit resource. The VM is found by UUID: another VM may have its old name."""
     old = before.old_disks.get(body.id)
     vm = None if old is None else before.vms.get(old.vm)
     return f"old-disk/{body.id}" if vm is None else f"vm/{vm.name}"
 
 
-def details(before: ClusterState, command: c.Command, body: ReportSplitBrain) -> tuple[str, ...]:
+def audit_fields(before: ClusterState, command: c.Command, body: ReportSplitBrain) -> tuple[str, ...]:
     """Return the audit fields: where the guest still ran, and since when it had no permit."""
     old = before.old_disks.get(body.id)
     if old is None:
         return (f"old_disk={body.id}",)
-    since = f"{_moment(old.at_ms):%Y-%m-%dT%H:%M:%SZ}"
+    since = f"{_to_datetime(old.at_ms):%Y-%m-%dT%H:%M:%SZ}"
     return (f"old_disk={body.id}", f"still_ran_on={old.node}", f"failover_at={since}")
 
 
 def unresolved(state: ClusterState) -> list[OldDiskRecord]:
     """Return the old disks of split brains, on the nodes of the cluster."""
-    return [old for old in counted(state) if old.split_brain_at_ms is not UNSET]
+    return [old for old in disks_using_space(state) if old.split_brain_at_ms is not UNSET]
 
 
 def describe(state: ClusterState, uuid: str) -> str:
     """Return the status message about a VM's split brains, or '' if it had none."""
-    return _messages.of(state).get(uuid, "") if state.old_disks else ""
+    return _message_cache.for_state(state).get(uuid, "") if state.old_disks else ""
 
 
-class _Messages:
+class _MessageCache:
     """Caches the messages, so that listing all VMs does not scan all old disks for each VM."""
 
     def __init__(self) -> None:
         self._old_disks: object = None
         self._by_vm: dict[str, str] = {}
 
-    def of(self, state: ClusterState) -> dict[str, str]:
+    def for_state(self, state: ClusterState) -> dict[str, str]:
         """Return the messages by VM UUID."""
         if self._old_disks is not state.old_disks:
             by_vm: dict[str, list[str]] = {}
@@ -73,15 +73,15 @@ class _Messages:
         return self._by_vm
 
 
-_messages = _Messages()
+_message_cache = _MessageCache()
 
 
 def _message(old: OldDiskRecord, found_at_ms: int) -> str:
     return (
         f"split brain: after its failover the guest kept running on node {old.node} until "
-        f"{_moment(found_at_ms):%Y-%m-%d %H:%M:%S} UTC, and old disk {old.id} has those writes"
+        f"{_to_datetime(found_at_ms):%Y-%m-%d %H:%M:%S} UTC, and old disk {old.id} has those writes"
     )
 
 
-def _moment(at_ms: int) -> datetime:
+def _to_datetime(at_ms: int) -> datetime:
     return datetime.fromtimestamp(at_ms // 1000, UTC)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from blixard.model.operation import OperationRecord, StepState
 from blixard.state.cluster import ClusterState
 
-KEPT = 1000
+FINISHED_RETAINED = 1000
 """The number of finished operations to retain."""
 
 
@@ -19,53 +19,53 @@ def put(state: ClusterState, operation: OperationRecord) -> ClusterState:
     return replace(state, operations=state.operations.insert(operation.id, operation))
 
 
-def with_new(state: ClusterState, new: OperationRecord) -> ClusterState:
+def add(state: ClusterState, new_operation: OperationRecord) -> ClusterState:
     """Return the state with a new operation, after dropping the oldest finished ones beyond
     KEPT.
     """
     table = state.operations
-    awaited = set(_awaited(state))
+    awaited = set(_unrecorded_migrations(state))
     over = [
         operation
         for operation in state.operations_sorted()
         if operation.ended and not operation.leftovers and operation.id not in awaited
     ]
-    for old in over[: max(0, len(over) - KEPT + 1)]:
+    for old in over[: max(0, len(over) - FINISHED_RETAINED + 1)]:
         table = table.remove(old.id)
-    return replace(state, operations=table.insert(new.id, new))
+    return replace(state, operations=table.insert(new_operation.id, new_operation))
 
 
-class _Leftovers:
+class _LeftoverCache:
     """Looks up the operation that left files of a VM on a node.
 
     The result is cached, because placement checks many nodes and the table rarely changes.
     """
 
     def __init__(self) -> None:
-        self._last: tuple[object, dict[tuple[str, str], str]] = (None, {})
+        self._cached: tuple[object, dict[tuple[str, str], str]] = (None, {})
 
-    def of(self, state: ClusterState) -> dict[tuple[str, str], str]:
+    def for_state(self, state: ClusterState) -> dict[tuple[str, str], str]:
         """Return the operation IDs, keyed by (VM UUID, node)."""
-        table, found = self._last
+        table, found = self._cached
         if table is not state.operations:
             found = {
                 (operation.vm, node): operation.id
                 for operation in state.operations.values()
                 for node in operation.leftovers
             }
-            self._last = state.operations, found
+            self._cached = state.operations, found
         return found
 
 
-_leftovers = _Leftovers()
+_leftover_cache = _LeftoverCache()
 
 
-def left_there(state: ClusterState, vm: str, node: str) -> str:
+def leftover_operation(state: ClusterState, vm: str, node: str) -> str:
     """Return the ID of the operation that left files of the VM on the node, or '' if none did."""
-    return _leftovers.of(state).get((vm, node), "")
+    return _leftover_cache.for_state(state).get((vm, node), "")
 
 
-def _awaited(state: ClusterState) -> Iterator[str]:
+def _unrecorded_migrations(state: ClusterState) -> Iterator[str]:
     """Yield the IDs of migrations whose result the leader has not yet recorded in their plan."""
     for operation in state.operations.values():
         if operation.plan is not UNSET and not operation.ended:

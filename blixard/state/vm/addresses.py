@@ -18,7 +18,7 @@ from blixard.model.record import VmRecord
 from blixard.model.subnet import in_turn, is_guests, room
 from blixard.model.vm import NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.indexes.addresses import had
+from blixard.state.indexes.addresses import assigned_addresses
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
@@ -31,19 +31,19 @@ def subnet_of(state: ClusterState, node: str) -> str:
     return found or ""
 
 
-def others(state: ClusterState, address: str, uuid: str) -> Iterator[VmRecord]:
+def other_vms_with_address(state: ClusterState, address: str, uuid: str) -> Iterator[VmRecord]:
     """Yield the VMs that have `address`, except the VM `uuid`."""
     for other in state.addresses.get(address, ()):
         if other != uuid:
             yield state.vms[other]
 
 
-def is_free_at(state: ClusterState, address: str, uuid: str, node: str) -> bool:
+def is_free_on(state: ClusterState, address: str, uuid: str, node: str) -> bool:
     """Return whether no other VM on `node` has `address`."""
-    return all(other.node != node for other in others(state, address, uuid))
+    return all(other.node != node for other in other_vms_with_address(state, address, uuid))
 
 
-def is_full(state: ClusterState, subnet: str) -> bool:
+def is_subnet_full(state: ClusterState, subnet: str) -> bool:
     """Return whether every address of the subnet is assigned to a VM, on any node."""
     if len(state.addresses) < room(subnet):
         return False
@@ -56,17 +56,17 @@ def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
     :raises Refused: CONFLICT if the subnet changed or an address was taken after it was chosen.
     """
     subnet = subnet_of(state, vm.node)
-    for address in sorted(had(vm.spec.nics) - had(old)):
+    for address in sorted(assigned_addresses(vm.spec.nics) - assigned_addresses(old)):
         if not subnet or not is_guests(subnet, address):
             message = f"the subnet of network nat on node {vm.node} has changed"
             raise Refused(Code.CONFLICT, message, field="spec.nics")
-        free = is_free_at(state, address, vm.uuid, vm.node)
-        if not free or (any(others(state, address, vm.uuid)) and not is_full(state, subnet)):
+        free = is_free_on(state, address, vm.uuid, vm.node)
+        if not free or (any(other_vms_with_address(state, address, vm.uuid)) and not is_subnet_full(state, subnet)):
             message = f"{address} was assigned to another VM concurrently"
             raise Refused(Code.CONFLICT, message, field="spec.nics")
 
 
-def arrived(state: ClusterState, vm: VmRecord) -> VmRecord:
+def drop_unusable_addresses(state: ClusterState, vm: VmRecord) -> VmRecord:
     """Return the record of a VM that has changed nodes, without addresses it cannot use there.
 
     The new node then assigns replacements.
@@ -75,26 +75,26 @@ def arrived(state: ClusterState, vm: VmRecord) -> VmRecord:
     if not subnet:
         return vm  # The node reports its subnet at its next start and checks its VMs then.
 
-    def stays(address: str | UnsetType) -> bool:
+    def is_usable(address: str | UnsetType) -> bool:
         if not address or not is_guests(subnet, address):
             return False
-        return is_free_at(state, address, vm.uuid, vm.node)
+        return is_free_on(state, address, vm.uuid, vm.node)
 
     nics = tuple(
-        replace(nic, address="") if nic.network == NAT_NETWORK and not stays(nic.address) else nic
+        replace(nic, address="") if nic.network == NAT_NETWORK and not is_usable(nic.address) else nic
         for nic in vm.spec.nics
     )
     return vm if nics == vm.spec.nics else replace(vm, spec=replace(vm.spec, nics=nics))
 
 
-def give(
+def assign(
     state: ClusterState, command: c.Command, body: c.GiveAddresses
 ) -> tuple[ClusterState, str]:
     """Record the addresses that a VM's node has chosen, or had already assigned to the guest.
 
     A VM on another node may have the same address. Both guests keep their addresses.
     """
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if vm.deleting or vm.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     permits.check_idle(state, vm)
@@ -102,7 +102,7 @@ def give(
     for address in sorted(body.addresses.values()):
         if not subnet or not is_guests(subnet, address):
             raise Refused(Code.CONFLICT, f"{address} is not a guest address on node {vm.node}")
-        if not is_free_at(state, address, vm.uuid, vm.node):
+        if not is_free_on(state, address, vm.uuid, vm.node):
             raise Refused(Code.CONFLICT, f"{address} was assigned to another VM concurrently")
     nics = tuple(
         replace(nic, address=body.addresses[nic.mac])
@@ -110,7 +110,7 @@ def give(
         else nic
         for nic in vm.spec.nics
     )
-    if len(had(nics)) < sum(bool(nic.address) for nic in nics):
+    if len(assigned_addresses(nics)) < sum(bool(nic.address) for nic in nics):
         raise Refused(Code.CONFLICT, f"two interfaces of VM {vm.name} would have the same address")
     new = replace(
         vm,

@@ -20,10 +20,10 @@ from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 
-OFF = frozenset({VmState.STOPPED, VmState.FAILED})
+OFF_STATES = frozenset({VmState.STOPPED, VmState.FAILED})
 
 
-def _why_no_disk(source: VmRecord) -> str:
+def _source_disk_blocker(source: VmRecord) -> str:
     if source.deleting:
         return f"VM {source.name} is being deleted"
     if source.moving is not UNSET:
@@ -35,9 +35,9 @@ def _why_no_disk(source: VmRecord) -> str:
     return ""
 
 
-def why_not_as(state: ClusterState, source: VmRecord, cloning: Cloning) -> str:
+def cloning_blocker(state: ClusterState, source: VmRecord, cloning: Cloning) -> str:
     """Return why the source's disks cannot be copied as `cloning` specifies, or '' if they can."""
-    if reason := _why_no_disk(source) or ("" if cloning.snapshot else why_saved(source)):
+    if reason := _source_disk_blocker(source) or ("" if cloning.snapshot else saved_memory_blocker(source)):
         return reason
     if source.reverting_to is not None:
         return f"VM {source.name} is being reverted to snapshot {source.reverting_to.snapshot}"
@@ -58,13 +58,13 @@ def why_not_as(state: ClusterState, source: VmRecord, cloning: Cloning) -> str:
     return ""
 
 
-def why_not_cloned(source: VmRecord) -> str:
+def disk_in_use_blocker(source: VmRecord) -> str:
     """Return why the root disk is in use or does not hold the complete VM, or '' otherwise."""
-    if reason := _why_no_disk(source):
+    if reason := _source_disk_blocker(source):
         return reason
-    if source.state not in OFF:
+    if source.state not in OFF_STATES:
         return f"VM {source.name} is {source.state}: stop it first, so that nothing writes its disk"
-    if reason := why_saved(source):
+    if reason := saved_memory_blocker(source):
         return reason
     if source.reverting_to is not None:
         return f"VM {source.name} is being reverted to snapshot {source.reverting_to.snapshot}"
@@ -77,7 +77,7 @@ def why_not_cloned(source: VmRecord) -> str:
     return ""
 
 
-def why_saved(vm: VmRecord) -> str:
+def saved_memory_blocker(vm: VmRecord) -> str:
     """Return a reason if the VM's disk is incomplete without its saved memory, or else ''."""
     if vm.report.saved is not True:
         return ""
@@ -87,12 +87,12 @@ def why_saved(vm: VmRecord) -> str:
     )
 
 
-def why_not_copied(source: VmRecord) -> str:
-    """Like `why_not_cloned`, for a plain copy of the disk file."""
-    return why_not_cloned(source) or why_not_plain(source)
+def plain_copy_blocker(source: VmRecord) -> str:
+    """Like `disk_in_use_blocker`, for a plain copy of the disk file."""
+    return disk_in_use_blocker(source) or snapshots_blocker(source)
 
 
-def why_not_plain(source: VmRecord) -> str:
+def snapshots_blocker(source: VmRecord) -> str:
     """Return a reason if the VM's disk file also contains snapshots, or else ''."""
     if not source.kept_snapshots:
         return ""
@@ -103,7 +103,7 @@ def why_not_plain(source: VmRecord) -> str:
     )
 
 
-def copies_of(state: ClusterState, source: VmRecord, *, plain: bool = False) -> list[str]:
+def pending_clones(state: ClusterState, source: VmRecord, *, plain: bool = False) -> list[str]:
     """Return the names of the clones that are still copying the disk of `source`.
 
     Failed clones are excluded, so that they do not keep the source off forever.
@@ -117,9 +117,9 @@ def copies_of(state: ClusterState, source: VmRecord, *, plain: bool = False) -> 
     )
 
 
-def why_left_alone(state: ClusterState, source: VmRecord, *, plain: bool = False) -> str:
+def pending_clone_blocker(state: ClusterState, source: VmRecord, *, plain: bool = False) -> str:
     """Return why a clone blocks growing or removing the VM (with `plain`: starting it), or ''."""
-    names = copies_of(state, source, plain=plain)
+    names = pending_clones(state, source, plain=plain)
     if not names:
         return ""
     return (
@@ -128,32 +128,32 @@ def why_left_alone(state: ClusterState, source: VmRecord, *, plain: bool = False
     )
 
 
-def why_unchanged(state: ClusterState, vm: VmRecord, body: c.ChangeVm) -> str:
+def change_blocker(state: ClusterState, vm: VmRecord, body: c.ChangeVm) -> str:
     """Return why a change must wait for a clone's copy, from or to this VM, or '' if it need
     not.
     """
     if body.spec.disks != vm.spec.disks and vm.cloning is not UNSET and vm.cloning.volumes:
         return f"the volumes of VM {vm.name} are not copied yet: wait until they are, or delete it"
-    if body.disk_bytes or (body.spec.disks != vm.spec.disks and is_read(state, vm)):
-        return why_left_alone(state, vm)
-    return why_left_alone(state, vm, plain=True) if body.power is Power.RUNNING else ""
+    if body.disk_bytes or (body.spec.disks != vm.spec.disks and is_being_read(state, vm)):
+        return pending_clone_blocker(state, vm)
+    return pending_clone_blocker(state, vm, plain=True) if body.power is Power.RUNNING else ""
 
 
-def is_read(state: ClusterState, source: VmRecord) -> bool:
+def is_being_read(state: ClusterState, source: VmRecord) -> bool:
     """Return whether a clone with `cloning` needs the VM's volumes and snapshots unchanged."""
-    return copies_of(state, source) != copies_of(state, source, plain=True)
+    return pending_clones(state, source) != pending_clones(state, source, plain=True)
 
 
-def check_not_read(state: ClusterState, source: VmRecord) -> None:
+def check_not_being_read(state: ClusterState, source: VmRecord) -> None:
     """Check that no clone is reading the VM's volumes and snapshots.
 
-    :raises Refused: FAILED_PRECONDITION while `is_read` is true.
+    :raises Refused: FAILED_PRECONDITION while `is_being_read` is true.
     """
-    if is_read(state, source):
-        check_not_copied(state, source)
+    if is_being_read(state, source):
+        check_not_being_copied(state, source)
 
 
-def awaits_copy(state: ClusterState, volume: str) -> bool:
+def volume_awaits_clone(state: ClusterState, volume: str) -> bool:
     """Return whether a clone will copy the volume's file, so it must not be created empty."""
     clones = (state.vms[uuid].cloning for uuid in state.clones)
     return any(cloning is not UNSET and volume in cloning.volumes for cloning in clones)
@@ -171,7 +171,7 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
     if source is None:
         raise Refused(Code.CONFLICT, "the VM to clone was deleted concurrently", field="clone_of")
     how = clone.cloning
-    if reason := why_not_copied(source) if how is UNSET else why_not_as(state, source, how):
+    if reason := plain_copy_blocker(source) if how is UNSET else cloning_blocker(state, source, how):
         raise Refused(Code.CONFLICT, reason, field="clone_of")
     if source.node != clone.node:
         raise Refused(
@@ -181,23 +181,23 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
         )
 
 
-def check_not_copied(state: ClusterState, vm: VmRecord) -> None:
+def check_not_being_copied(state: ClusterState, vm: VmRecord) -> None:
     """Check that no clone is copying the VM's disk.
 
     :raises Refused: FAILED_PRECONDITION during such a copy.
     """
-    if reason := why_left_alone(state, vm):
+    if reason := pending_clone_blocker(state, vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
 
 
-def made(state: ClusterState, command: c.Command, body: c.CloneMade) -> tuple[ClusterState, str]:
+def finish_clone(state: ClusterState, command: c.Command, body: c.CloneMade) -> tuple[ClusterState, str]:
     """Record that a clone has its disks, which lifts the limits on its source."""
-    vm = permits.known(state, body.uuid)
-    state = with_copies(state, vm, deleting=False)
+    vm = permits.require_vm(state, body.uuid)
+    state = release_cloned_volumes(state, vm, deleting=False)
     return vm_table.put(state, replace(vm, clone_of=UNSET, cloning=UNSET)), vm.uuid
 
 
-def with_copies(state: ClusterState, clone: VmRecord, *, deleting: bool) -> ClusterState:
+def release_cloned_volumes(state: ClusterState, clone: VmRecord, *, deleting: bool) -> ClusterState:
     """Return the state in which the clone's volumes are reconciled again, or deleted.
 
     Deleting them ensures that an unfinished clone leaves no empty volumes behind.

@@ -21,13 +21,13 @@ def report(
     state: ClusterState, command: c.Command, body: ReportDiskDamage
 ) -> tuple[ClusterState, str]:
     """Record the damage that the VM's node found, if the node still has the run permit."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if body.epoch != vm.permit_epoch:
         raise Refused(Code.CONFLICT, f"the run permit of VM {vm.name} has changed")
     return vm_table.put(state, replace(vm, disk_damage=body.disks or UNSET)), vm.uuid
 
 
-def details(before: ClusterState, command: c.Command, body: ReportDiskDamage) -> tuple[str, ...]:
+def audit_fields(before: ClusterState, command: c.Command, body: ReportDiskDamage) -> tuple[str, ...]:
     """Return the audit fields: the damaged disks."""
     names = (f"volume/{disk.volume}" if disk.volume else "root" for disk in body.disks)
     return (f"damaged={','.join(names) or 'none'}",)
@@ -44,11 +44,11 @@ def known_damage(vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
     return tuple(damage for damage in vm.disk_damage if damage.volume in attached)
 
 
-def described(disks: Iterable[DiskDamageRecord]) -> str:
+def describe_damage(disks: Iterable[DiskDamageRecord]) -> str:
     """Return a description of the damage, or '' if there is none."""
     return "; ".join(f"{damage.disk} {damage.problem}" for damage in disks)
 
 
-def of_volume(vm: VmRecord, volume: str) -> str:
+def describe_volume_damage(vm: VmRecord, volume: str) -> str:
     """Return a description of the damage to one volume of a VM, or '' if there is none."""
-    return described(damage for damage in known_damage(vm) if damage.volume == volume)
+    return describe_damage(damage for damage in known_damage(vm) if damage.volume == volume)

@@ -21,13 +21,13 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, platforms
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, clones, forwards, permits, tenant_transfer
-from blixard.state.vm.snapshots import why_not_other_disks
-from blixard.state.vm.volumes import tie
+from blixard.state.vm.snapshots import volume_change_blocker
+from blixard.state.vm.volumes import attach_volumes
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 
-def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> Step:
+def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleResult:
     """Create a VM. Its name and UUID must be free, its image must exist, and it must fit its
     node.
     """
@@ -48,24 +48,24 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> Step:
             Code.CONFLICT, f"image {vm.image} was deleted concurrently", field="spec.image"
         )
     if command.level >= c.IMAGE_NAMES_LEVEL:
-        images.check_named(state, None, vm)
-    _fits(state, vm.node, vm.spec)
+        images.check_image_references(state, None, vm)
+    _check_fits(state, vm.node, vm.spec)
     if vm.clone_of is UNSET:  # A clone must be on its source's node.
         affinity.check(state, command, vm, vm.node)
     clones.check_source(state, vm)
     if vm.report.power_generation or vm.deleting:
         raise Refused(Code.INVALID_ARGUMENT, "a new VM must be in its initial state")
     if command.level >= macs.UNIQUE_LEVEL:
-        macs.check(state.macs, vm.uuid, (), vm.spec.nics)
+        macs.check_unique(state.macs, vm.uuid, (), vm.spec.nics)
     forwards.check(state, (), vm.spec.nics)
-    state = platforms.for_new_vm(state, command, body.platform, vm.platform)
+    state = platforms.ensure_for_new_vm(state, command, body.platform, vm.platform)
     if command.level >= c.ADDRESSES_LEVEL:
         addresses.check(state, vm, ())
-    state, vm = tie(state, None, vm, body.volumes)
+    state, vm = attach_volumes(state, None, vm, body.volumes)
     return vm_table.put(state, vm), vm.uuid
 
 
-def _fits(state: ClusterState, node_name: str, spec: VmSpec) -> None:
+def _check_fits(state: ClusterState, node_name: str, spec: VmSpec) -> None:
     node = state.nodes.get(node_name)
     if node is None:
         raise Refused(Code.CONFLICT, f"node {node_name} is not a member")
@@ -77,22 +77,22 @@ def _fits(state: ClusterState, node_name: str, spec: VmSpec) -> None:
         )
 
 
-def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
+def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleResult:
     """Change a VM's spec or power state, if the VM has not changed since the proposer's
     decision.
     """
-    vm = _living(state, body.uuid)
+    vm = _require_undeleted_vm(state, body.uuid)
     if vm.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     fields = differing(vm.spec, body.spec)
     for field in fields:
-        if _fixed(field, vm, command, body):
+        if _is_immutable(field, vm, command, body):
             raise Refused(
                 Code.FAILED_PRECONDITION,
                 f"cannot change on an existing VM: delete {vm.name} and create it again",
                 field=f"spec.{field.name}",
             )
-    _fits(state, vm.node, body.spec)
+    _check_fits(state, vm.node, body.spec)
     if body.disk_bytes and body.disk_bytes < vm.disk_bytes:
         raise Refused(
             Code.FAILED_PRECONDITION,
@@ -102,32 +102,32 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
         )
     other_nics = body.spec.nics != vm.spec.nics
     if other_nics and command.level >= macs.UNIQUE_LEVEL:
-        macs.check(state.macs, vm.uuid, vm.spec.nics, body.spec.nics)
+        macs.check_unique(state.macs, vm.uuid, vm.spec.nics, body.spec.nics)
     if other_nics and command.level >= c.ADDRESSES_LEVEL:
         addresses.check(state, replace(vm, spec=body.spec), vm.spec.nics)
     if other_nics:
         forwards.check(state, vm.spec.nics, body.spec.nics)
-    if reason := why_not_other_disks(vm, body.spec):
+    if reason := volume_change_blocker(vm, body.spec):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="spec.disks")
-    if reason := clones.why_unchanged(state, vm, body):
+    if reason := clones.change_blocker(state, vm, body):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     changed = replace(
         vm,
         spec=body.spec,
         revision=vm.revision + 1,
         disk_bytes=body.disk_bytes or vm.disk_bytes,
-        cdrom_sha256=_disc(vm, body),
+        cdrom_sha256=_cdrom_sha256(vm, body),
         drivers_sha256=body.drivers_after(vm),
     )
     other_disc = (body.spec.cdrom, body.spec.drivers) != (vm.spec.cdrom, vm.spec.drivers)
     if other_disc and command.level >= c.IMAGE_NAMES_LEVEL:
-        images.check_named(state, vm, changed)
+        images.check_image_references(state, vm, changed)
     if body.user_data is not UNSET:
         changed = replace(changed, sealed_user_data=_new_user_data(vm, command, body.user_data))
         fields.append(BY_NAME["user_data"])
-    changed = _redefined(vm, changed, fields)
+    changed = _with_updated_revisions(vm, changed, fields)
     if body.platform is not UNSET:
-        changed = _on_platform(state, vm, changed, body.platform)
+        changed = _with_platform(state, vm, changed, body.platform)
     if body.disk_bytes or changed.config_revision != vm.config_revision:
         permits.check_idle(state, vm)  # A migration's target was prepared for the old spec.
     if command.level >= c.TAKEN_LEVEL and not vm.settled and vm.power is not Power.STOPPED:
@@ -137,12 +137,12 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
         if has != taken(changed):
             presumed = replace(vm.report, vcpus=has.vcpus, memory_mib=has.memory_mib)
             changed = replace(changed, report=presumed)
-    state, changed = tie(state, vm, changed, body.volumes)
+    state, changed = attach_volumes(state, vm, changed, body.volumes)
     if body.power is not None:
         changed = replace(
             changed,
             power=body.power,
-            power_generation=vm.power_generation + _orders(body),
+            power_generation=vm.power_generation + _power_generations(body),
             stop_force=body.stop_force,
             stop_timeout_seconds=body.stop_timeout_seconds,
             action=UNSET if body.action is None else body.action,
@@ -152,9 +152,9 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
             raise Refused(Code.CONFLICT, f"node {body.home} is not a member", field="on_node")
         changed = replace(changed, home=body.home or UNSET)
     if body.tenant is not UNSET and body.tenant != vm.owner:
-        state, changed = tenant_transfer.moved(state, changed, body.tenant)
+        state, changed = tenant_transfer.transfer(state, changed, body.tenant)
     if body.new_name:
-        changed = _renamed(state, changed, body.new_name)
+        changed = _with_new_name(state, changed, body.new_name)
     return vm_table.put(state, changed), vm.uuid
 
 
@@ -168,12 +168,12 @@ def _new_user_data(vm: VmRecord, command: c.Command, given: Sealed | None) -> Se
     return UNSET if given is None else given
 
 
-def _disc(vm: VmRecord, body: c.ChangeVm) -> str | UnsetType:
+def _cdrom_sha256(vm: VmRecord, body: c.ChangeVm) -> str | UnsetType:
     """Return the SHA-256 of the CD-ROM image. An unchanged image name keeps its content."""
     return vm.cdrom_sha256 if body.spec.cdrom == vm.spec.cdrom else body.cdrom_sha256 or UNSET
 
 
-def _renamed(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:
+def _with_new_name(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:
     """Return the VM under a new, unused name. Nothing changes in the guest, including its host
     name.
     """
@@ -189,7 +189,7 @@ def _renamed(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:
     return replace(vm, name=name, spec=replace(vm.spec, name=name))
 
 
-def _fixed(field: Field, vm: VmRecord, command: c.Command, body: c.ChangeVm) -> bool:
+def _is_immutable(field: Field, vm: VmRecord, command: c.Command, body: c.ChangeVm) -> bool:
     """Return whether the command may not change the field. `disk_mib` requires `disk_bytes`."""
     if field.changes_from_level > command.level or (
         field.name == "disk_mib" and not body.disk_bytes
@@ -198,7 +198,7 @@ def _fixed(field: Field, vm: VmRecord, command: c.Command, body: c.ChangeVm) -> 
     return change_of(field, vm.spec, body.spec) is Change.NEVER
 
 
-def _redefined(old: VmRecord, new: VmRecord, fields: Sequence[Field]) -> VmRecord:
+def _with_updated_revisions(old: VmRecord, new: VmRecord, fields: Sequence[Field]) -> VmRecord:
     """Return `new` with its revisions updated for the spec `fields` that changed."""
     if not any(redefines(field, old.spec, new.spec) for field in fields):
         return new
@@ -210,27 +210,27 @@ def _redefined(old: VmRecord, new: VmRecord, fields: Sequence[Field]) -> VmRecor
     )
 
 
-def _on_platform(state: ClusterState, old: VmRecord, new: VmRecord, number: int) -> VmRecord:
+def _with_platform(state: ClusterState, old: VmRecord, new: VmRecord, number: int) -> VmRecord:
     """Return `new` with CPU baseline `number` (0 for none), which applies at the next start."""
     platform = number or UNSET
-    platforms.check(state, platform)
+    platforms.check_exists(state, platform)
     if platform == old.platform:
         return new
     revision = old.config_revision + 1
     return replace(new, platform=platform, config_revision=revision, reboot_revision=UNSET)
 
 
-def _orders(body: c.ChangeVm) -> int:
+def _power_generations(body: c.ChangeVm) -> int:
     """Return how many power generations the change takes. A restart takes two: off, then on."""
     return 2 if body.action is PowerAction.RESTART else 1
 
 
-def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> Step:
+def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> RuleResult:
     """Mark a VM for deletion. Repeating the command only changes how the guest is stopped."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if body.expect_revision not in {0, vm.revision}:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
-    clones.check_not_copied(state, vm)
+    clones.check_not_being_copied(state, vm)
     changed = replace(
         vm,
         deleting=True,
@@ -241,17 +241,17 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> Step:
     return vm_table.put(state, changed), vm.uuid
 
 
-def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> Step:
+def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> RuleResult:
     """Remove the record of a VM that its node has deleted."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if not vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is not being deleted")
-    return vm_table.remove(clones.with_copies(state, vm, deleting=True), vm), vm.uuid
+    return vm_table.remove(clones.release_cloned_volumes(state, vm, deleting=True), vm), vm.uuid
 
 
-def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> Step:
+def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleResult:
     """Record the observed state that the VM's node reports, if the transition is legal."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if not may_follow(vm.report.state, body.report.state):
         raise Refused(
             Code.FAILED_PRECONDITION,
@@ -264,23 +264,23 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> Step:
     return vm_table.put(state, replace(vm, report=body.report)), vm.uuid
 
 
-def seal(state: ClusterState, command: c.Command, body: c.SealVm) -> Step:
+def encrypt_user_data(state: ClusterState, command: c.Command, body: c.SealVm) -> RuleResult:
     """Replace plaintext user-data with its sealed form. The guest sees no difference."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if not vm.spec.user_data:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} has no unencrypted secret")
     sealed = replace(vm, spec=replace(vm.spec, user_data=""), sealed_user_data=body.user_data)
     return vm_table.put(state, sealed), vm.uuid
 
 
-def note_guest_access(state: ClusterState, command: c.Command, body: c.NoteGuestAccess) -> Step:
+def audit_guest_access(state: ClusterState, command: c.Command, body: c.NoteGuestAccess) -> RuleResult:
     """Check that the VM exists and change nothing. The command only produces an audit record."""
-    vm = _living(state, body.uuid)
+    vm = _require_undeleted_vm(state, body.uuid)
     return state, vm.uuid
 
 
-def _living(state: ClusterState, uuid: str) -> VmRecord:
-    vm = permits.known(state, uuid)
+def _require_undeleted_vm(state: ClusterState, uuid: str) -> VmRecord:
+    vm = permits.require_vm(state, uuid)
     if vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is being deleted")
     return vm

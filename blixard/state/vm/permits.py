@@ -13,7 +13,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
 
-def known(state: ClusterState, uuid: str) -> VmRecord:
+def require_vm(state: ClusterState, uuid: str) -> VmRecord:
     """Return the VM with that UUID.
 
     :raises Refused: NOT_FOUND if there is no such VM.
@@ -24,19 +24,19 @@ def known(state: ClusterState, uuid: str) -> VmRecord:
     return vm
 
 
-def its_node(state: ClusterState, command: c.Command, body: Any) -> None:
+def check_proposer(state: ClusterState, command: c.Command, body: Any) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED if the VM belongs to another node.
     """
-    vm = known(state, body.uuid)
+    vm = require_vm(state, body.uuid)
     if vm.node != command.proposer:
         raise Refused(
             Code.PERMISSION_DENIED, f"VM {vm.name} belongs to {vm.node}, not {command.proposer}"
         )
 
 
-def why_busy(state: ClusterState, vm: VmRecord) -> str:
+def busy_message(state: ClusterState, vm: VmRecord) -> str:
     """Return a reason if a failover, restore or migration of the VM is in progress, or else ''."""
     if vm.recovering:
         return f"VM {vm.name} is failing over to its replica: wait until the failover is complete"
@@ -52,7 +52,7 @@ def why_busy(state: ClusterState, vm: VmRecord) -> str:
 
 
 def busy_reason(vm: VmRecord) -> str:
-    """Return the error reason that belongs to the message of `why_busy`, or ''."""
+    """Return the error reason that belongs to the message of `busy_message`, or ''."""
     return "" if vm.moving is UNSET else Reason.VM_MIGRATING
 
 
@@ -61,5 +61,5 @@ def check_idle(state: ClusterState, vm: VmRecord) -> None:
 
     :raises Refused: FAILED_PRECONDITION during a failover, restore or migration.
     """
-    if reason := why_busy(state, vm):
+    if reason := busy_message(state, vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name", reason=busy_reason(vm))

@@ -15,30 +15,30 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
-from blixard.state.vm.clones import check_not_copied, check_not_read, why_saved
+from blixard.state.vm.clones import check_not_being_copied, check_not_being_read, saved_memory_blocker
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
-REVERT_ORDERS = 2
+REVERT_GENERATIONS = 2
 """A revert takes two power generations: one to note it on the domain, one to perform it."""
 
 
-def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) -> Step:
+def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) -> RuleResult:
     """Request a snapshot, if its name is free and the VM is below the snapshot limit.
 
     Refused while the guest may still hold a detached volume, because a revert would attach that
-    volume again. See `why_not_other_disks`.
+    volume again. See `volume_change_blocker`.
     """
-    vm = _as_decided(state, body.uuid, body.expect_revision)
-    old = find(vm, body.name)
+    vm = _require_vm_at_revision(state, body.uuid, body.expect_revision)
+    old = find_snapshot(vm, body.name)
     if old is not None and old.state is not SnapshotState.FAILED:
         raise Refused(
             Code.ALREADY_EXISTS,
             f"VM {vm.name} already has a snapshot {body.name}",
             field="snapshot",
         )
-    check_not_copied(state, vm)
-    if reason := why_saved(vm):
+    check_not_being_copied(state, vm)
+    if reason := saved_memory_blocker(vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     if vm.spec.tpm:
         raise Refused(
@@ -73,32 +73,32 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
     return _put(state, replace(vm, snapshots=(*others, new), revision=vm.revision + 1))
 
 
-def delete(state: ClusterState, command: c.Command, body: c.DeleteVmSnapshot) -> Step:
+def delete(state: ClusterState, command: c.Command, body: c.DeleteVmSnapshot) -> RuleResult:
     """Request a snapshot's deletion, unless the VM is being reverted to that snapshot."""
-    vm = _as_decided(state, body.uuid, body.expect_revision)
-    old = _known(vm, body.name)
+    vm = _require_vm_at_revision(state, body.uuid, body.expect_revision)
+    old = _require_snapshot(vm, body.name)
     if vm.reverting_to is not None and vm.reverting_to.snapshot == body.name:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"VM {vm.name} is being reverted to {body.name}",
             field="snapshot",
         )
-    check_not_read(state, vm)
+    check_not_being_read(state, vm)
     new = replace(old, state=SnapshotState.DELETING, code=None, message="")
-    return _put(state, replace(_with(vm, new), revision=vm.revision + 1))
+    return _put(state, replace(_with_snapshot(vm, new), revision=vm.revision + 1))
 
 
-def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> Step:
+def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> RuleResult:
     """Request a revert to a snapshot that is ready."""
-    vm = _as_decided(state, body.uuid, body.expect_revision)
+    vm = _require_vm_at_revision(state, body.uuid, body.expect_revision)
     if vm.reverting_to is not None:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"VM {vm.name} is being reverted to {vm.reverting_to.snapshot}",
             field="snapshot",
         )
-    check_not_copied(state, vm)
-    old = _known(vm, body.snapshot)
+    check_not_being_copied(state, vm)
+    old = _require_snapshot(vm, body.snapshot)
     if old.state is not SnapshotState.READY:
         raise Refused(
             Code.FAILED_PRECONDITION,
@@ -106,9 +106,9 @@ def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> Step:
             field="snapshot",
         )
     ordered = replace(
-        _with(vm, replace(old, code=None, message="")),
+        _with_snapshot(vm, replace(old, code=None, message="")),
         power=body.power,
-        power_generation=vm.power_generation + REVERT_ORDERS,
+        power_generation=vm.power_generation + REVERT_GENERATIONS,
         stop_force=False,
         stop_timeout_seconds=0,
         action=PowerAction.REVERT,
@@ -118,10 +118,10 @@ def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> Step:
     return _put(state, ordered)
 
 
-def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) -> Step:
+def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) -> RuleResult:
     """Record the node's result, unless a caller has changed the snapshot's state meanwhile."""
-    vm = permits.known(state, body.uuid)
-    old = _known(vm, body.snapshot.name)
+    vm = permits.require_vm(state, body.uuid)
+    old = _require_snapshot(vm, body.snapshot.name)
     if old.state is not body.seen:
         raise Refused(Code.CONFLICT, f"snapshot {old.name} is {old.state}, not {body.seen}")
     if not body.gone:
@@ -129,18 +129,18 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) ->
         if command.level >= c.TAKEN_LEVEL and new.memory and old.state is SnapshotState.CREATING:
             has = taken(vm)
             new = replace(new, vcpus=has.vcpus, memory_mib=has.memory_mib)
-        return _put(state, _with(vm, new))
+        return _put(state, _with_snapshot(vm, new))
     left = tuple(snapshot for snapshot in vm.kept_snapshots if snapshot.name != old.name)
     return _put(state, replace(vm, snapshots=left or UNSET))
 
 
-def why_not_other_disks(vm: VmRecord, spec: VmSpec) -> str:
+def volume_change_blocker(vm: VmRecord, spec: VmSpec) -> str:
     """Return why the VM's volumes may not change to those of `spec`, or '' if they may.
 
     Snapshots include the attached volumes. A revert would take back a volume that may belong to
     another VM by then.
     """
-    if not vm.kept_snapshots or _disks(vm.spec) == _disks(spec):
+    if not vm.kept_snapshots or _attachments(vm.spec) == _attachments(spec):
         return ""
     names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
     return (
@@ -149,24 +149,24 @@ def why_not_other_disks(vm: VmRecord, spec: VmSpec) -> str:
     )
 
 
-def _disks(spec: VmSpec) -> set[tuple[str, bool]]:
+def _attachments(spec: VmSpec) -> set[tuple[str, bool]]:
     return {(disk.volume, disk.read_only) for disk in spec.disks}
 
 
-def find(vm: VmRecord, name: str) -> SnapshotRecord | None:
+def find_snapshot(vm: VmRecord, name: str) -> SnapshotRecord | None:
     """Return the VM's snapshot with that name, if any."""
     return next((snapshot for snapshot in vm.kept_snapshots if snapshot.name == name), None)
 
 
-def _known(vm: VmRecord, name: str) -> SnapshotRecord:
-    found = find(vm, name)
+def _require_snapshot(vm: VmRecord, name: str) -> SnapshotRecord:
+    found = find_snapshot(vm, name)
     if found is None:
         raise Refused(Code.NOT_FOUND, f"VM {vm.name} has no snapshot {name}", field="snapshot")
     return found
 
 
-def _as_decided(state: ClusterState, uuid: str, revision: int) -> VmRecord:
-    vm = permits.known(state, uuid)
+def _require_vm_at_revision(state: ClusterState, uuid: str, revision: int) -> VmRecord:
+    vm = permits.require_vm(state, uuid)
     if vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is being deleted", field="name")
     if vm.revision != revision:
@@ -175,12 +175,12 @@ def _as_decided(state: ClusterState, uuid: str, revision: int) -> VmRecord:
     return vm
 
 
-def _with(vm: VmRecord, snapshot: SnapshotRecord) -> VmRecord:
+def _with_snapshot(vm: VmRecord, snapshot: SnapshotRecord) -> VmRecord:
     changed = tuple(
         snapshot if other.name == snapshot.name else other for other in vm.kept_snapshots
     )
     return replace(vm, snapshots=changed)
 
 
-def _put(state: ClusterState, vm: VmRecord) -> Step:
+def _put(state: ClusterState, vm: VmRecord) -> RuleResult:
     return vm_table.put(state, vm), vm.uuid

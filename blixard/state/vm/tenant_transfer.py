@@ -14,12 +14,12 @@ from blixard.model.record import ImageRecord, VmRecord
 from blixard.model.tenant import SHARED, stored
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
-from blixard.state.vm.permits import why_busy
+from blixard.state.vm.permits import busy_message
 
 
-def images_with(state: ClusterState, vm: VmRecord) -> tuple[ImageRecord, ...]:
+def transferred_images(state: ClusterState, vm: VmRecord) -> tuple[ImageRecord, ...]:
     """Return the images that are transferred with the VM, sorted by name."""
-    own = [image for image in _images(state, vm) if image.owner == vm.owner != SHARED]
+    own = [image for image in _vm_images(state, vm) if image.owner == vm.owner != SHARED]
     others = (
         (candidate for candidate in state.vms.values() if candidate.uuid != vm.uuid) if own else ()
     )
@@ -27,19 +27,19 @@ def images_with(state: ClusterState, vm: VmRecord) -> tuple[ImageRecord, ...]:
     return tuple(image for image in own if image.key not in needed)
 
 
-def images_left(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ImageRecord, ...]:
+def images_left_behind(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ImageRecord, ...]:
     """Return the VM's images that the new tenant will not be able to see, sorted by name."""
-    going = {image.key for image in images_with(state, vm)}
+    going = {image.key for image in transferred_images(state, vm)}
     return tuple(
         image
-        for image in _images(state, vm)
+        for image in _vm_images(state, vm)
         if image.key not in going and image.owner not in {SHARED, tenant}
     )
 
 
-def why_not(state: ClusterState, vm: VmRecord) -> str:
+def transfer_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM, given as its updated record, cannot be transferred, or '' if it can."""
-    if reason := why_busy(state, vm):
+    if reason := busy_message(state, vm):
         return reason
     if vm.detaching is UNSET:
         return ""
@@ -50,14 +50,14 @@ def why_not(state: ClusterState, vm: VmRecord) -> str:
     )
 
 
-def moved(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterState, VmRecord]:
+def transfer(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterState, VmRecord]:
     """Transfer the VM's volumes and images to `tenant`, and return the state and the VM's record.
 
     The caller must store the returned record.
 
-    :raises Refused: FAILED_PRECONDITION, see `why_not`.
+    :raises Refused: FAILED_PRECONDITION, see `transfer_blocker`.
     """
-    if reason := why_not(state, vm):
+    if reason := transfer_blocker(state, vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="new_tenant")
     owner, volumes, images = stored(tenant), state.volumes, state.images
     for disk in vm.spec.disks:
@@ -65,12 +65,12 @@ def moved(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterState,
         volumes = volumes.insert(
             volume.name, replace(volume, tenant=owner, revision=volume.revision + 1)
         )
-    for image in images_with(state, vm):
+    for image in transferred_images(state, vm):
         images = images.insert(image.key, replace(image, tenant=owner))
     return replace(state, volumes=volumes, images=images), replace(vm, tenant=owner)
 
 
-def _images(state: ClusterState, vm: VmRecord) -> list[ImageRecord]:
+def _vm_images(state: ClusterState, vm: VmRecord) -> list[ImageRecord]:
     needed = dict(vm.images)
     found = (state.images.get(name) for name in sorted(needed))
     return [image for image in found if image is not None and image.sha256 == needed[image.key]]

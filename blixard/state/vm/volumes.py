@@ -14,17 +14,17 @@ from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, permits
 
-Step = tuple[ClusterState, str]
+RuleResult = tuple[ClusterState, str]
 
 
-def create(state: ClusterState, command: c.Command, body: c.CreateVolume) -> Step:
+def create(state: ClusterState, command: c.Command, body: c.CreateVolume) -> RuleResult:
     """Create a volume. Its name must be free and its node must exist."""
-    return _added(state, body.volume, "name"), body.volume.name
+    return _insert(state, body.volume, "name"), body.volume.name
 
 
-def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Step:
+def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> RuleResult:
     """Grow a volume, if the volume has not changed since the proposer's decision."""
-    volume = _known(state, body.name)
+    volume = _require_volume(state, body.name)
     if volume.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"volume {volume.name} was changed concurrently")
     if volume.deleting:
@@ -36,15 +36,15 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Ste
             "shrink",
             field="size_mib",
         )
-    return _grown(state, volume, body.size_mib), volume.name
+    return _grow(state, volume, body.size_mib), volume.name
 
 
-def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Step:
+def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> RuleResult:
     """Mark a volume for deletion, unless a VM holds the volume."""
-    volume = _known(state, body.name)
+    volume = _require_volume(state, body.name)
     if volume.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"volume {volume.name} was changed concurrently")
-    if (vm := state.volume_holder(volume.name)) is not None:
+    if (vm := state.vm_by_volume(volume.name)) is not None:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"volume {volume.name} is attached to VM {vm.name}: detach it first"
@@ -56,42 +56,42 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Ste
     return _put(state, gone), volume.name
 
 
-def its_node(
+def check_proposer(
     state: ClusterState, command: c.Command, body: c.RemoveVolume | c.ReportVolume
 ) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED if the volume belongs to another node.
     """
-    volume = _same(state, body)
+    volume = _require_same_volume(state, body)
     if volume.node != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, f"volume {volume.name} belongs to {volume.node}")
 
 
-def remove(state: ClusterState, command: c.Command, body: c.RemoveVolume) -> Step:
+def remove(state: ClusterState, command: c.Command, body: c.RemoveVolume) -> RuleResult:
     """Remove the record of a volume whose file its node has deleted."""
-    volume = _same(state, body)
+    volume = _require_same_volume(state, body)
     if not volume.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"volume {volume.name} is not being deleted")
     return replace(state, volumes=state.volumes.remove(volume.name)), volume.name
 
 
-def report(state: ClusterState, command: c.Command, body: c.ReportVolume) -> Step:
+def report(state: ClusterState, command: c.Command, body: c.ReportVolume) -> RuleResult:
     """Record the observed state that the volume's node reports."""
-    volume = _same(state, body)
+    volume = _require_same_volume(state, body)
     return _put(state, replace(volume, report=body.report)), volume.name
 
 
-def release(state: ClusterState, command: c.Command, body: c.ReleaseVolumes) -> Step:
+def release(state: ClusterState, command: c.Command, body: c.ReleaseVolumes) -> RuleResult:
     """Record that the guest has released all volumes that were removed from the VM's spec."""
-    vm = permits.known(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
     if vm.config_revision != body.config_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     return vm_table.put(state, replace(vm, detaching=UNSET)), vm.uuid
 
 
-def tie(
-    state: ClusterState, old: VmRecord | None, new: VmRecord, fresh: tuple[VolumeRecord, ...]
+def attach_volumes(
+    state: ClusterState, old: VmRecord | None, new: VmRecord, new_volumes: tuple[VolumeRecord, ...]
 ) -> tuple[ClusterState, VmRecord]:
     """Create, grow and attach the volumes of a new or changed VM. Return the state and the VM.
 
@@ -103,20 +103,20 @@ def tie(
         )
     if not new.spec.disks and (old is None or not old.spec.disks):
         return state, new
-    for volume in fresh:
-        state = _added(state, replace(volume, tenant=new.tenant), "spec.disks")
-    holders = state.volume_holders()  # Called only once, because it scans all VMs.
+    for volume in new_volumes:
+        state = _insert(state, replace(volume, tenant=new.tenant), "spec.disks")
+    holders = state.vms_by_volume()  # Called only once, because it scans all VMs.
     for disk in new.spec.disks:
-        volume = _attachable(state, disk.volume, new, holders.get(disk.volume))
+        volume = _require_attachable(state, disk.volume, new, holders.get(disk.volume))
         if disk.size_mib < volume.size_mib:
             raise Refused(Code.CONFLICT, f"volume {volume.name} was resized concurrently")
         if disk.size_mib > volume.size_mib:
-            state = _put(state, _larger(volume, disk.size_mib))
+            state = _put(state, _with_size(volume, disk.size_mib))
     return state, _with_detaching(old, new)
 
 
-def _attachable(
-    state: ClusterState, name: str, vm: VmRecord, holder: VmRecord | None
+def _require_attachable(
+    state: ClusterState, name: str, vm: VmRecord, attached_vm: VmRecord | None
 ) -> VolumeRecord:
     volume = state.volumes.get(name)
     if volume is None or volume.deleting or volume.node != vm.node:
@@ -127,10 +127,10 @@ def _attachable(
             f"volume {name} belongs to tenant {volume.owner}, and VM {vm.name} to {vm.owner}",
             field="spec.disks",
         )
-    if holder is not None and holder.uuid != vm.uuid:
+    if attached_vm is not None and attached_vm.uuid != vm.uuid:
         raise Refused(
             Code.CONFLICT,
-            f"volume {name} was attached to VM {holder.name} concurrently",
+            f"volume {name} was attached to VM {attached_vm.name} concurrently",
             field="spec.disks",
         )
     return volume
@@ -145,13 +145,13 @@ def _with_detaching(old: VmRecord | None, new: VmRecord) -> VmRecord:
     return replace(new, detaching=leaving or UNSET)
 
 
-def _grown(state: ClusterState, volume: VolumeRecord, size_mib: int) -> ClusterState:
+def _grow(state: ClusterState, volume: VolumeRecord, size_mib: int) -> ClusterState:
     """Return the state with the volume grown, also in the spec of the VM that holds the volume."""
-    vm = state.volume_holder(volume.name)
+    vm = state.vm_by_volume(volume.name)
     if vm is not None:
         permits.check_idle(state, vm)
-        clones.check_not_read(state, vm)
-    state = _put(state, _larger(volume, size_mib))
+        clones.check_not_being_read(state, vm)
+    state = _put(state, _with_size(volume, size_mib))
     if vm is None:
         return state
     disks = tuple(
@@ -162,11 +162,11 @@ def _grown(state: ClusterState, volume: VolumeRecord, size_mib: int) -> ClusterS
     return vm_table.put(state, grown)
 
 
-def _larger(volume: VolumeRecord, size_mib: int) -> VolumeRecord:
+def _with_size(volume: VolumeRecord, size_mib: int) -> VolumeRecord:
     return replace(volume, size_mib=size_mib, revision=volume.revision + 1)
 
 
-def _added(state: ClusterState, volume: VolumeRecord, field: str) -> ClusterState:
+def _insert(state: ClusterState, volume: VolumeRecord, field: str) -> ClusterState:
     if (other := state.volumes.get(volume.name)) is not None:
         being = "is being deleted" if other.deleting else "exists already"
         raise Refused(
@@ -187,16 +187,16 @@ def _put(state: ClusterState, volume: VolumeRecord) -> ClusterState:
     return replace(state, volumes=state.volumes.insert(volume.name, volume))
 
 
-def _known(state: ClusterState, name: str) -> VolumeRecord:
+def _require_volume(state: ClusterState, name: str) -> VolumeRecord:
     volume = state.volumes.get(name)
     if volume is None:
         raise Refused(Code.NOT_FOUND, f"there is no volume {name}", field="name")
     return volume
 
 
-def _same(state: ClusterState, body: c.RemoveVolume | c.ReportVolume) -> VolumeRecord:
+def _require_same_volume(state: ClusterState, body: c.RemoveVolume | c.ReportVolume) -> VolumeRecord:
     """Return the volume that the command refers to, not a later volume with the same name."""
-    volume = _known(state, body.name)
+    volume = _require_volume(state, body.name)
     if volume.uuid != body.uuid:
         message = f"volume {body.name} with UUID {body.uuid} is gone"
         raise Refused(Code.NOT_FOUND, message, field="uuid")

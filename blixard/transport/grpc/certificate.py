@@ -9,43 +9,43 @@ from typing import Any
 import grpc
 
 
-class ShownCertificate:
-    """Holds the certificate most recently passed to `show`."""
+class ServerCertificate:
+    """Holds the certificate most recently passed to `replace`."""
 
     def __init__(self) -> None:
-        self._shown: Any = None
+        self._current: Any = None
 
-    def show(self, key: bytes, certificate: bytes, ca: bytes | None = None) -> None:
+    def replace(self, key: bytes, certificate: bytes, ca: bytes | None = None) -> None:
         """Present this certificate (PEM) on future connections.
 
         :param ca: the CA that must have signed client certificates, if they are required.
         """
-        self._shown = grpc.ssl_server_certificate_configuration(
+        self._current = grpc.ssl_server_certificate_configuration(
             [(key, certificate)], root_certificates=ca
         )
 
     def credentials(
-        self, *, callers_too: bool = False, asked: Callable[[], None] = lambda: None
+        self, *, require_client_auth: bool = False, on_handshake: Callable[[], None] = lambda: None
     ) -> Any:
         """Return the server credentials for one listener.
 
-        :param callers_too: require client certificates.
-        :param asked: called at the start of each connection, on a grpc thread.
+        :param require_client_auth: require client certificates.
+        :param on_handshake: called at the start of each connection, on a grpc thread.
         """
-        given, lock = self._shown, Lock()
+        given, lock = self._current, Lock()
 
-        def newer() -> Any:
+        def fetch_if_changed() -> Any:
             # Return None if grpc already has the current certificate. Each time grpc gets a
             # certificate it frees the previous one, which another connection may be about to use.
             # Many concurrent connections then crash grpc.
             nonlocal given
-            asked()
+            on_handshake()
             with lock:
-                if given is self._shown:
+                if given is self._current:
                     return None
-                given = self._shown
+                given = self._current
                 return given
 
         return grpc.dynamic_ssl_server_credentials(
-            given, newer, require_client_authentication=callers_too
+            given, fetch_if_changed, require_client_authentication=require_client_auth
         )

@@ -16,12 +16,12 @@ from blixard.schema import convert
 from blixard.schema.descriptors import PACKAGE, message_class
 from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs
-from blixard.transport.grpc.errors import closing_is_a_failure, error_of, status_now, truest
+from blixard.transport.grpc.errors import translate_channel_close, error_of, current_status, most_specific_status
 from blixard.transport.grpc.handlers import CALLER_KEY, REQUEST_ID_KEY
 from blixard.transport.grpc.window import WINDOW_OPTIONS
 from blixard.transport.integers import check_integers
 from blixard.transport.limits import MIB
-from blixard.transport.sending import CallEnded, Sender
+from blixard.transport.sending import CallEnded, InputSender
 from blixard.transport.unreachable import probe, unavailable, unreachable
 
 _FRAME_BYTES = MIB // 4
@@ -43,7 +43,7 @@ _OPTIONS = (
 
 
 class GrpcClient:
-    """An Endpoint, created with `unix`, `tls` or `over`. Connects on first use."""
+    """An Endpoint, created with `unix`, `tls` or `from_channel`. Connects on first use."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class GrpcClient:
         metadata: tuple[tuple[str, str | bytes], ...] = (),
     ) -> None:
         self._caller = caller
-        self._more = metadata
+        self._extra_metadata = metadata
         self._target = target
         self._socket_path = socket_path
         self._credentials = credentials
@@ -76,7 +76,7 @@ class GrpcClient:
         return cls(where, credentials=credentials, token=token, caller=caller)
 
     @classmethod
-    def over(
+    def from_channel(
         cls,
         channel: Any,
         target: str,
@@ -104,18 +104,18 @@ class GrpcClient:
     ) -> Value:
         """As Endpoint.unary."""
         check_body(method, body)
-        data, path = _encoded(request), f"/{PACKAGE}.{method.key}"
+        data, path = _encode_request(request), f"/{PACKAGE}.{method.key}"
         settings = {"metadata": self._metadata(request_id), "timeout": timeout}
         try:
-            with closing_is_a_failure(self._target):
+            with translate_channel_close(self._target):
                 if body is None:
-                    reply = await self._connected().unary_unary(path)(data, **settings)
+                    reply = await self._get_channel().unary_unary(path)(data, **settings)
                 else:
                     reply = await _upload(
-                        self._connected().stream_unary(path)(**settings), method, request, body
+                        self._get_channel().stream_unary(path)(**settings), method, request, body
                     )
         except grpc.aio.AioRpcError as error:
-            raise await self._error(error) from error
+            raise await self._translate_error(error) from error
         return convert.decode(method.reply, reply)
 
     async def stream(
@@ -130,25 +130,25 @@ class GrpcClient:
         """As Endpoint.stream."""
         check_inputs(method, inputs)
         if inputs is not None:
-            items = self._converse(method, request, request_id, timeout, inputs)
+            items = self._bidirectional(method, request, request_id, timeout, inputs)
             async with aclosing(items):
                 async for reply in items:
                     yield reply
             return
-        data, path = _encoded(request), f"/{PACKAGE}.{method.key}"
-        call = self._connected().unary_stream(path)(
+        data, path = _encode_request(request), f"/{PACKAGE}.{method.key}"
+        call = self._get_channel().unary_stream(path)(
             data, metadata=self._metadata(request_id), timeout=timeout
         )
         try:
-            with closing_is_a_failure(self._target):
+            with translate_channel_close(self._target):
                 async for item in call:
                     yield convert.decode(method.reply, item)
         except grpc.aio.AioRpcError as error:
-            raise await self._error(error) from error
+            raise await self._translate_error(error) from error
         finally:
             call.cancel()
 
-    async def _converse(
+    async def _bidirectional(
         self,
         method: Method,
         request: Value,
@@ -157,22 +157,22 @@ class GrpcClient:
         inputs: AsyncIterator[Value],
     ) -> AsyncGenerator[Value, None]:
         check_integers(request)
-        call = self._connected().stream_stream(f"/{PACKAGE}.{method.key}")(
+        call = self._get_channel().stream_stream(f"/{PACKAGE}.{method.key}")(
             metadata=self._metadata(request_id), timeout=seconds
         )
         ends: list[Any] = []
-        call.add_done_callback(lambda ended: ends.append(status_now(ended)))
-        sender = _sender(call, request, inputs)
+        call.add_done_callback(lambda ended: ends.append(current_status(ended)))
+        sender = _input_sender(call, request, inputs)
         try:
             async for item in call:
                 yield convert.decode(method.reply, item)
         except grpc.aio.AioRpcError as error:
-            raise await self._error(truest(ends, error)) from error
+            raise await self._translate_error(most_specific_status(ends, error)) from error
         except asyncio.CancelledError:
             # grpc also raises CancelledError when the sender task has cancelled the call.
             if sender.error is not None:
                 raise sender.error from None
-            with closing_is_a_failure(self._target):
+            with translate_channel_close(self._target):
                 raise
         finally:
             call.cancel()
@@ -184,7 +184,7 @@ class GrpcClient:
             await self._channel.close()
             self._channel = None
 
-    def _connected(self) -> Any:
+    def _get_channel(self) -> Any:
         if self._channel is None:
             self._channel = (
                 grpc.aio.secure_channel(self._target, self._credentials, options=_OPTIONS)
@@ -194,7 +194,7 @@ class GrpcClient:
         return self._channel
 
     def _metadata(self, request_id: str) -> tuple[tuple[str, str | bytes], ...]:
-        entries = [*self._more]
+        entries = [*self._extra_metadata]
         if self._token:
             entries.append(("authorization", f"Bearer {self._token}"))
         if request_id:
@@ -203,7 +203,7 @@ class GrpcClient:
             entries.append((CALLER_KEY, self._caller))
         return tuple(entries)
 
-    async def _error(self, error: Any) -> BlixardError:
+    async def _translate_error(self, error: Any) -> BlixardError:
         daemon_error = error_of(
             error.code(), error.details() or "", error.trailing_metadata() or ()
         )
@@ -225,23 +225,23 @@ class GrpcClient:
 
 async def _upload(call: Any, method: Method, request: Value, body: AsyncIterator[bytes]) -> bytes:
     ends: list[Any] = []
-    call.add_done_callback(lambda ended: ends.append(status_now(ended)))
+    call.add_done_callback(lambda ended: ends.append(current_status(ended)))
     try:
         # The call can end before the body does, with a rejection or at the deadline.
         async with asyncio.TaskGroup() as tasks:
-            sender = tasks.create_task(_send(call, method, request, body))
+            sender = tasks.create_task(_send_upload(call, method, request, body))
             reply = bytes(await call)
             sender.cancel()
     except ExceptionGroup as group:
         # The first failure, of the call or of the body, is the cause of the other.
         first = group.exceptions[0]
-        raise (truest(ends, first) if isinstance(first, grpc.aio.AioRpcError) else first) from None
+        raise (most_specific_status(ends, first) if isinstance(first, grpc.aio.AioRpcError) else first) from None
     finally:
         call.cancel()
     return reply
 
 
-async def _send(call: Any, method: Method, request: Value, body: AsyncIterator[bytes]) -> None:
+async def _send_upload(call: Any, method: Method, request: Value, body: AsyncIterator[bytes]) -> None:
     frame: Any = message_class(f"{method.name}Frame")  # its fields are known only at run time
     try:
         await call.write(frame(request=convert.to_message(request)).SerializeToString())
@@ -256,31 +256,31 @@ async def _send(call: Any, method: Method, request: Value, body: AsyncIterator[b
         return
 
 
-def _sender(call: Any, request: Value, inputs: AsyncIterator[Value]) -> Sender[Value]:
+def _input_sender(call: Any, request: Value, inputs: AsyncIterator[Value]) -> InputSender[Value]:
     async def write(item: Value) -> None:
-        data = _encoded(item)
-        with _ended_call():
+        data = _encode_request(item)
+        with _translate_call_end():
             await call.write(data)
 
     async def finish() -> None:
-        with _ended_call():
+        with _translate_call_end():
             await call.done_writing()
 
     async def abort() -> None:
         call.cancel()
 
-    return Sender(inputs, write=write, finish=finish, abort=abort, first=request)
+    return InputSender(inputs, write=write, finish=finish, abort=abort, first=request)
 
 
 @contextmanager
-def _ended_call() -> Iterator[None]:
+def _translate_call_end() -> Iterator[None]:
     try:
         yield
     except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
         raise CallEnded from error
 
 
-def _encoded(request: Value) -> bytes:
+def _encode_request(request: Value) -> bytes:
     check_integers(request)
     try:
         return convert.encode(request)

@@ -15,20 +15,20 @@ import structlog
 from h2.errors import ErrorCodes
 
 from blixard.aiokit.tasks import spawn
-from blixard.transport.allowance import Allowance
+from blixard.transport.allowance import MemoryBudget
 from blixard.transport.grpc.http2.faults import ConnectionFault
-from blixard.transport.grpc.http2.intake import Intake
+from blixard.transport.grpc.http2.intake import FrameBuffer
 from blixard.transport.grpc.http2.session import STREAMS_MAX, Session
 from blixard.transport.grpc.http2.stream import Headers, Stream
 from blixard.transport.grpc.serving import Metadata, ServerCall
-from blixard.transport.grpc.status import NOT_GRPC
-from blixard.transport.grpc.turns import Turns
+from blixard.transport.grpc.status import NOT_GRPC_RESPONSE
+from blixard.transport.grpc.turns import FrameQuota
 from blixard.transport.limits import MIB, Limits
 
 _log = structlog.get_logger(__name__)
 
 
-class Details(NamedTuple):
+class CallDetails(NamedTuple):
     """grpc.HandlerCallDetails."""
 
     method: str
@@ -36,47 +36,47 @@ class Details(NamedTuple):
 
 
 class Connection(asyncio.Protocol):
-    """Implements `blixard.transport.grpc.http2.session.Calls`.
+    """Implements `blixard.transport.grpc.http2.session.StreamListener`.
 
-    :param find: returns the handler of a call, or None.
+    :param find_handler: returns the handler of a call, or None.
     :param memory: this client's memory budget.
-    :param among: the server's open connections. The connection adds and removes itself.
+    :param connections: the server's open connections. The connection adds and removes itself.
     :param host: the client's address; empty on a Unix socket.
     """
 
     def __init__(
         self,
-        find: Callable[[Details], Any],
+        find_handler: Callable[[CallDetails], Any],
         limits: Limits,
-        memory: Allowance,
-        turns: Turns,
-        among: dict[Connection, None],
+        memory: MemoryBudget,
+        frame_quota: FrameQuota,
+        connections: dict[Connection, None],
         host: str,
     ) -> None:
         self._host = host
-        self._find = find
+        self._find_handler = find_handler
         self._limits = limits
         self._memory = memory
-        self._turns = turns
-        self._among = among
-        self._intake = Intake()
+        self._frame_quota = frame_quota
+        self._connections = connections
+        self._frame_buffer = FrameBuffer()
         self._session = Session(self, memory)
         self._loop = asyncio.get_running_loop()
         self._calls: dict[Stream, ServerCall] = {}
         self._tasks: dict[Stream, asyncio.Task[None]] = {}
         self._transport: Any = None
-        self._turning = self._flushing = self._full = self._cut_off = False
-        self._heard = self._asked = False
-        self._unsent: int | None = None
+        self._processing_scheduled = self._flush_scheduled = self._write_paused = self._disconnecting = False
+        self._received_data = self._ping_sent = False
+        self._last_unsent_bytes: int | None = None
         self._timers: list[asyncio.TimerHandle] = []
         self._lost = False
-        self.left = asyncio.Event()
+        self.disconnected = asyncio.Event()
         """Set when either side has closed the connection."""
-        self.ended = asyncio.Event()
+        self.finished = asyncio.Event()
         """Set when the connection is gone and its last handler has finished."""
 
     @property
-    def idle(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether the connection is open and has no calls."""
         return not self._calls and not self._transport.is_closing()
 
@@ -85,20 +85,20 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """See asyncio."""
         self._transport = transport
-        self._among[self] = None
+        self._connections[self] = None
         self._transport.set_write_buffer_limits(high=MIB)
-        self._every(self._limits.keepalive_seconds, self._look_heard)
-        self._every(self._limits.write_seconds, self._look_taken)
+        self._run_periodically(self._limits.keepalive_seconds, self._check_liveness)
+        self._run_periodically(self._limits.write_seconds, self._check_write_stall)
         self.flush()
 
     def data_received(self, data: bytes) -> None:
         """See asyncio."""
-        if self._cut_off:
+        if self._disconnecting:
             return
-        self._heard = True
-        self._intake.add(data)
-        if not self._turning:
-            self._turn()
+        self._received_data = True
+        self._frame_buffer.add(data)
+        if not self._processing_scheduled:
+            self._process_frames()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio."""
@@ -108,66 +108,66 @@ class Connection(asyncio.Protocol):
         for task in self._tasks.values():
             task.cancel()
         self._lost = True
-        self.left.set()
-        self._end_if_over()
+        self.disconnected.set()
+        self._finish_if_done()
 
     def pause_writing(self) -> None:
         """See asyncio. Stop reading requests from a client that does not read responses."""
-        self._full = True
+        self._write_paused = True
         self._transport.pause_reading()
 
     def resume_writing(self) -> None:
         """See asyncio."""
-        self._full = False
-        self._unsent = None
-        self._go_on()
+        self._write_paused = False
+        self._last_unsent_bytes = None
+        self._schedule_processing()
         self.flush()
 
-    def _turn(self) -> None:
+    def _process_frames(self) -> None:
         """Process buffered frames, up to a limit that is fair to other connections."""
-        self._turning = False
-        if self._full or self._cut_off or self._transport.is_closing():
+        self._processing_scheduled = False
+        if self._write_paused or self._disconnecting or self._transport.is_closing():
             return
         try:
-            frames = self._turns.frames(self, self._loop.time())
-            self._session.receive(self._intake.take(frames))
+            frames = self._frame_quota.frames_for(self, self._loop.time())
+            self._session.receive(self._frame_buffer.take_frames(frames))
         except ConnectionFault as fault:
-            self._cut(fault)
+            self._disconnect(fault)
             return
-        if self._intake.more:
+        if self._frame_buffer.has_more:
             self._transport.pause_reading()
-            self._go_on()
+            self._schedule_processing()
         else:
             self._transport.resume_reading()
         self.flush()
 
-    def _go_on(self) -> None:
-        if not self._turning:
-            self._turning = True
-            self._loop.call_soon(self._turn)
+    def _schedule_processing(self) -> None:
+        if not self._processing_scheduled:
+            self._processing_scheduled = True
+            self._loop.call_soon(self._process_frames)
 
     def flush(self) -> None:
         """Schedule a write. All output produced until then is sent together."""
-        if not self._flushing:
-            self._flushing = True
+        if not self._flush_scheduled:
+            self._flush_scheduled = True
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        self._flushing = False
-        if self._full or self._transport.is_closing():
+        self._flush_scheduled = False
+        if self._write_paused or self._transport.is_closing():
             return
         if data := self._session.output(MIB):
             self._transport.write(data)
-        if self._session.ready:
+        if self._session.has_output:
             self.flush()
-        self._end_if_left()
+        self._close_if_drained()
 
     # Shutdown.
 
-    def leave(self) -> None:
+    def drain(self) -> None:
         """Accept no new calls, and close when the calls in progress have finished."""
         if not self._transport.is_closing():
-            self._session.leave()
+            self._session.drain()
             self.flush()
 
     def close(self) -> None:
@@ -177,19 +177,19 @@ class Connection(asyncio.Protocol):
             self._transport.write(self._session.output(0))
             self._transport.close()
             self._abort_later()
-            self.left.set()
+            self.disconnected.set()
 
     def abort(self) -> None:
         """Close the connection immediately."""
         self._transport.abort()
 
-    def _cut(self, fault: ConnectionFault) -> None:
+    def _disconnect(self, fault: ConnectionFault) -> None:
         """Send the client the reason for the disconnect, and discard its further input.
 
         With unread input, the kernel would reset the connection and the reason would be lost.
         """
         _log.info("disconnected a gRPC client", reason=str(fault))
-        self._cut_off = True
+        self._disconnecting = True
         self._session.close(fault.reason)
         self._transport.write(self._session.output(0))
         self._abort_later()
@@ -200,110 +200,110 @@ class Connection(asyncio.Protocol):
             self._loop.call_later(self._limits.linger_seconds, self._transport.abort)
         )
 
-    def _end_if_left(self) -> None:
+    def _close_if_drained(self) -> None:
         """Close the connection once either side has sent GOAWAY and all calls have finished."""
         if (
-            (self._session.parted or self._intake.leaving)
-            and self._session.idle
+            (self._session.goaway_acked or self._frame_buffer.goaway_received)
+            and self._session.is_idle
             and not self._calls
         ):
             self.close()
 
-    def _end_if_over(self) -> None:
+    def _finish_if_done(self) -> None:
         if self._lost and not self._calls:
-            del self._among[self]
-            self.ended.set()
+            del self._connections[self]
+            self.finished.set()
 
     # Periodic checks that the client is alive and reads its responses.
 
-    def _every(self, seconds: float, check: Callable[[], None]) -> None:
-        def again(at: int) -> None:
+    def _run_periodically(self, seconds: float, check: Callable[[], None]) -> None:
+        def run_and_reschedule(at: int) -> None:
             if not self._transport.is_closing():
-                self._timers[at] = self._loop.call_later(seconds, again, at)
+                self._timers[at] = self._loop.call_later(seconds, run_and_reschedule, at)
                 check()
 
-        self._timers.append(self._loop.call_later(seconds, again, len(self._timers)))
+        self._timers.append(self._loop.call_later(seconds, run_and_reschedule, len(self._timers)))
 
-    def _look_heard(self) -> None:
-        self._intake.look()
-        if not self._heard and not self._full:
-            if self._asked or not self._intake.begun:
+    def _check_liveness(self) -> None:
+        self._frame_buffer.reset_counters()
+        if not self._received_data and not self._write_paused:
+            if self._ping_sent or not self._frame_buffer.has_preface:
                 self._transport.abort()
                 return
             self._session.ping()
             self.flush()
-        self._asked = not self._heard
-        self._heard = False
+        self._ping_sent = not self._received_data
+        self._received_data = False
 
-    def _look_taken(self) -> None:
-        if not self._full:
-            self._session.look()
+    def _check_write_stall(self) -> None:
+        if not self._write_paused:
+            self._session.reset_stalled_streams()
             self.flush()
             return
         unsent = self._transport.get_write_buffer_size()
-        if self._unsent is not None and unsent >= self._unsent:
+        if self._last_unsent_bytes is not None and unsent >= self._last_unsent_bytes:
             _log.info("disconnected a gRPC client", reason="the client is not reading responses")
             self._transport.abort()
-        self._unsent = unsent
+        self._last_unsent_bytes = unsent
 
     # http2.session.Calls.
 
-    def begin(self, stream: Stream, headers: Headers) -> None:
+    def on_stream_opened(self, stream: Stream, headers: Headers) -> None:
         """See Calls."""
-        metadata = tuple([(_text(name), _text(value)) for name, value in headers])
+        metadata = tuple([(_decode_header(name), _decode_header(value)) for name, value in headers])
         header_values = dict(metadata)
         if not header_values.get("content-type", "").startswith("application/grpc"):
-            self._session.end(stream, NOT_GRPC)
+            self._session.send_trailers(stream, NOT_GRPC_RESPONSE)
             return
         # A cancelled call still counts until its handler has finished.
         if len(self._calls) >= STREAMS_MAX:
             self._session.reset(stream, ErrorCodes.REFUSED_STREAM)
             return
-        handler = self._find(Details(header_values.get(":path", ""), metadata)) or _MISSING
+        handler = self._find_handler(CallDetails(header_values.get(":path", ""), metadata)) or _UNKNOWN_METHOD_HANDLER
         limit = self._limits.max_request_bytes
         call = ServerCall(
             self._session, self.flush, stream, handler, metadata, limit, self._memory, self._host
         )
         self._calls[stream] = call
-        task = self._tasks[stream] = spawn(call.run(), name="grpc-call", on_failure=_failed)
-        task.add_done_callback(partial(self._ended, stream))
+        task = self._tasks[stream] = spawn(call.run(), name="grpc-call", on_failure=_log_failure)
+        task.add_done_callback(partial(self._on_call_done, stream))
 
-    def _ended(self, stream: Stream, _: asyncio.Task[None]) -> None:
+    def _on_call_done(self, stream: Stream, _: asyncio.Task[None]) -> None:
         del self._tasks[stream]
         self._calls.pop(stream).release()
         self.flush()
-        self._end_if_over()
+        self._finish_if_done()
 
-    def take(self, stream: Stream, data: bytes) -> None:
+    def on_data(self, stream: Stream, data: bytes) -> None:
         """See Calls."""
         if (call := self._calls.get(stream)) is not None:
-            call.take(data)
+            call.on_data(data)
 
-    def broken(self, stream: Stream) -> None:
+    def on_reset(self, stream: Stream) -> None:
         """See Calls."""
         if (task := self._tasks.get(stream)) is not None:
             task.cancel()
 
-    def sent(self, stream: Stream) -> None:
+    def on_drained(self, stream: Stream) -> None:
         """See Calls."""
         if (call := self._calls.get(stream)) is not None:
-            call.sent()
+            call.on_drained()
 
 
-async def _missing(_: Any, context: Any) -> None:
+async def _reject_unknown_method(_: Any, context: Any) -> None:
     path = dict(context.invocation_metadata()).get(":path", "")
     await context.abort(grpc.StatusCode.UNIMPLEMENTED, f"there is no method {path[:200]}")
 
 
-_MISSING = grpc.stream_stream_rpc_method_handler(_missing)
+_UNKNOWN_METHOD_HANDLER = grpc.stream_stream_rpc_method_handler(_reject_unknown_method)
 
 
-def _text(data: bytes) -> str:
+def _decode_header(data: bytes) -> str:
     try:
         return str(data, "utf-8")
     except UnicodeDecodeError:
         return str(data, "latin-1")
 
 
-def _failed(error: BaseException) -> None:
+def _log_failure(error: BaseException) -> None:
     _log.error("unexpected error in a gRPC call", exc_info=error)

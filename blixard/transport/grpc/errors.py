@@ -39,7 +39,7 @@ def status_of(
     :param status: overrides the status that belongs to the error's code.
     """
     status = status or _STATUS[error.code]
-    message, field = _cut(error.message, _MESSAGE_BYTES_MAX), _cut(error.field, _FIELD_BYTES_MAX)
+    message, field = _truncate(error.message, _MESSAGE_BYTES_MAX), _truncate(error.field, _FIELD_BYTES_MAX)
     trailing: list[tuple[str, str | bytes]] = [(CODE_KEY, error.code.value)]
     if field:
         trailing.append((FIELD_KEY, quote(field, safe=".[]_-")))
@@ -79,14 +79,14 @@ def error_of(
     )
 
 
-def said_now(call: Any) -> list[BlixardError]:
+def current_errors(call: Any) -> list[BlixardError]:
     """Return the daemon's error from the call's current status, as a list of zero or one."""
-    status = status_now(call)
+    status = current_status(call)
     error = error_of(status.code(), status.details() or "", status.trailing_metadata() or ())
     return [] if error is None else [error]
 
 
-def status_now(call: Any) -> Any:
+def current_status(call: Any) -> Any:
     """Return the call's current status as the error that grpc would raise.
 
     If a write fails because the call has ended, grpc overwrites the call's status with INTERNAL.
@@ -94,23 +94,23 @@ def status_now(call: Any) -> Any:
     status exists.
     """
     return grpc.aio.AioRpcError(
-        _at_once(call.code()),
+        _run_without_waiting(call.code()),
         None,
-        _at_once(call.trailing_metadata()),
-        _at_once(call.details()),
+        _run_without_waiting(call.trailing_metadata()),
+        _run_without_waiting(call.details()),
     )
 
 
-def truest(ends: Iterable[Any], raised: Any) -> Any:
-    """Return the first status in `ends` that is not grpc's own INTERNAL, or else `raised`."""
-    for status in ends:
+def most_specific_status(statuses: Iterable[Any], raised: Any) -> Any:
+    """Return the first status in `statuses` that is not grpc's own INTERNAL, or else `raised`."""
+    for status in statuses:
         trailing = dict(status.trailing_metadata() or ())
         if CODE_KEY in trailing or status.code() is not grpc.StatusCode.INTERNAL:
             return status
     return raised
 
 
-def _at_once(coroutine: Coroutine[Any, Any, Any]) -> Any:
+def _run_without_waiting(coroutine: Coroutine[Any, Any, Any]) -> Any:
     try:
         coroutine.send(None)
     except StopIteration as done:
@@ -119,7 +119,7 @@ def _at_once(coroutine: Coroutine[Any, Any, Any]) -> Any:
     raise AssertionError("a finished call must have a status")
 
 
-def _cut(text: str, limit: int) -> str:
+def _truncate(text: str, limit: int) -> str:
     """Truncate `text` so that its percent-encoded form fits into `limit` bytes."""
     encoded = quote(text)
     if len(encoded) <= limit:
@@ -132,7 +132,7 @@ def _cut(text: str, limit: int) -> str:
 
 
 @contextmanager
-def closing_is_a_failure(target: str) -> Iterator[None]:
+def translate_channel_close(target: str) -> Iterator[None]:
     """Turn the closing of a call's channel into an error.
 
     When the channel closes, grpc raises CancelledError in a task that was not cancelled. That task

@@ -24,15 +24,15 @@ from blixard.transport.calls import (
     Origin,
     deadline_after,
     find_method,
-    observed,
+    observe_call,
     run_stream,
     run_unary,
 )
 from blixard.transport.grpc.errors import status_of
 from blixard.transport.limits import Limits
-from blixard.transport.pulse import Pulse
+from blixard.transport.pulse import StreamKeepalive
 
-WIRE = "grpc"
+TRANSPORT_NAME = "grpc"
 REQUEST_ID_KEY = "blixard-request-id"
 CALLER_KEY = "blixard-caller"
 
@@ -43,13 +43,13 @@ Identify = Callable[[Any], Origin]
 """
 
 
-class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
+class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
     """Serves every method of the table under ``/blixard.v1.<Service>/<Method>``.
 
     Messages arrive as bytes and are decoded here, because grpc responds with INTERNAL if its own
     deserializer fails.
 
-    :param pulse: send keepalive items on idle streams. Not needed between nodes, which use no
+    :param keepalive: send keepalive items on idle streams. Not needed between nodes, which use no
         proxy.
     """
 
@@ -60,11 +60,11 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         *,
         observer: Observer,
         limits: Limits,
-        wire: str = WIRE,
-        pulse: bool = False,
+        transport: str = TRANSPORT_NAME,
+        keepalive: bool = False,
     ) -> None:
-        self._pulse = pulse
-        self._wire = wire
+        self._keepalive = keepalive
+        self._transport = transport
         self._dispatcher = dispatcher
         self._identify = identify
         self._observer = observer
@@ -78,79 +78,79 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         path: str = details.method
         if path in self._handlers or not path.startswith(f"/{PACKAGE}."):
             return self._handlers.get(path)
-        return grpc.stream_stream_rpc_method_handler(self._unknown(path))
+        return grpc.stream_stream_rpc_method_handler(self._unknown_method_handler(path))
 
     def _handler(self, method: Method) -> Any:
         if method.kind is Kind.UPLOAD:
-            return grpc.stream_unary_rpc_method_handler(self._upload(method))
+            return grpc.stream_unary_rpc_method_handler(self._upload_handler(method))
         if method.kind is Kind.BIDIRECTIONAL:
-            return grpc.stream_stream_rpc_method_handler(self._bidirectional(method))
+            return grpc.stream_stream_rpc_method_handler(self._bidirectional_handler(method))
         if method.kind is Kind.SERVER_STREAM:
-            return grpc.unary_stream_rpc_method_handler(self._stream(method))
-        return grpc.unary_unary_rpc_method_handler(self._unary(method))
+            return grpc.unary_stream_rpc_method_handler(self._stream_handler(method))
+        return grpc.unary_unary_rpc_method_handler(self._unary_handler(method))
 
-    def _unary(self, method: Method) -> Callable[[bytes, Any], Any]:
+    def _unary_handler(self, method: Method) -> Callable[[bytes, Any], Any]:
         async def unary(data: bytes, context: Any) -> bytes:
             try:
-                with observed(self._observer, self._wire, method.key):
+                with observe_call(self._observer, self._transport, method.key):
                     origin = self._identify(context)
                     request = convert.decode(method.request, data)
-                    call = self._call(method, origin, request, context)
+                    call = self._build_call(method, origin, request, context)
                     return convert.encode(await run_unary(self._dispatcher, call))
             except BlixardError as error:
                 return await abort(context, error)
 
         return unary
 
-    def _stream(self, method: Method) -> Callable[[bytes, Any], Any]:
+    def _stream_handler(self, method: Method) -> Callable[[bytes, Any], Any]:
         async def stream(data: bytes, context: Any) -> None:
             try:
-                with observed(self._observer, self._wire, method.key):
+                with observe_call(self._observer, self._transport, method.key):
                     origin = self._identify(context)
                     request = convert.decode(method.request, data)
-                    call = self._call(method, origin, request, context)
-                    await self._answer(call, context)
+                    call = self._build_call(method, origin, request, context)
+                    await self._send_replies(call, context)
             except (BlixardError, ConnectionError) as error:
                 await abort(context, error)
 
         return stream
 
-    def _upload(self, method: Method) -> Callable[[AsyncIterator[bytes], Any], Any]:
+    def _upload_handler(self, method: Method) -> Callable[[AsyncIterator[bytes], Any], Any]:
         async def upload(frames: AsyncIterator[bytes], context: Any) -> bytes:
             try:
-                with observed(self._observer, self._wire, method.key):
+                with observe_call(self._observer, self._transport, method.key):
                     origin = self._identify(context)
-                    request = await self._first(method, frames)
-                    async with aclosing(self._body(method, frames)) as body:
-                        call = self._call(method, origin, request, context, body)
+                    request = await self._read_upload_request(method, frames)
+                    async with aclosing(self._read_upload_body(method, frames)) as body:
+                        call = self._build_call(method, origin, request, context, body)
                         return convert.encode(await run_unary(self._dispatcher, call))
             except BlixardError as error:
                 return await abort(context, error)
 
         return upload
 
-    def _bidirectional(self, method: Method) -> Callable[[AsyncIterator[bytes], Any], Any]:
+    def _bidirectional_handler(self, method: Method) -> Callable[[AsyncIterator[bytes], Any], Any]:
         async def bidirectional(frames: AsyncIterator[bytes], context: Any) -> None:
             try:
-                with observed(self._observer, self._wire, method.key):
+                with observe_call(self._observer, self._transport, method.key):
                     origin = self._identify(context)
-                    request = convert.decode(method.request, await self._next(frames) or b"")
-                    async with aclosing(_items(method, frames)) as inputs:
-                        call = self._call(method, origin, request, context, inputs=inputs)
-                        await self._answer(call, context)
+                    request = convert.decode(method.request, await self._next_frame(frames) or b"")
+                    async with aclosing(_read_inputs(method, frames)) as inputs:
+                        call = self._build_call(method, origin, request, context, inputs=inputs)
+                        await self._send_replies(call, context)
             except (BlixardError, ConnectionError) as error:
                 await abort(context, error)
 
         return bidirectional
 
-    async def _answer(self, call: Call, context: Any) -> None:
+    async def _send_replies(self, call: Call, context: Any) -> None:
         """Send a stream's items.
         :raises ConnectionError: if the caller has stopped reading.
         """
         begin = partial(context.send_initial_metadata, ())
-        pulse = Pulse(call.method, self._limits, begin, partial(self._write, context))
-        if self._pulse:
-            call = replace(call, accepted=pulse.accepted)
+        pulse = StreamKeepalive(call.method, self._limits, begin, partial(self._write, context))
+        if self._keepalive:
+            call = replace(call, on_accepted=pulse.start)
         async with aclosing(pulse), aclosing(run_stream(self._dispatcher, call)) as items:
             async for item in items:
                 await pulse.send(item)
@@ -162,10 +162,10 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         except TimeoutError as error:
             raise ConnectionResetError("the caller has stopped reading") from error
 
-    def _unknown(self, path: str) -> Callable[[Any, Any], Any]:
+    def _unknown_method_handler(self, path: str) -> Callable[[Any, Any], Any]:
         async def unknown(_: Any, context: Any) -> None:
             try:
-                with observed(self._observer, self._wire, UNKNOWN):
+                with observe_call(self._observer, self._transport, UNKNOWN):
                     self._identify(context)
                     find_method(path.removeprefix(f"/{PACKAGE}."))
             except BlixardError as error:
@@ -175,7 +175,7 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
 
         return unknown
 
-    def _call(
+    def _build_call(
         self,
         method: Method,
         origin: Origin,
@@ -189,9 +189,9 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
             method=method,
             request=request,
             principal=origin.principal,
-            asked=origin.asked,
+            entry_node=origin.forwarded_by,
             address=origin.address,
-            wire=self._wire,
+            transport=self._transport,
             request_id=str(metadata.get(REQUEST_ID_KEY, "")),
             caller=str(metadata.get(CALLER_KEY, "")),
             deadline=deadline_after(context.time_remaining()),
@@ -199,17 +199,17 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
             inputs=inputs,
         )
 
-    async def _next(self, frames: AsyncIterator[bytes]) -> bytes | None:
+    async def _next_frame(self, frames: AsyncIterator[bytes]) -> bytes | None:
         """Return the next frame within the read timeout, or None at the end of the stream."""
         try:
             async with asyncio.timeout(self._limits.read_seconds):
                 return await anext(frames, None)
         except TimeoutError as error:
-            raise _stalled(self._limits) from error
+            raise _stalled_error(self._limits) from error
 
-    async def _first(self, method: Method, frames: AsyncIterator[bytes]) -> Value:
-        data = await self._next(frames)
-        frame = None if data is None else _frame(method, data)
+    async def _read_upload_request(self, method: Method, frames: AsyncIterator[bytes]) -> Value:
+        data = await self._next_frame(frames)
+        frame = None if data is None else _decode_frame(method, data)
         if frame is None or not frame.HasField("request"):
             raise BlixardError(
                 Code.INVALID_ARGUMENT,
@@ -218,18 +218,18 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
             )
         return convert.from_message(method.request, frame.request)
 
-    async def _body(
+    async def _read_upload_body(
         self, method: Method, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
         while True:
-            data = await self._next(frames)
+            data = await self._next_frame(frames)
             if data is None:
                 # gRPC ends the stream in the same way whether the caller died or finished. Without
                 # an end marker, a truncated image would pass as complete.
                 raise BlixardError(
                     Code.UNAVAILABLE, "the upload ended without the empty frame that completes it"
                 )
-            frame = _frame(method, data)
+            frame = _decode_frame(method, data)
             if frame.HasField("request"):
                 raise BlixardError(
                     Code.INVALID_ARGUMENT,
@@ -241,7 +241,7 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
             yield frame.data
 
 
-async def _items(method: Method, frames: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:
+async def _read_inputs(method: Method, frames: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:
     """Yield the caller's items, with no read timeout.
 
     The items also end if the caller disconnects, which cancels the call as well. grpc reports the
@@ -252,7 +252,7 @@ async def _items(method: Method, frames: AsyncIterator[bytes]) -> AsyncGenerator
         yield convert.decode(method.request, data)
 
 
-def _frame(method: Method, data: bytes) -> Any:
+def _decode_frame(method: Method, data: bytes) -> Any:
     name = f"{method.name}Frame"
     try:
         return message_class(name).FromString(data)
@@ -277,7 +277,7 @@ async def abort(
     return b""
 
 
-def _stalled(limits: Limits) -> BlixardError:
+def _stalled_error(limits: Limits) -> BlixardError:
     return BlixardError(
         Code.DEADLINE_EXCEEDED,
         f"timed out reading the request body after {limits.read_seconds:g} s",

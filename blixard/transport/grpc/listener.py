@@ -17,15 +17,15 @@ from weakref import WeakValueDictionary
 import grpc
 
 from blixard.transport.accepting import Acceptor
-from blixard.transport.allowance import Allowance
-from blixard.transport.grpc.connection import Connection, Details
-from blixard.transport.grpc.turns import Turns
+from blixard.transport.allowance import MemoryBudget
+from blixard.transport.grpc.connection import Connection, CallDetails
+from blixard.transport.grpc.turns import FrameQuota
 from blixard.transport.limits import Limits
 
 CONNECTIONS_MAX = 8192
 """Maximum number of open connections. At the limit, the oldest idle connection is closed."""
 
-_LAST_WORDS_SECONDS = 0.2
+_LINGER_SECONDS = 0.2
 """How long a stopping server waits for clients to read the remaining output and disconnect."""
 
 
@@ -35,10 +35,10 @@ class Listener:
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
         self._handlers: list[grpc.GenericRpcHandler] = []
-        self._acceptor = Acceptor(self._connection, limits.handshake_seconds)
-        self._turns = Turns()
+        self._acceptor = Acceptor(self._new_connection, limits.handshake_seconds)
+        self._frame_quota = FrameQuota()
         self._connections: dict[Connection, None] = {}
-        self._memory: WeakValueDictionary[str, Allowance] = WeakValueDictionary()
+        self._budgets: WeakValueDictionary[str, MemoryBudget] = WeakValueDictionary()
 
     def add_generic_rpc_handlers(self, handlers: Iterable[grpc.GenericRpcHandler]) -> None:
         """Register handlers, as grpc.aio.Server does. Generated code calls this method."""
@@ -56,34 +56,34 @@ class Listener:
         await self._acceptor.close()
         connections = tuple(self._connections)
         for connection in connections:
-            connection.leave()
-        await _all(grace_seconds, [connection.left for connection in connections])
+            connection.drain()
+        await _wait_all(grace_seconds, [connection.disconnected for connection in connections])
         for connection in connections:
             connection.close()
-        ended = [connection.ended for connection in connections]
-        await _all(_LAST_WORDS_SECONDS, ended)
+        ended = [connection.finished for connection in connections]
+        await _wait_all(_LINGER_SECONDS, ended)
         for connection in tuple(self._connections):
             connection.abort()
-        await _all(None, ended)
+        await _wait_all(None, ended)
 
-    def _connection(self, host: str) -> Connection:
-        memory = Allowance(self._limits.max_held_bytes)
+    def _new_connection(self, host: str) -> Connection:
+        memory = MemoryBudget(self._limits.max_caller_memory_bytes)
         if host:
-            memory = self._memory.setdefault(host, memory)
+            memory = self._budgets.setdefault(host, memory)
         if len(self._connections) >= CONNECTIONS_MAX:
-            idle = (connection for connection in self._connections if connection.idle)
+            idle = (connection for connection in self._connections if connection.is_idle)
             if (oldest := next(idle, None)) is not None:
                 oldest.close()
-        return Connection(self._find, self._limits, memory, self._turns, self._connections, host)
+        return Connection(self._find_handler, self._limits, memory, self._frame_quota, self._connections, host)
 
-    def _find(self, details: Details) -> Any:
+    def _find_handler(self, details: CallDetails) -> Any:
         for handler in self._handlers:
             if (found := handler.service(details)) is not None:
                 return found
         return None
 
 
-async def _all(seconds: float | None, events: Iterable[asyncio.Event]) -> None:
+async def _wait_all(seconds: float | None, events: Iterable[asyncio.Event]) -> None:
     """Wait for all events, for at most `seconds`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):

@@ -11,10 +11,10 @@ import grpc
 
 _PREFIX_BYTES = 5
 _ZLIB_OR_GZIP = 32 + zlib.MAX_WBITS
-_PACKED = frozenset(("deflate", "gzip"))
+_COMPRESSED_ENCODINGS = frozenset(("deflate", "gzip"))
 
 
-class Refused(Exception):
+class CallRejected(Exception):
     """Ends a call with a status from the gRPC layer rather than from a Blixard handler."""
 
     def __init__(self, status: grpc.StatusCode, details: str) -> None:
@@ -23,12 +23,12 @@ class Refused(Exception):
         self.details = details
 
 
-def framed(message: bytes) -> bytes:
+def frame_message(message: bytes) -> bytes:
     """Return a message with its prefix."""
     return b"\x00" + len(message).to_bytes(4, "big") + message
 
 
-class Assembler:
+class MessageAssembler:
     """Reassembles the messages of one stream.
 
     :param limit: the maximum message size in bytes, both compressed and uncompressed.
@@ -41,14 +41,14 @@ class Assembler:
         self._pieces: list[bytes] = []
         self.size = 0
         """Buffered bytes of an incomplete message."""
-        self._wanted = _PREFIX_BYTES
+        self._needed_bytes = _PREFIX_BYTES
 
     def add(self, data: bytes) -> list[bytes]:
         """Return the newly completed messages.
         :raises Refused: if one is too long or invalid.
         """
         self.size += len(data)
-        if self.size < self._wanted:
+        if self.size < self._needed_bytes:
             self._pieces.append(data)
             return []
         if self._pieces:
@@ -58,22 +58,22 @@ class Assembler:
         while (left := len(data) - at) >= _PREFIX_BYTES:
             length = int.from_bytes(data[at + 1 : at + _PREFIX_BYTES], "big")
             if length > self._limit:
-                raise self._too_long(f"of {length} bytes")
-            self._wanted = _PREFIX_BYTES + length
-            if left < self._wanted:
+                raise self._too_long_error(f"of {length} bytes")
+            self._needed_bytes = _PREFIX_BYTES + length
+            if left < self._needed_bytes:
                 break
-            message = data[at + _PREFIX_BYTES : at + self._wanted]
-            messages.append(self._unpacked(message) if data[at] else message)
-            at += self._wanted
-            self._wanted = _PREFIX_BYTES
+            message = data[at + _PREFIX_BYTES : at + self._needed_bytes]
+            messages.append(self._decompress(message) if data[at] else message)
+            at += self._needed_bytes
+            self._needed_bytes = _PREFIX_BYTES
         self.size = left
         if left:
             self._pieces.append(data[at:])
         return messages
 
-    def _unpacked(self, message: bytes) -> bytes:
-        if self._encoding not in _PACKED:
-            raise Refused(
+    def _decompress(self, message: bytes) -> bytes:
+        if self._encoding not in _COMPRESSED_ENCODINGS:
+            raise CallRejected(
                 grpc.StatusCode.UNIMPLEMENTED,
                 f"message encoding {self._encoding[:40] or 'none'} is not supported for "
                 "compressed messages: use gzip or deflate",
@@ -82,15 +82,15 @@ class Assembler:
         try:
             data = unpacking.decompress(message, self._limit + 1)
         except zlib.error as error:
-            raise Refused(
+            raise CallRejected(
                 grpc.StatusCode.INTERNAL, f"cannot decompress a message: {error}"
             ) from error
         if len(data) > self._limit:
-            raise self._too_long("that was decompressed")
+            raise self._too_long_error("that was decompressed")
         return data
 
-    def _too_long(self, which: str) -> Refused:
-        return Refused(
+    def _too_long_error(self, description: str) -> CallRejected:
+        return CallRejected(
             grpc.StatusCode.RESOURCE_EXHAUSTED,
-            f"a message {which} is too long: at most {self._limit} bytes",
+            f"a message {description} is too long: at most {self._limit} bytes",
         )

@@ -19,12 +19,12 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2
 from blixard.schema.descriptors import pool
 from blixard.transport.grpc.listener import Listener
 
-_NAMES = (reflection.SERVICE_NAME, reflection.SERVICE_NAME.replace("v1alpha", "v1"))
+_SERVICE_NAMES = (reflection.SERVICE_NAME, reflection.SERVICE_NAME.replace("v1alpha", "v1"))
 
 
 def add_reflection(listener: Listener, services: Iterable[str]) -> None:
     """Add reflection for these services, and for reflection itself, to a listener."""
-    servicer = reflection.aio.ReflectionServicer((*services, *_NAMES), pool=_Descriptors())
+    servicer = reflection.aio.ReflectionServicer((*services, *_SERVICE_NAMES), pool=_Descriptors())
     handler = grpc.stream_stream_rpc_method_handler(
         servicer.ServerReflectionInfo,
         request_deserializer=reflection_pb2.ServerReflectionRequest.FromString,
@@ -32,7 +32,7 @@ def add_reflection(listener: Listener, services: Iterable[str]) -> None:
     )
     listener.add_generic_rpc_handlers(
         grpc.method_handlers_generic_handler(name, {"ServerReflectionInfo": handler})
-        for name in _NAMES
+        for name in _SERVICE_NAMES
     )
 
 
@@ -47,7 +47,7 @@ class _Descriptors:
         """Return a file by name.
         :raises KeyError: if no pool has the file.
         """
-        return _found("FindFileByName", name)
+        return _find_descriptor("FindFileByName", name)
 
     def FindFileContainingSymbol(self, symbol: str) -> Any:  # noqa: N802 - as above
         """Return the file that defines a symbol or a method, which pools do not index.
@@ -55,15 +55,15 @@ class _Descriptors:
         :raises KeyError: if no pool has the symbol.
         """
         with suppress(KeyError):
-            return _found("FindFileContainingSymbol", symbol)
+            return _find_descriptor("FindFileContainingSymbol", symbol)
         service, _, method = symbol.rpartition(".")
-        return _found("FindServiceByName", service).methods_by_name[method].containing_service.file
+        return _find_descriptor("FindServiceByName", service).methods_by_name[method].containing_service.file
 
     def FindMessageTypeByName(self, name: str) -> Any:  # noqa: N802 - as above
         """Return a message type by name.
         :raises KeyError: if no pool has the type.
         """
-        return _found("FindMessageTypeByName", name)
+        return _find_descriptor("FindMessageTypeByName", name)
 
     def FindExtensionByNumber(self, message: Any, number: int) -> Any:  # noqa: N802 - as above
         """Always raise KeyError: no Blixard message has extensions."""
@@ -74,15 +74,15 @@ class _Descriptors:
         return []
 
 
-def _found(lookup: str, name: str) -> Any:
+def _find_descriptor(lookup: str, name: str) -> Any:
     for known in (pool(), descriptor_pool.Default()):
         with suppress(KeyError):
             return getattr(known, lookup)(name)
-    return getattr(_version_1(), lookup)(name)
+    return getattr(_v1_pool(), lookup)(name)
 
 
 @cache
-def _version_1() -> descriptor_pool.DescriptorPool:
+def _v1_pool() -> descriptor_pool.DescriptorPool:
     """Return a pool with the v1 descriptors, derived from v1alpha."""
     file = descriptor_pb2.FileDescriptorProto.FromString(reflection_pb2.DESCRIPTOR.serialized_pb)
     file.name, file.package = "grpc/reflection/v1/reflection.proto", "grpc.reflection.v1"

@@ -16,15 +16,15 @@ from blixard.schema.descriptors import PACKAGE
 from blixard.schema.methods import METHODS
 from blixard.security.tls import load_pems
 from blixard.services.base.call import Dispatcher
-from blixard.transport.calls import Observer, Origin, authenticate, check_reader, unobserved
+from blixard.transport.calls import Observer, Origin, authenticate, check_has_role, null_observer
 from blixard.transport.grpc.errors import status_of
-from blixard.transport.grpc.handlers import Identify, Methods
+from blixard.transport.grpc.handlers import Identify, MethodHandlers
 from blixard.transport.grpc.health import Health
 from blixard.transport.grpc.listener import Listener
 from blixard.transport.grpc.reflection import add_reflection
 from blixard.transport.limits import Limits
 from blixard.transport.listening import bind, tcp_listener
-from blixard.transport.proxies import FORWARDED_FOR, Proxies
+from blixard.transport.proxies import FORWARDED_FOR, TrustedProxies
 from blixard.transport.unix_socket import PublishedSocket
 
 _SERVICES = frozenset(f"{PACKAGE}.{method.service}" for method in METHODS)
@@ -37,9 +37,9 @@ class GrpcServer:
         self,
         dispatcher: Dispatcher,
         *,
-        observer: Observer = unobserved,
+        observer: Observer = null_observer,
         limits: Limits | None = None,
-        proxies: Proxies | None = None,
+        proxies: TrustedProxies | None = None,
     ) -> None:
         self._proxies = proxies
         self._dispatcher = dispatcher
@@ -49,7 +49,7 @@ class GrpcServer:
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.minimum_version = ssl.TLSVersion.TLSv1_3
         self._context.set_alpn_protocols(["h2"])
-        self._healths: list[Health] = []
+        self._health_services: list[Health] = []
         self._published: list[PublishedSocket] = []
 
     async def listen_unix(self, path: str | Path, *, group: str | None = None) -> None:
@@ -68,7 +68,7 @@ class GrpcServer:
             sock.close()
             published.release()
             raise
-        self._listener(lambda _: Origin(self._dispatcher.unix_principal(None))).listen(sock)
+        self._new_listener(lambda _: Origin(self._dispatcher.unix_principal(None))).listen(sock)
         self._published.append(published)
 
     async def listen_tls(self, host: str, port: int, *, certificate: bytes, key: bytes) -> int:
@@ -81,7 +81,7 @@ class GrpcServer:
         self.present(certificate, key)
         sock = await asyncio.to_thread(tcp_listener, host, port)
         chosen: int = sock.getsockname()[1]
-        self._listener(self._origin, _TokenGate(self._dispatcher)).listen(sock, self._context)
+        self._new_listener(self._origin, _TokenGate(self._dispatcher)).listen(sock, self._context)
         return chosen
 
     def present(self, certificate: bytes, key: bytes) -> None:
@@ -90,30 +90,30 @@ class GrpcServer:
 
     async def close(self, grace_seconds: float = 5.0) -> None:
         """Stop accepting, let calls finish for `grace_seconds`, cancel the rest."""
-        for watched in self._healths:
+        for watched in self._health_services:
             watched.close()
         await asyncio.gather(*(listener.close(grace_seconds) for listener in self._listeners))
         for published in self._published:
             await asyncio.to_thread(published.release)
-        self._listeners, self._healths, self._published = [], [], []
+        self._listeners, self._health_services, self._published = [], [], []
 
     def _origin(self, context: Any) -> Origin:
         metadata, address = context.invocation_metadata(), context.host
         principal = authenticate(self._dispatcher, dict(metadata).get("authorization"))
         if self._proxies:
             forwarded = (value for name, value in metadata if name == FORWARDED_FOR)
-            address = self._proxies.caller(address, forwarded)
+            address = self._proxies.caller_address(address, forwarded)
         return Origin(principal, address=address)
 
-    def _listener(self, identify: Identify, *first: grpc.GenericRpcHandler) -> Listener:
+    def _new_listener(self, identify: Identify, *first: grpc.GenericRpcHandler) -> Listener:
         listener = Listener(self._limits)
         self._listeners.append(listener)
-        methods = Methods(
-            self._dispatcher, identify, observer=self._observer, limits=self._limits, pulse=True
+        methods = MethodHandlers(
+            self._dispatcher, identify, observer=self._observer, limits=self._limits, keepalive=True
         )
         listener.add_generic_rpc_handlers((*first, methods))
         status = Health(self._dispatcher, _SERVICES)
-        self._healths.append(status)
+        self._health_services.append(status)
         health_pb2_grpc.add_HealthServicer_to_server(status, listener)
         add_reflection(listener, (*_SERVICES, health.SERVICE_NAME))
         return listener
@@ -132,13 +132,13 @@ class _TokenGate(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         authorization = dict(details.invocation_metadata).get("authorization")
         counted = not details.method.startswith(f"/{health.SERVICE_NAME}/")
         try:
-            check_reader(authenticate(self._dispatcher, authorization, counted=counted))
+            check_has_role(authenticate(self._dispatcher, authorization, rate_limited=counted))
         except BlixardError as error:
-            return _refusing(error)
+            return _rejecting_handler(error)
         return None
 
 
-def _refusing(error: BlixardError) -> Any:
+def _rejecting_handler(error: BlixardError) -> Any:
     async def refuse(frames: Any, context: Any) -> None:
         status, text, trailing = status_of(error)
         await context.abort(status, text, trailing)

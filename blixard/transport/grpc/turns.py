@@ -5,24 +5,24 @@ from __future__ import annotations
 FRAMES_SHARED = 32
 """Frames per turn when several clients are active; typically 8 calls."""
 
-FRAMES_ALONE = 128
+FRAMES_EXCLUSIVE = 128
 """Frames per turn for a single active client. Larger log batches raise its write throughput."""
 
-_ALONE_SECONDS = 0.1
+_EXCLUSIVE_AFTER_SECONDS = 0.1
 
 
-class Turns:
+class FrameQuota:
     """Tracks whether one or several clients of a server are active."""
 
     def __init__(self) -> None:
-        self._last: object = None
-        self._alone_from = 0.0
+        self._last_client: object = None
+        self._exclusive_from = 0.0
 
-    def frames(self, client: object, now: float) -> int:
+    def frames_for(self, client: object, now: float) -> int:
         """Return how many of the client's frames may be processed.
         :param now: in seconds.
         """
-        if client is not self._last:
-            self._last = client
-            self._alone_from = now + _ALONE_SECONDS
-        return FRAMES_ALONE if now >= self._alone_from else FRAMES_SHARED
+        if client is not self._last_client:
+            self._last_client = client
+            self._exclusive_from = now + _EXCLUSIVE_AFTER_SECONDS
+        return FRAMES_EXCLUSIVE if now >= self._exclusive_from else FRAMES_SHARED

@@ -15,8 +15,8 @@ from blixard.transport.limits import Limits
 from blixard.transport.status import TooLongError
 
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
-_TEXTS = ("application/x-www-form-urlencoded", "application/json")
-_AS_IT_IS = (
+_TEXT_CONTENT_TYPES = ("application/x-www-form-urlencoded", "application/json")
+_RAW_BODY_HINT = (
     "send only the file's raw bytes, as application/octet-stream: with curl, -H 'Content-Type: "
     "application/octet-stream' -X POST -T FILE"
 )
@@ -28,22 +28,22 @@ async def read_request(request: web.BaseRequest, limits: Limits) -> bytes:
     :raises BlixardError: RESOURCE_EXHAUSTED if the body is too long; otherwise as `read_upload`.
     """
     if (request.content_length or 0) > limits.max_request_bytes:
-        raise _too_long(limits)
+        raise _too_long_error(limits)
     if request.content.is_eof() and request.content.exception() is None:
         # Most bodies come with their headers, and need no timer.
         body = request.content.read_nowait()
         if len(body) > limits.max_request_bytes:
-            raise _too_long(limits)
+            raise _too_long_error(limits)
         return body
     data = bytearray()
     loop = asyncio.get_running_loop()
     until = loop.time() + limits.read_seconds
     # One deadline covers the complete body. The body is small, and a client that sends it byte by
     # byte could otherwise hold the connection indefinitely.
-    async for part in _parts(request, limits, lambda: until):
+    async for part in _read_parts(request, limits, lambda: until):
         data += part
         if len(data) > limits.max_request_bytes:
-            raise _too_long(limits)
+            raise _too_long_error(limits)
     return bytes(data)
 
 
@@ -60,14 +60,14 @@ def read_upload(
     """
     content_type = request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
     if content_type.startswith("multipart/"):
-        raise invalid("Content-Type", f"the body is a form ({content_type[:40]}): {_AS_IT_IS}")
+        raise invalid("Content-Type", f"the body is a form ({content_type[:40]}): {_RAW_BODY_HINT}")
     loop = asyncio.get_running_loop()
-    parts = _parts(request, limits, lambda: loop.time() + limits.read_seconds)
-    return _unless_text(parts, content_type) if binary and content_type in _TEXTS else parts
+    parts = _read_parts(request, limits, lambda: loop.time() + limits.read_seconds)
+    return _reject_text(parts, content_type) if binary and content_type in _TEXT_CONTENT_TYPES else parts
 
 
-async def _unless_text(
-    parts: AsyncGenerator[bytes, None], said: str
+async def _reject_text(
+    parts: AsyncGenerator[bytes, None], content_type: str
 ) -> AsyncGenerator[bytes, None]:
     """Yield a body with a text content type, and fail at the end if it really is text.
 
@@ -80,23 +80,23 @@ async def _unless_text(
             zero = zero or b"\0" in part
             yield part
     if not zero:
-        raise invalid("Content-Type", f"the body is text ({said}), as sent by curl -d: {_AS_IT_IS}")
+        raise invalid("Content-Type", f"the body is text ({content_type}), as sent by curl -d: {_RAW_BODY_HINT}")
 
 
-def is_unread(request: web.BaseRequest) -> bool:
+def is_incomplete(request: web.BaseRequest) -> bool:
     """Return whether part of the body has not arrived yet."""
     return request.body_exists and not request.content.is_eof()
 
 
-async def _parts(
-    request: web.BaseRequest, limits: Limits, until: Callable[[], float]
+async def _read_parts(
+    request: web.BaseRequest, limits: Limits, deadline: Callable[[], float]
 ) -> AsyncGenerator[bytes, None]:
-    if request.headers.get("Expect", "").lower() == "100-continue" and is_unread(request):
+    if request.headers.get("Expect", "").lower() == "100-continue" and is_incomplete(request):
         await request.writer.write(_CONTINUE)
         request.writer.output_size = 0
     while True:
         try:
-            async with asyncio.timeout_at(until()):
+            async with asyncio.timeout_at(deadline()):
                 part = await request.content.readany()
         except TimeoutError as error:
             raise BlixardError(
@@ -116,5 +116,5 @@ async def _parts(
         yield part
 
 
-def _too_long(limits: Limits) -> BlixardError:
+def _too_long_error(limits: Limits) -> BlixardError:
     return TooLongError(f"the request is too long: at most {limits.max_request_bytes} bytes")

@@ -19,11 +19,11 @@ from blixard.model.older_form import older_form
 from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs, deadline_after
 from blixard.transport.http.codec import JSON, PREFIX, decode_error, decode_reply
-from blixard.transport.http.conversing import ERROR_LINE, FAREWELL_SECONDS, InputsFailed, replies
+from blixard.transport.http.conversing import ERROR_LINE, CLOSE_TIMEOUT_SECONDS, InputsFailed, replies
 from blixard.transport.http.dialling import Dialler, DiallingConnector
 from blixard.transport.integers import check_integers
 from blixard.transport.limits import MIB
-from blixard.transport.silence import watched_socket
+from blixard.transport.silence import keepalive_socket
 from blixard.transport.unreachable import Unreachable, unavailable, unreachable
 
 _CONNECT_SECONDS = 10.0
@@ -33,7 +33,7 @@ _READ_BUFFER_BYTES = MIB // 4
 
 
 class HttpClient:
-    """An Endpoint, created with `unix`, `tls` or `through`. Connects on first use."""
+    """An Endpoint, created with `unix`, `tls` or `from_dialler`. Connects on first use."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class HttpClient:
         return cls("http://localhost", f"unix:{path}", socket_path=str(path), caller=caller)
 
     @classmethod
-    def through(cls, dialler: Dialler, address: str, *, caller: str = "") -> HttpClient:
+    def from_dialler(cls, dialler: Dialler, address: str, *, caller: str = "") -> HttpClient:
         """Return a client that reaches a Unix socket through `dialler`, and owns the dialler."""
         return cls("http://localhost", address, dialler=dialler, caller=caller)
 
@@ -79,7 +79,7 @@ class HttpClient:
 
         :raises BlixardError: FAILED_PRECONDITION if the file holds no certificates.
         """
-        context = ca if isinstance(ca, ssl.SSLContext) else _context(ca)
+        context = ca if isinstance(ca, ssl.SSLContext) else _ssl_context(ca)
         where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         url = f"https://{where}"
         return cls(url, url, context=context, token=token, caller=caller)
@@ -96,8 +96,8 @@ class HttpClient:
         """As Endpoint.unary."""
         check_body(method, body)
         async with (
-            _until(method, deadline_after(timeout)),
-            self._reply(method, request, request_id, timeout, body) as reply,
+            _enforce_deadline(method, deadline_after(timeout)),
+            self._open_response(method, request, request_id, timeout, body) as reply,
         ):
             return decode_reply(method.reply, await reply.read())
 
@@ -114,14 +114,14 @@ class HttpClient:
         check_inputs(method, inputs)
         until = deadline_after(timeout)
         source = (
-            self._items(method, request, request_id, timeout)
+            self._server_stream(method, request, request_id, timeout)
             if inputs is None
-            else self._converse(method, request, request_id, timeout, inputs)
+            else self._bidirectional(method, request, request_id, timeout, inputs)
         )
         async with aclosing(source) as items:
             while True:
                 # Time each wait separately: a timeout across the yield would cancel the consumer.
-                async with _until(method, until):
+                async with _enforce_deadline(method, until):
                     item = await anext(items, None)
                 if item is None:
                     return
@@ -135,19 +135,19 @@ class HttpClient:
         if self._dialler is not None:
             await self._dialler.close()
 
-    async def _items(
+    async def _server_stream(
         self, method: Method, request: Value, request_id: str, seconds: float | None
     ) -> AsyncGenerator[Value, None]:
         async with (
-            self._reply(method, request, request_id, seconds, None) as reply,
-            aclosing(_lines(reply.content)) as lines,
+            self._open_response(method, request, request_id, seconds, None) as reply,
+            aclosing(_read_lines(reply.content)) as lines,
         ):
             async for line in lines:
                 if line.startswith(ERROR_LINE) and (error := decode_error(line)):
                     raise error
                 yield decode_reply(method.reply, line)
 
-    async def _converse(
+    async def _bidirectional(
         self,
         method: Method,
         request: Value,
@@ -156,13 +156,13 @@ class HttpClient:
         inputs: AsyncIterator[Value],
     ) -> AsyncGenerator[Value, None]:
         check_integers(request)
-        url = self._address_of(method).with_query(request=_json(request).decode())
+        url = self._method_url(method).with_query(request=_encode_request(request).decode())
         try:
             async with (
-                self._connected().ws_connect(
+                self._get_session().ws_connect(
                     url,
                     headers=self._headers(request_id, seconds),
-                    timeout=aiohttp.ClientWSTimeout(ws_close=FAREWELL_SECONDS),
+                    timeout=aiohttp.ClientWSTimeout(ws_close=CLOSE_TIMEOUT_SECONDS),
                     max_msg_size=0,
                 ) as websocket,
                 aclosing(replies(websocket, inputs)) as items,
@@ -172,10 +172,10 @@ class HttpClient:
         except InputsFailed as failed:
             raise failed.error from None
         except (aiohttp.ClientError, OSError) as error:
-            raise self._lost(error) from error
+            raise self._connection_error(error) from error
 
     @asynccontextmanager
-    async def _reply(
+    async def _open_response(
         self,
         method: Method,
         request: Value,
@@ -187,17 +187,17 @@ class HttpClient:
         check_integers(request)
         upload = None if body is None else _Upload(body)
         try:
-            async with self._request(method, _json(request), request_id, seconds, upload) as reply:
+            async with self._request(method, _encode_request(request), request_id, seconds, upload) as reply:
                 if reply.status != HTTPStatus.OK:
                     data = await reply.read()
-                    raise decode_error(data) or self._foreign(reply.status)
+                    raise decode_error(data) or self._not_blixard_error(reply.status)
                 yield reply
         except (aiohttp.ClientError, OSError) as error:
             if upload is not None and upload.error is not None:
                 raise upload.error from None
-            raise self._lost(error) from error
+            raise self._connection_error(error) from error
 
-    def _lost(self, error: Exception) -> BlixardError:
+    def _connection_error(self, error: Exception) -> BlixardError:
         if isinstance(error, aiohttp.ClientConnectorError):
             return unreachable(self._address, error.os_error)
         if isinstance(error, aiohttp.ClientResponseError):
@@ -219,12 +219,12 @@ class HttpClient:
         upload: _Upload | None,
     ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
         headers = {"Content-Type": JSON, **self._headers(request_id, seconds)}
-        url = self._address_of(method)
+        url = self._method_url(method)
         if upload is None:
-            return self._connected().post(url, data=data, headers=headers)
+            return self._get_session().post(url, data=data, headers=headers)
         headers["Content-Type"] = "application/octet-stream"
         url = url.with_query(request=data.decode())
-        return self._connected().post(url, data=upload, headers=headers, expect100=True)
+        return self._get_session().post(url, data=upload, headers=headers, expect100=True)
 
     def _headers(self, request_id: str, seconds: float | None) -> dict[str, str]:
         # On a local socket, compression costs more time than it saves.
@@ -239,20 +239,20 @@ class HttpClient:
             headers["Blixard-Timeout"] = f"{max(seconds, 0.0):.6f}"
         return headers
 
-    def _address_of(self, method: Method) -> URL:
+    def _method_url(self, method: Method) -> URL:
         return URL(f"{self._url}{PREFIX}{method.key}")
 
-    async def _refused_upgrade(
+    async def _raise_upgrade_error(
         self, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
         """Raise the daemon's error if it refuses a WebSocket upgrade. aiohttp would drop it."""
         reply = await handler(request)
         if "Upgrade" in request.headers and reply.status != HTTPStatus.SWITCHING_PROTOCOLS:
             data = await reply.read()
-            raise decode_error(data) or self._foreign(reply.status)
+            raise decode_error(data) or self._not_blixard_error(reply.status)
         return reply
 
-    def _connected(self) -> aiohttp.ClientSession:
+    def _get_session(self) -> aiohttp.ClientSession:
         if self._session is None:
             connector: aiohttp.BaseConnector
             if self._dialler is not None:
@@ -266,7 +266,7 @@ class HttpClient:
                     ssl=self._context or True,
                     limit=0,
                     keepalive_timeout=_KEEPALIVE_SECONDS,
-                    socket_factory=watched_socket,
+                    socket_factory=keepalive_socket,
                 )
             self._session = aiohttp.ClientSession(
                 connector=connector,
@@ -275,11 +275,11 @@ class HttpClient:
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=_CONNECT_SECONDS),
                 read_bufsize=_READ_BUFFER_BYTES,
                 trust_env=False,
-                middlewares=(self._refused_upgrade,),
+                middlewares=(self._raise_upgrade_error,),
             )
         return self._session
 
-    def _foreign(self, status: int) -> BlixardError:
+    def _not_blixard_error(self, status: int) -> BlixardError:
         return BlixardError(
             Code.UNAVAILABLE,
             f"{self._address} responded with status {status} and no Blixard error: check that the "
@@ -303,7 +303,7 @@ class _Upload:
             raise
 
 
-async def _lines(content: aiohttp.StreamReader) -> AsyncGenerator[bytes, None]:
+async def _read_lines(content: aiohttp.StreamReader) -> AsyncGenerator[bytes, None]:
     """Yield complete lines of any length. StreamReader's readline rejects long lines."""
     rest: list[bytes] = []
     async for part in content.iter_any():
@@ -318,7 +318,7 @@ async def _lines(content: aiohttp.StreamReader) -> AsyncGenerator[bytes, None]:
 
 
 @asynccontextmanager
-async def _until(method: Method, deadline: float | None) -> AsyncIterator[None]:
+async def _enforce_deadline(method: Method, deadline: float | None) -> AsyncIterator[None]:
     limit = asyncio.timeout_at(deadline)
     try:
         async with limit:
@@ -331,14 +331,14 @@ async def _until(method: Method, deadline: float | None) -> AsyncIterator[None]:
         ) from error
 
 
-def _json(request: Value) -> bytes:
+def _encode_request(request: Value) -> bytes:
     try:
         return older_form(msgspec.json.encode(request))
     except (TypeError, ValueError) as error:
         raise BlixardError(Code.INVALID_ARGUMENT, f"cannot encode the request: {error}") from error
 
 
-def _context(ca: str | Path) -> ssl.SSLContext:
+def _ssl_context(ca: str | Path) -> ssl.SSLContext:
     try:
         return ssl.create_default_context(cafile=str(ca))
     except (OSError, ssl.SSLError) as error:

@@ -23,10 +23,10 @@ JSON = "application/json"
 NDJSON = "application/x-ndjson"
 BYTES = "application/octet-stream"
 
-_AT = re.compile(r"^(?P<said>.*) - at `\$(?P<path>[^`]*)`$", re.DOTALL)
-_UNKNOWN = re.compile(r"^Object contains unknown field `(?P<name>.*)`$", re.DOTALL)
-_NO_MEMBER = re.compile(r"^Invalid enum value '(?P<value>.*)'$", re.DOTALL)
-_EXPECTED = re.compile(r"^Expected `(?P<right>[^`]+)`, got `(?P<wrong>[^`]+)`$")
+_ERROR_PATH = re.compile(r"^(?P<said>.*) - at `\$(?P<path>[^`]*)`$", re.DOTALL)
+_UNKNOWN_FIELD = re.compile(r"^Object contains unknown field `(?P<name>.*)`$", re.DOTALL)
+_INVALID_ENUM = re.compile(r"^Invalid enum value '(?P<value>.*)'$", re.DOTALL)
+_WRONG_TYPE = re.compile(r"^Expected `(?P<right>[^`]+)`, got `(?P<wrong>[^`]+)`$")
 
 
 class ErrorBody(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,9 +90,9 @@ def decode_request(cls: type[V], data: bytes) -> V:
     except msgspec.ValidationError as error:
         if data.strip() == b"null":  # Go clients send this for an empty request
             return cls()
-        raise _wrong_field(cls, str(error)) from error
+        raise _field_error(cls, str(error)) from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise json_text.not_json(data, error) from error
+        raise json_text.invalid_json_error(data, error) from error
     except RecursionError as error:
         raise BlixardError(Code.INVALID_ARGUMENT, "the JSON is nested too deeply") from error
     check_integers(request)
@@ -108,15 +108,15 @@ def decode_reply(cls: type[V], data: bytes) -> V:
         return msgspec.json.decode(data, type=cls)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         if not isinstance(error, msgspec.ValidationError):
-            raise _no_reply(cls) from error
+            raise _invalid_reply_error(cls) from error
     try:
         # A newer daemon's reply. Unlike with protobuf, unknown fields must be removed explicitly.
-        return msgspec.convert(_known(cls, msgspec.json.decode(data)), cls)
+        return msgspec.convert(_drop_unknown_fields(cls, msgspec.json.decode(data)), cls)
     except (msgspec.ValidationError, RecursionError) as error:
-        raise _no_reply(cls) from error
+        raise _invalid_reply_error(cls) from error
 
 
-def _no_reply(cls: type[Value]) -> BlixardError:
+def _invalid_reply_error(cls: type[Value]) -> BlixardError:
     return BlixardError(
         Code.INTERNAL,
         f"the daemon's reply is not a valid {cls.__name__}: check that the client and daemon "
@@ -124,36 +124,36 @@ def _no_reply(cls: type[Value]) -> BlixardError:
     )
 
 
-def _known(hint: Any, item: Any) -> Any:
+def _drop_unknown_fields(hint: Any, item: Any) -> Any:
     """Return `item` without the object fields that the class `hint` does not have."""
-    hint = _plain(hint)
+    hint = _without_optional(hint)
     if typing.get_origin(hint) is tuple and isinstance(item, list):
-        return [_known(typing.get_args(hint)[0], element) for element in item]
+        return [_drop_unknown_fields(typing.get_args(hint)[0], element) for element in item]
     if isinstance(hint, type) and issubclass(hint, Value) and isinstance(item, dict):
         hints = typing.get_type_hints(hint)
-        return {name: _known(hints[name], item[name]) for name in item if name in hints}
+        return {name: _drop_unknown_fields(hints[name], item[name]) for name in item if name in hints}
     return item
 
 
-def _wrong_field(cls: type[Value], text: str) -> BlixardError:
-    at = _AT.match(text)
+def _field_error(cls: type[Value], text: str) -> BlixardError:
+    at = _ERROR_PATH.match(text)
     path = at["path"].lstrip(".") if at else ""
     problem = at["said"] if at else text
     hint = _type_at(cls, path)
     if hint is None:
         # The caller's own text only resembles a msgspec path suffix: there is no real path.
         path, problem, hint = "", text, cls
-    if unknown := _UNKNOWN.match(problem):
+    if unknown := _UNKNOWN_FIELD.match(problem):
         name = unknown["name"][:100]
         fields = ", ".join(hint.__struct_fields__) if issubclass(hint, Value) else ""
         right = f"the fields are {fields}" if fields else f"{hint.__name__} has no fields"
         return invalid(f"{path}.{name}" if path else name, f"unknown field: {right}")
     members = ", ".join(m.value for m in hint) if issubclass(hint, Enum) else ""
-    if expected := _EXPECTED.match(problem):
+    if expected := _WRONG_TYPE.match(problem):
         # msgspec names an enum by the type of its values.
         right = f"one of {members}" if members else expected["right"]
         return invalid(path, f"expected {right}, got {expected['wrong']}")
-    if no_member := _NO_MEMBER.match(problem):
+    if no_member := _INVALID_ENUM.match(problem):
         # msgspec repeats the complete value, which may be as long as the body.
         value = shown(no_member["value"])
         return invalid(path, f"Invalid enum value {value}: expected one of {members}")
@@ -164,7 +164,7 @@ def _type_at(cls: type, path: str) -> type | None:
     """Return the class at a path like ``spec.nics[1].mac``, or None for an invalid path."""
     hint: Any = cls
     for step in re.findall(r"\[[^\]]*\]|[^.\[\]]+", path):
-        hint = _plain(hint)
+        hint = _without_optional(hint)
         arguments = typing.get_args(hint)
         if not step.startswith("["):
             is_struct = isinstance(hint, type) and issubclass(hint, Value)
@@ -175,11 +175,11 @@ def _type_at(cls: type, path: str) -> type | None:
             hint = arguments[0] if arguments else None
         if hint is None:
             return None
-    hint = _plain(hint)
+    hint = _without_optional(hint)
     return hint if isinstance(hint, type) else object
 
 
-def _plain(hint: Any) -> Any:
+def _without_optional(hint: Any) -> Any:
     """Return a type hint without its ``| None`` or ``| UnsetType``."""
     if isinstance(hint, types.UnionType):
         absent = (types.NoneType, msgspec.UnsetType)

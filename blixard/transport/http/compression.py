@@ -7,10 +7,10 @@ import gzip
 
 from aiohttp import web
 
-FROM_BYTES = 4096
+COMPRESS_BYTES_MIN = 4096
 """Minimum size to compress. Shorter responses fit into a few packets anyway."""
 
-_IN_THREAD_FROM_BYTES = 64 * 1024
+_IN_THREAD_BYTES_MIN = 64 * 1024
 # JSON keys repeat so often that the fastest level achieves nearly the best ratio.
 _LEVEL = 1
 
@@ -18,16 +18,16 @@ _LEVEL = 1
 async def compress(request: web.BaseRequest, reply: web.Response, body: bytes) -> None:
     """Replace the response body with its gzip form if the client accepts gzip."""
     reply.headers["Vary"] = "Accept-Encoding"
-    if not takes_gzip(request.headers.get("Accept-Encoding", "")):
+    if not accepts_gzip(request.headers.get("Accept-Encoding", "")):
         return
-    if len(body) < _IN_THREAD_FROM_BYTES:
+    if len(body) < _IN_THREAD_BYTES_MIN:
         reply.body = gzip.compress(body, _LEVEL, mtime=0)
     else:
         reply.body = await asyncio.to_thread(gzip.compress, body, _LEVEL, mtime=0)
     reply.headers["Content-Encoding"] = "gzip"
 
 
-def takes_gzip(accept_encoding: str) -> bool:
+def accepts_gzip(accept_encoding: str) -> bool:
     """Return whether the header lists gzip with a weight above 0."""
     for offer in accept_encoding.lower().replace(" ", "").split(","):
         name, _, weight = offer.partition(";q=")

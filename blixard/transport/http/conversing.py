@@ -11,12 +11,12 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.http.codec import decode_error
 from blixard.transport.integers import check_integers
-from blixard.transport.sending import CallEnded, Sender
+from blixard.transport.sending import CallEnded, InputSender
 
 # No reply type has a field named `error`, so no stream item starts with this prefix.
 ERROR_LINE = b'{"error":'
 # An abandoned call is closed without waiting for the daemon's close frame.
-FAREWELL_SECONDS = 0.0
+CLOSE_TIMEOUT_SECONDS = 0.0
 
 
 class InputsFailed(Exception):
@@ -36,7 +36,7 @@ async def replies(
     :raises InputsFailed: if `inputs` raised an exception.
     :raises ClientError: if the connection was lost before the daemon ended the call.
     """
-    sender = _sender(websocket, inputs)
+    sender = _input_sender(websocket, inputs)
     try:
         while True:
             message = await websocket.receive()
@@ -58,9 +58,9 @@ async def replies(
         await sender.close()
 
 
-def _sender(
+def _input_sender(
     websocket: aiohttp.ClientWebSocketResponse, inputs: AsyncIterator[Value]
-) -> Sender[Value]:
+) -> InputSender[Value]:
     async def write(item: Value) -> None:
         check_integers(item)
         await _send(websocket, msgspec.json.encode(item).decode())
@@ -71,7 +71,7 @@ def _sender(
     async def abort() -> None:
         await websocket.close()
 
-    return Sender(inputs, write=write, finish=finish, abort=abort)
+    return InputSender(inputs, write=write, finish=finish, abort=abort)
 
 
 async def _send(websocket: aiohttp.ClientWebSocketResponse, text: str) -> None:

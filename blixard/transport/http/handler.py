@@ -23,25 +23,25 @@ from blixard.transport.calls import (
     Observer,
     Outcome,
     authenticate,
-    check_reader,
+    check_has_role,
     deadline_after,
     find_method,
-    observed,
+    observe_call,
     run_stream,
     run_unary,
 )
 from blixard.transport.http import openapi, repeated_keys, tickets
 from blixard.transport.http.body import read_request, read_upload
 from blixard.transport.http.codec import PREFIX, decode_request, encode_error
-from blixard.transport.http.replies import LineStream, WrongVerbError, failure, plain, send
-from blixard.transport.http.upgrade import Conversation
+from blixard.transport.http.replies import LineStream, MethodNotAllowedError, error_response, plain_response, send
+from blixard.transport.http.upgrade import WebSocketCall
 from blixard.transport.limits import Limits
-from blixard.transport.proxies import FORWARDED_FOR, Proxies
-from blixard.transport.pulse import Pulse
+from blixard.transport.proxies import FORWARDED_FOR, TrustedProxies
+from blixard.transport.pulse import StreamKeepalive
 
-WIRE = "http"
+TRANSPORT_NAME = "http"
 _PEERCRED = struct.Struct("3i")  # struct ucred: pid, uid, gid; unix(7), SO_PEERCRED
-_UNCOUNTED = frozenset({"/health", "/ready", "/metrics"})
+_RATE_LIMIT_EXEMPT = frozenset({"/health", "/ready", "/metrics"})
 """Paths exempt from rate limits, so that a busy token cannot make a node look down."""
 
 
@@ -49,7 +49,7 @@ class Handler:
     """Serves HTTP requests, independently of the kind of listener."""
 
     def __init__(
-        self, dispatcher: Dispatcher, *, observer: Observer, limits: Limits, proxies: Proxies
+        self, dispatcher: Dispatcher, *, observer: Observer, limits: Limits, proxies: TrustedProxies
     ) -> None:
         self._dispatcher = dispatcher
         self._observer = observer
@@ -62,48 +62,48 @@ class Handler:
             openapi.PATH: self._openapi,
         }
 
-    async def answer(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Serve one request. The handler is cancelled if the client disconnects."""
         try:
-            with observed(self._observer, WIRE, self._key(request)) as outcome:
+            with observe_call(self._observer, TRANSPORT_NAME, self._metric_key(request)) as outcome:
                 reply = await self._serve(request, outcome)
             if isinstance(reply, web.WebSocketResponse):
                 await reply.close()  # after the call is recorded, so a disconnect is no error
             return reply
         except BlixardError as error:
-            return await send(request, failure(error), self._limits)
+            return await send(request, error_response(error), self._limits)
 
-    def _key(self, request: web.BaseRequest) -> str:
+    def _metric_key(self, request: web.BaseRequest) -> str:
         key = request.path.removeprefix(PREFIX)
         return key if key in BY_KEY or key in self._pages or key == tickets.PATH else UNKNOWN
 
     async def _serve(self, request: web.BaseRequest, outcome: Outcome) -> web.StreamResponse:
         if not request.path.startswith(PREFIX):
-            return await send(request, await self._page(request), self._limits)
-        if request.method == "GET" and (ticket := tickets.offered(request)):
-            return await self._by_ticket(request, ticket, outcome)
-        principal = self._identify(request)
+            return await send(request, await self._serve_page(request), self._limits)
+        if request.method == "GET" and (ticket := tickets.ticket_in_handshake(request)):
+            return await self._serve_with_ticket(request, ticket, outcome)
+        principal = self._authenticate(request)
         method = self._route(request)
         if method.kind is Kind.BIDIRECTIONAL:
-            return await self._bidirectional(request, method, principal, outcome)
+            return await self._serve_bidirectional(request, method, principal, outcome)
         if method.kind is Kind.UPLOAD:
-            message = _in_address(request, method)
-            body = read_upload(request, self._limits, binary=_unchecked_disk(method, message))
+            message = _request_from_query(request, method)
+            body = read_upload(request, self._limits, binary=_is_unverified_upload(method, message))
             async with aclosing(body):
-                call = self._call(request, method, principal, message, body)
-                return await self._unary(request, call, repeated_keys.warning(_address(request)))
+                call = self._build_call(request, method, principal, message, body)
+                return await self._serve_unary(request, call, repeated_keys.warning(_query_json(request)))
         data = await read_request(request, self._limits)
         message, warning = decode_request(method.request, data), repeated_keys.warning(data)
         if method.kind is Kind.SERVER_STREAM:
-            lines = LineStream(request, self._limits, _warned(warning))
-            return await self._stream(request, method, principal, message, outcome, lines)
-        return await self._unary(request, self._call(request, method, principal, message), warning)
+            lines = LineStream(request, self._limits, _warning_headers(warning))
+            return await self._serve_stream(request, method, principal, message, outcome, lines)
+        return await self._serve_unary(request, self._build_call(request, method, principal, message), warning)
 
-    async def _page(self, request: web.BaseRequest) -> web.Response:
+    async def _serve_page(self, request: web.BaseRequest) -> web.Response:
         """Return the response for a path that is not an API method."""
-        principal = self._identify(request, counted=request.path not in _UNCOUNTED)
+        principal = self._authenticate(request, rate_limited=request.path not in _RATE_LIMIT_EXEMPT)
         if request.path == tickets.PATH:
-            return await self._ticket(request, principal)
+            return await self._issue_ticket(request, principal)
         if (page := self._pages.get(request.path)) is None:
             raise BlixardError(
                 Code.NOT_FOUND,
@@ -111,11 +111,11 @@ class Handler:
                 f"{PREFIX}<Service>/<Method>, and the other paths are {', '.join(self._pages)}",
             )
         if request.method not in ("GET", "HEAD"):
-            raise WrongVerbError(request.path, "GET")
-        check_reader(principal)
+            raise MethodNotAllowedError(request.path, "GET")
+        check_has_role(principal)
         return await page(principal)
 
-    def _identify(self, request: web.BaseRequest, *, counted: bool = True) -> Principal:
+    def _authenticate(self, request: web.BaseRequest, *, rate_limited: bool = True) -> Principal:
         connection = request.get_extra_info("socket")
         if connection is not None and connection.family == socket.AF_UNIX:
             credentials = connection.getsockopt(
@@ -134,71 +134,71 @@ class Handler:
                     Code.PERMISSION_DENIED,
                     "requests from web pages cannot authenticate with a certificate: send a token",
                 )
-            return self._dispatcher.certified(certificate, counted=counted)
-        return authenticate(self._dispatcher, authorization, counted=counted)
+            return self._dispatcher.authenticate_certificate(certificate, rate_limited=rate_limited)
+        return authenticate(self._dispatcher, authorization, rate_limited=rate_limited)
 
     def _route(self, request: web.BaseRequest) -> Method:
         method = find_method(request.path.removeprefix(PREFIX))
         verb = "GET" if method.kind is Kind.BIDIRECTIONAL else "POST"  # RFC 6455 requires GET
         if request.method != verb:
-            raise WrongVerbError(request.path, verb)
+            raise MethodNotAllowedError(request.path, verb)
         if request.headers.get("Content-Encoding", "identity").lower() != "identity":
             raise invalid(
                 "Content-Encoding", "no content encoding is supported: send the body uncompressed"
             )
         return method
 
-    def _call(
+    def _build_call(
         self,
         request: web.BaseRequest,
         method: Method,
         principal: Principal,
-        asked: Value,
+        message: Value,
         body: AsyncGenerator[bytes, None] | None = None,
         inputs: AsyncGenerator[Value, None] | None = None,
         accepted: Callable[[], None] | None = None,
     ) -> Call:
         address = request.remote or ""
         if address and self._proxies:
-            address = self._proxies.caller(address, request.headers.getall(FORWARDED_FOR, ()))
+            address = self._proxies.caller_address(address, request.headers.getall(FORWARDED_FOR, ()))
         return Call(
             method=method,
-            request=asked,
+            request=message,
             principal=principal,
-            wire=WIRE,
+            transport=TRANSPORT_NAME,
             request_id=request.headers.get("Blixard-Request-Id", ""),
             caller=request.headers.get("Blixard-Caller", ""),
-            deadline=deadline_after(_timeout(request.headers.get("Blixard-Timeout"))),
+            deadline=deadline_after(_parse_timeout(request.headers.get("Blixard-Timeout"))),
             body=body,
             inputs=inputs,
             address=address,
-            accepted=accepted,
+            on_accepted=accepted,
         )
 
-    async def _unary(
+    async def _serve_unary(
         self, request: web.BaseRequest, call: Call, warning: str
     ) -> web.StreamResponse:
         reply = await run_unary(self._dispatcher, call)
         if warning and (others := getattr(reply, "warnings", None)) is not None:
             reply = msgspec.structs.replace(reply, warnings=(*others, warning))
-        response = plain(msgspec.json.encode(reply))
+        response = plain_response(msgspec.json.encode(reply))
         if warning:
-            response.headers.update(_warned(warning))
+            response.headers.update(_warning_headers(warning))
         return await send(request, response, self._limits)
 
-    async def _stream(
+    async def _serve_stream(
         self,
         request: web.BaseRequest,
         method: Method,
         principal: Principal,
-        asked: Value,
+        message: Value,
         outcome: Outcome,
         lines: LineStream,
     ) -> web.StreamResponse:
-        pulse = Pulse(
+        pulse = StreamKeepalive(
             method, self._limits, lines.begin, lambda item: lines.write(msgspec.json.encode(item))
         )
-        call = self._call(request, method, principal, asked, accepted=pulse.accepted)
+        call = self._build_call(request, method, principal, message, accepted=pulse.start)
         try:
             async with aclosing(pulse), aclosing(run_stream(self._dispatcher, call)) as items:
                 async for item in items:
@@ -210,29 +210,29 @@ class Handler:
             await lines.write(encode_error(error))
         return await lines.finish()
 
-    async def _by_ticket(
+    async def _serve_with_ticket(
         self, request: web.BaseRequest, ticket: str, outcome: Outcome
     ) -> web.StreamResponse:
         """Serve a browser's call. The ticket is verified before the call is dispatched."""
         key = request.path.removeprefix(PREFIX)
-        if key not in tickets.OPENED:
+        if key not in tickets.TICKET_METHODS:
             raise BlixardError(
                 Code.UNAUTHENTICATED,
-                f"a console ticket is valid only for {', '.join(tickets.OPENED)}",
+                f"a console ticket is valid only for {', '.join(tickets.TICKET_METHODS)}",
             )
         method = BY_KEY[key]
-        name = getattr(_in_address(request, method), "name", "")
-        principal = self._dispatcher.redeem(ticket, key, name)
-        return await self._bidirectional(request, method, principal, outcome)
+        name = getattr(_request_from_query(request, method), "name", "")
+        principal = self._dispatcher.redeem_ticket(ticket, key, name)
+        return await self._serve_bidirectional(request, method, principal, outcome)
 
-    async def _bidirectional(
+    async def _serve_bidirectional(
         self, request: web.BaseRequest, method: Method, principal: Principal, outcome: Outcome
     ) -> web.StreamResponse:
-        conversation = Conversation(request, self._limits)
-        conversation.check()
-        message = _in_address(request, method)
+        conversation = WebSocketCall(request, self._limits)
+        conversation.check_upgrade()
+        message = _request_from_query(request, method)
         async with aclosing(conversation.inputs(method)) as inputs:
-            call = self._call(request, method, principal, message, inputs=inputs)
+            call = self._build_call(request, method, principal, message, inputs=inputs)
             async with conversation.open():
                 try:
                     async with aclosing(run_stream(self._dispatcher, call)) as items:
@@ -241,54 +241,54 @@ class Handler:
                 except BlixardError as error:
                     outcome.code = error.code.value
                     await conversation.fail(error)
-        if conversation.hung_up:
+        if conversation.client_closed:
             outcome.code = CANCELLED
         return conversation.reply
 
-    async def _ticket(self, request: web.BaseRequest, principal: Principal) -> web.Response:
+    async def _issue_ticket(self, request: web.BaseRequest, principal: Principal) -> web.Response:
         if request.method != "POST":
-            raise WrongVerbError(request.path, "POST")
-        check_reader(principal)
+            raise MethodNotAllowedError(request.path, "POST")
+        check_has_role(principal)
         data = await read_request(request, self._limits)
-        reply = plain(tickets.issue(self._dispatcher, principal, data))
+        reply = plain_response(tickets.issue(self._dispatcher, principal, data))
         reply.headers["Cache-Control"] = "no-store"
         return reply
 
     async def _health(self, principal: Principal) -> web.Response:
-        return plain(b'{"status":"alive"}')
+        return plain_response(b'{"status":"alive"}')
 
     async def _ready(self, principal: Principal) -> web.Response:
         if reason := self._dispatcher.readiness():
-            return failure(BlixardError(Code.UNAVAILABLE, reason))
-        return plain(b'{"status":"ready"}')
+            return error_response(BlixardError(Code.UNAVAILABLE, reason))
+        return plain_response(b'{"status":"ready"}')
 
     async def _metrics(self, principal: Principal) -> web.Response:
-        return plain(await self._dispatcher.metrics_text(principal), openapi.METRICS_TYPE)
+        return plain_response(await self._dispatcher.metrics_text(principal), openapi.METRICS_TYPE)
 
     async def _openapi(self, principal: Principal) -> web.Response:
-        return plain(await asyncio.to_thread(openapi.encoded))
+        return plain_response(await asyncio.to_thread(openapi.encoded_document))
 
 
-def _in_address(request: web.BaseRequest, method: Method) -> Value:
+def _request_from_query(request: web.BaseRequest, method: Method) -> Value:
     """Decode the request from the query string, for a call whose body carries other data."""
-    return decode_request(method.request, _address(request))
+    return decode_request(method.request, _query_json(request))
 
 
-def _address(request: web.BaseRequest) -> bytes:
+def _query_json(request: web.BaseRequest) -> bytes:
     return request.query.get("request", "").encode()
 
 
-def _warned(warning: str) -> dict[str, str]:
+def _warning_headers(warning: str) -> dict[str, str]:
     return {repeated_keys.HEADER: warning} if warning else {}
 
 
-def _unchecked_disk(method: Method, asked: Value) -> bool:
+def _is_unverified_upload(method: Method, message: Value) -> bool:
     """Return whether an upload is not a guest file and states neither its hash nor its size."""
-    hash_or_size = getattr(asked, "sha256", "") or getattr(asked, "size_bytes", 0)
+    hash_or_size = getattr(message, "sha256", "") or getattr(message, "size_bytes", 0)
     return method.permission != "vm.exec" and not hash_or_size
 
 
-def _timeout(text: str | None) -> float | None:
+def _parse_timeout(text: str | None) -> float | None:
     if text is None:
         return None
     try:

@@ -7,7 +7,7 @@ import re
 from blixard.model import saved_text
 from blixard.model.errors import BlixardError, Code
 
-_BYTE = re.compile(r" \(byte (\d+)\)$")
+_BYTE_OFFSET = re.compile(r" \(byte (\d+)\)$")
 
 
 def as_utf8(data: bytes) -> bytes:
@@ -17,16 +17,16 @@ def as_utf8(data: bytes) -> bytes:
     """
     if data.startswith(b'{"'):  # the common case, which needs no copy
         return data
-    return _text(data).encode()
+    return _decode_text(data).encode()
 
 
-def not_json(data: bytes, error: Exception) -> BlixardError:
+def invalid_json_error(data: bytes, error: Exception) -> BlixardError:
     """Return an error with line and column for invalid JSON.
 
     `data` is the result of `as_utf8`. `error` is from msgspec, which parsed `data.strip()`.
     """
-    text, message = _text(data), str(error)
-    if found := _BYTE.search(message):
+    text, message = _decode_text(data), str(error)
+    if found := _BYTE_OFFSET.search(message):
         byte = int(found[1]) + len(data) - len(data.lstrip())
         offset = len(data[:byte].decode(errors="ignore"))
         odd = saved_text.lookalike(text[offset : offset + 1])
@@ -39,7 +39,7 @@ def not_json(data: bytes, error: Exception) -> BlixardError:
     )
 
 
-def _text(data: bytes) -> str:
+def _decode_text(data: bytes) -> str:
     try:
         return saved_text.decode(data)
     except saved_text.NotText as error:

@@ -17,9 +17,9 @@ from blixard.schema.methods import METHODS, Kind, Method
 from blixard.schema.plain_keywords import with_keywords
 from blixard.transport.http import openapi_errors, tickets
 from blixard.transport.http.codec import BYTES, JSON, NDJSON, PREFIX
-from blixard.transport.http.openapi_errors import WRONG_VERB, errors, refusal
-from blixard.transport.http.openapi_rules import ALWAYS, RULES
-from blixard.transport.status import TOO_LONG, TOO_OFTEN
+from blixard.transport.http.openapi_errors import METHOD_NOT_ALLOWED, errors, error_response
+from blixard.transport.http.openapi_rules import ALWAYS_PRESENT, RULES
+from blixard.transport.status import CONTENT_TOO_LARGE, TOO_MANY_REQUESTS
 
 PATH = "/openapi.json"
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -59,15 +59,15 @@ _ACRONYMS = {"Vm": "VM", "Vms": "VMs"}
 
 
 @cache
-def encoded() -> bytes:
+def encoded_document() -> bytes:
     """Return the document as indented JSON. The first call reads the schema files."""
     return json.dumps(document(), indent=2, ensure_ascii=False).encode() + b"\n"
 
 
 def document() -> Json:
     """Return the document. Its version is the API version, not the daemon version."""
-    schemas = components((m.request for m in METHODS), (m.reply for m in METHODS), RULES, ALWAYS)
-    methods = {PREFIX + m.key: {_verb(m): _operation(m, schemas)} for m in METHODS}
+    schemas = components((m.request for m in METHODS), (m.reply for m in METHODS), RULES, ALWAYS_PRESENT)
+    methods = {PREFIX + m.key: {_http_method(m): _operation(m, schemas)} for m in METHODS}
     return {
         "openapi": "3.1.0",
         "info": {
@@ -84,7 +84,7 @@ def document() -> Json:
         ],
         "security": [{"token": []}],
         "tags": [{"name": name} for name in dict.fromkeys(m.service for m in METHODS)],
-        "paths": {**methods, **_pages()},
+        "paths": {**methods, **_page_paths()},
         "components": {
             "schemas": {**schemas, **openapi_errors.SCHEMAS, **_page_schemas()},
             "parameters": {"RequestId": _REQUEST_ID, "Timeout": _TIMEOUT, "Caller": _CALLER},
@@ -119,27 +119,27 @@ def _operation(method: Method, schemas: Json) -> Json:
     operation["x-blixard-permission"] = method.permission
     operation["x-blixard-effect"] = method.effect.value
     if method.kind in {Kind.UPLOAD, Kind.BIDIRECTIONAL}:
-        parameters.append(_in_address(method))
+        parameters.append(_query_parameter(method))
     if method.kind is Kind.BIDIRECTIONAL:
-        return {**operation, "parameters": parameters, "responses": _upgrade(method)}
+        return {**operation, "parameters": parameters, "responses": _upgrade_responses(method)}
     if method.kind is Kind.UPLOAD:
         body: Json = {"required": True, "content": {BYTES: {"schema": _BINARY}}}
     else:
         needed = "required" in schemas[method.request.__name__]
-        body = {"required": needed, "content": _json(reference(method.request.__name__))}
+        body = {"required": needed, "content": _json_content(reference(method.request.__name__))}
     return {
         **operation,
         "parameters": parameters,
         "requestBody": body,
-        "responses": {"200": _success(method), **errors()},
+        "responses": {"200": _success_response(method), **errors()},
     }
 
 
-def _json(schema: Json) -> Json:
+def _json_content(schema: Json) -> Json:
     return {JSON: {"schema": schema}}
 
 
-def _in_address(method: Method) -> Json:
+def _query_parameter(method: Method) -> Json:
     """Describe the `request` query parameter as a string.
 
     Client generators ignore a parameter with `content`, or serialize the object in their own way.
@@ -154,23 +154,23 @@ def _in_address(method: Method) -> Json:
     }
 
 
-def _verb(method: Method) -> str:
+def _http_method(method: Method) -> str:
     return "get" if method.kind is Kind.BIDIRECTIONAL else "post"
 
 
-def _upgrade(method: Method) -> Json:
+def _upgrade_responses(method: Method) -> Json:
     """Describe the responses to a WebSocket handshake. OpenAPI cannot describe the messages."""
     text = (
         f"A WebSocket: each message is a JSON object, {method.request.__name__} from the caller "
         f"(`request` is the first), {method.reply.__name__} from the daemon."
     )
-    return {"101": {"description": text}, "426": refusal("Not a WebSocket handshake."), **errors()}
+    return {"101": {"description": text}, "426": error_response("Not a WebSocket handshake."), **errors()}
 
 
-def _success(method: Method) -> Json:
+def _success_response(method: Method) -> Json:
     name = method.reply.__name__
     if method.kind is not Kind.SERVER_STREAM:
-        return {"description": "Done.", "content": _json(reference(name))}
+        return {"description": "Done.", "content": _json_content(reference(name))}
     # The schema describes the complete body. A schema per line needs OpenAPI 3.2.
     line = {"anyOf": [reference(name), reference("ErrorReply")]}
     return {
@@ -185,22 +185,22 @@ def _success(method: Method) -> Json:
     }
 
 
-def _pages() -> Json:
+def _page_paths() -> Json:
     def page(name: str, text: str, content: Json, *statuses: int) -> Json:
         done = {"description": "Done.", "content": content}
-        replies = {"200": done, **errors(*sorted({401, 403, WRONG_VERB, 503, *statuses}))}
+        replies = {"200": done, **errors(*sorted({401, 403, METHOD_NOT_ALLOWED, 503, *statuses}))}
         return {"operationId": name, "summary": text, "responses": replies}
 
-    status = _json(reference("PageStatus"))
+    status = _json_content(reference("PageStatus"))
     text = {METRICS_TYPE: {"schema": {"type": "string"}}}
     ticket = {
         **page(
             "ticket",
             "Get a ticket for opening a console from a browser",
-            _json(reference("TicketReply")),
-            *(400, 412, TOO_LONG, TOO_OFTEN),
+            _json_content(reference("TicketReply")),
+            *(400, 412, CONTENT_TOO_LARGE, TOO_MANY_REQUESTS),
         ),
-        "requestBody": {"required": True, "content": _json(reference("TicketRequest"))},
+        "requestBody": {"required": True, "content": _json_content(reference("TicketRequest"))},
     }
     return {
         "/health": {"get": page("health", "Check whether the daemon is alive", status)},
@@ -210,7 +210,7 @@ def _pages() -> Json:
         "/metrics": {"get": page("metrics", "Get Prometheus metrics", text)},
         PATH: {
             "get": page(
-                "openapi", "Get this OpenAPI document", _json({"type": "object"}), TOO_OFTEN
+                "openapi", "Get this OpenAPI document", _json_content({"type": "object"}), TOO_MANY_REQUESTS
             )
         },
         tickets.PATH: {"post": ticket},
@@ -218,18 +218,18 @@ def _pages() -> Json:
 
 
 def _page_schemas() -> Json:
-    def whole(**properties: Json) -> Json:
+    def object_schema(**properties: Json) -> Json:
         return {"type": "object", "required": list(properties), "properties": properties}
 
     text = {"type": "string"}
-    ticket_request = whole(
-        method=with_keywords(text, {"enum": list(tickets.OPENED)}),
+    ticket_request = object_schema(
+        method=with_keywords(text, {"enum": list(tickets.TICKET_METHODS)}),
         name=with_keywords(text, VM_NAME.keywords),
     )
     return {
-        "PageStatus": whole(status={**text, "enum": ["alive", "ready"]}),
+        "PageStatus": object_schema(status={**text, "enum": ["alive", "ready"]}),
         "TicketRequest": {**ticket_request, "additionalProperties": False},
-        "TicketReply": whole(
+        "TicketReply": object_schema(
             ticket={
                 **text,
                 "description": (

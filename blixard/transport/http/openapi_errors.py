@@ -5,11 +5,11 @@ from __future__ import annotations
 from blixard.model.errors import Code, Reason
 from blixard.schema.json_schema import Json, reference
 from blixard.transport.http.codec import JSON
-from blixard.transport.status import HTTP_STATUS, TOO_LONG, TOO_OFTEN
+from blixard.transport.status import HTTP_STATUS, CONTENT_TOO_LARGE, TOO_MANY_REQUESTS
 
-WRONG_VERB = 405
+METHOD_NOT_ALLOWED = 405
 
-_MEANING = {
+_CODE_DESCRIPTIONS = {
     Code.INVALID_ARGUMENT: "correct the request; `field` names the invalid field",
     Code.UNAUTHENTICATED: "send a valid token",
     Code.PERMISSION_DENIED: "the token's role does not permit this call",
@@ -23,12 +23,12 @@ _MEANING = {
     Code.UNSUPPORTED: "not supported by this version",
     Code.INTERNAL: "an internal error; report it as a bug",
 }
-_BESIDES = {
-    WRONG_VERB: "`invalid_argument`: use the HTTP method named in `Allow`",
-    TOO_LONG: "`resource_exhausted`: the request is too long",
-    TOO_OFTEN: "`resource_exhausted`: rate limit exceeded; retry after the time in `Retry-After`",
+_OTHER_STATUS_DESCRIPTIONS = {
+    METHOD_NOT_ALLOWED: "`invalid_argument`: use the HTTP method named in `Allow`",
+    CONTENT_TOO_LARGE: "`resource_exhausted`: the request is too long",
+    TOO_MANY_REQUESTS: "`resource_exhausted`: rate limit exceeded; retry after the time in `Retry-After`",
 }
-STATUSES = sorted({*HTTP_STATUS.values(), *_BESIDES})
+STATUSES = sorted({*HTTP_STATUS.values(), *_OTHER_STATUS_DESCRIPTIONS})
 
 _RETRY_AFTER = {
     "Retry-After": {
@@ -40,14 +40,14 @@ _RETRY_AFTER = {
 }
 _HEADERS: dict[int, Json] = {
     401: {"WWW-Authenticate": {"description": "`Bearer`.", "schema": {"type": "string"}}},
-    WRONG_VERB: {
+    METHOD_NOT_ALLOWED: {
         "Allow": {
             "description": "The HTTP method that the path accepts.",
             "schema": {"type": "string"},
         }
     },
     412: _RETRY_AFTER,
-    TOO_OFTEN: _RETRY_AFTER,
+    TOO_MANY_REQUESTS: _RETRY_AFTER,
     503: _RETRY_AFTER,
 }
 SCHEMAS: Json = {
@@ -94,7 +94,7 @@ SCHEMAS: Json = {
 
 def responses() -> Json:
     """Return the response components to which `errors` refers."""
-    return {f"Error{status}": _response(status) for status in STATUSES}
+    return {f"Error{status}": _status_response(status) for status in STATUSES}
 
 
 def errors(*statuses: int) -> Json:
@@ -102,12 +102,12 @@ def errors(*statuses: int) -> Json:
     return {str(s): {"$ref": f"#/components/responses/Error{s}"} for s in statuses or STATUSES}
 
 
-def refusal(text: str) -> Json:
+def error_response(text: str) -> Json:
     """Return a response that contains an error object."""
     return {"description": text, "content": {JSON: {"schema": reference("ErrorReply")}}}
 
 
-def _response(status: int) -> Json:
-    meanings = (f"`{code.value}`: {_MEANING[code]}" for code in Code if HTTP_STATUS[code] == status)
-    found = refusal(_BESIDES.get(status) or "; ".join(meanings))
+def _status_response(status: int) -> Json:
+    meanings = (f"`{code.value}`: {_CODE_DESCRIPTIONS[code]}" for code in Code if HTTP_STATUS[code] == status)
+    found = error_response(_OTHER_STATUS_DESCRIPTIONS.get(status) or "; ".join(meanings))
     return {**found, "headers": _HEADERS[status]} if status in _HEADERS else found

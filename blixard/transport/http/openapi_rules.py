@@ -12,8 +12,8 @@ from blixard.model.forward import FORWARD
 from blixard.model.rule import Rule
 from blixard.model.validate import DISK, NIC, PLACEMENT, PROTECT, SPEC
 from blixard.model.vm_fields import BY_NAME, Field
-from blixard.services.registry import REQUESTS
-from blixard.services.validation.images import IMAGE_RULES, PLACING
+from blixard.services.registry import REQUEST_RULES
+from blixard.services.validation.images import IMAGE_RULES, PLACEMENT_FIELDS
 from blixard.services.validation.placement import LIMITS
 from blixard.services.validation.policies import AMOUNTS, BACKUP_AMOUNTS
 from blixard.services.validation.schedules import RETENTION
@@ -41,19 +41,19 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "DiskSpec": DISK,
     "PlacementSpec": PLACEMENT,
     "Protect": PROTECT,
-    "Placing": PLACING,
+    "Placing": PLACEMENT_FIELDS,
     "ImageRules": IMAGE_RULES,
     "PlacementRules": LIMITS,
     "Amounts": AMOUNTS,
     "BackupAmounts": BACKUP_AMOUNTS,
     "BackupScheduleSpec": SCHEDULE,
     "Retention": RETENTION,
-    **{request.__name__: rules for request, rules in REQUESTS.items()},
+    **{request.__name__: rules for request, rules in REQUEST_RULES.items()},
 }
 RULES = {(name, field): rule for name, rules in _TABLES.items() for field, rule in rules.items()}
 """Rules by (class name, field name). A field that accepts any value of its type has no entry."""
 
-ALWAYS = frozenset(
+ALWAYS_PRESENT = frozenset(
     {
         ("EnrolmentReply", "enrolment"),
         ("ImageReply", "image"),

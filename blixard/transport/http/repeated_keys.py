@@ -33,7 +33,7 @@ def warning(data: bytes) -> str:
         reencoded = msgspec.json.encode(msgspec.json.decode(data))
         if reencoded.count(b":") == data.count(b":") and b"\\u003" not in data:
             return ""
-        path = next(_repeated(json.loads(data, object_pairs_hook=_Object), ""), None)
+        path = next(_duplicate_paths(json.loads(data, object_pairs_hook=_Object), ""), None)
     except (ValueError, msgspec.DecodeError, RecursionError):  # a number too large for any field
         return ""
     if path is None:
@@ -41,14 +41,14 @@ def warning(data: bytes) -> str:
     return f"the body contains the key {json.dumps(path[:_PATH_MAX])} twice: the last value is used"
 
 
-def _repeated(item: object, path: str) -> Iterator[str]:
+def _duplicate_paths(item: object, path: str) -> Iterator[str]:
     if isinstance(item, _Object):
         seen: dict[str, object] = {}
         for key, value in item:
             inner = f"{path}.{key}" if path else key
             if seen.setdefault(key, value) != value:
                 yield inner
-            yield from _repeated(value, inner)
+            yield from _duplicate_paths(value, inner)
     elif isinstance(item, list):
         for index, value in enumerate(item):
-            yield from _repeated(value, f"{path}[{index}]")
+            yield from _duplicate_paths(value, f"{path}[{index}]")

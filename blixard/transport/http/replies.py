@@ -9,17 +9,17 @@ from contextlib import asynccontextmanager, nullcontext
 from aiohttp import web
 
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.http.body import is_unread
+from blixard.transport.http.body import is_incomplete
 from blixard.transport.http.codec import BYTES, JSON, NDJSON, encode_error
-from blixard.transport.http.compression import FROM_BYTES, compress
+from blixard.transport.http.compression import COMPRESS_BYTES_MIN, compress
 from blixard.transport.limits import Limits
 from blixard.transport.status import http_status
 
-SERVER = {"Server": "blixard"}
-_FITS_BYTES = 16 * 1024  # a quarter of asyncio's write buffer high-water mark
+SERVER_HEADER = {"Server": "blixard"}
+_UNBLOCKED_WRITE_BYTES = 16 * 1024  # a quarter of asyncio's write buffer high-water mark
 
 
-class WrongVerbError(BlixardError):
+class MethodNotAllowedError(BlixardError):
     """A request used the wrong HTTP method. RFC 9110 requires status 405 and an Allow header."""
 
     def __init__(self, path: str, allow: str) -> None:
@@ -34,16 +34,16 @@ class UpgradeRequiredError(BlixardError):
         super().__init__(Code.INVALID_ARGUMENT, f"{path} requires a WebSocket (RFC 6455)")
 
 
-def plain(body: bytes, content_type: str = JSON, status: int = 200) -> web.Response:
+def plain_response(body: bytes, content_type: str = JSON, status: int = 200) -> web.Response:
     """Return a non-streaming response."""
-    headers = {**SERVER, "Content-Type": content_type}
+    headers = {**SERVER_HEADER, "Content-Type": content_type}
     return web.Response(body=body, status=status, headers=headers)
 
 
-def failure(error: BlixardError) -> web.Response:
+def error_response(error: BlixardError) -> web.Response:
     """Return the response for a call that failed before anything was sent."""
-    reply = plain(encode_error(error), status=http_status(error))
-    if isinstance(error, WrongVerbError):
+    reply = plain_response(encode_error(error), status=http_status(error))
+    if isinstance(error, MethodNotAllowedError):
         reply.set_status(405)
         reply.headers["Allow"] = error.allow
     if isinstance(error, UpgradeRequiredError):
@@ -61,21 +61,21 @@ async def send(request: web.BaseRequest, reply: web.Response, limits: Limits) ->
     """Send a complete response.
     :raises ConnectionError: if the client does not read it.
     """
-    if is_unread(request):
+    if is_incomplete(request):
         # The rest of the body could not be distinguished from the next request.
         reply.force_close()
-    if isinstance(body := reply.body, bytes) and len(body) >= FROM_BYTES:
+    if isinstance(body := reply.body, bytes) and len(body) >= COMPRESS_BYTES_MIN:
         await compress(request, reply, body)
-    async with nullcontext() if _fits(request, body) else patience(request, limits):
+    async with nullcontext() if _can_send_immediately(request, body) else write_timeout(request, limits):
         await reply.prepare(request)
         await reply.write_eof()
     return reply
 
 
-def _fits(request: web.BaseRequest, body: object) -> bool:
+def _can_send_immediately(request: web.BaseRequest, body: object) -> bool:
     """Return whether the body can be sent without waiting, and so needs no timeout."""
     idle = request.transport is not None and not request.transport.get_write_buffer_size()
-    return idle and isinstance(body, bytes) and len(body) <= _FITS_BYTES
+    return idle and isinstance(body, bytes) and len(body) <= _UNBLOCKED_WRITE_BYTES
 
 
 class LineStream:
@@ -96,20 +96,20 @@ class LineStream:
 
     async def begin(self) -> None:
         """Send the status and the headers unless already sent. Raises as `write` does."""
-        async with patience(self._request, self._limits):
+        async with write_timeout(self._request, self._limits):
             await self._start()
 
     async def write(self, line: bytes) -> None:
         """Send one line.
         :raises ConnectionError: if the client is gone or stopped reading.
         """
-        async with patience(self._request, self._limits):
+        async with write_timeout(self._request, self._limits):
             reply = await self._start()
             await reply.write(line + b"\n")
 
     async def finish(self) -> web.StreamResponse:
         """End the stream, so that the client can distinguish the end from a lost connection."""
-        async with patience(self._request, self._limits):
+        async with write_timeout(self._request, self._limits):
             reply = await self._start()
             await reply.write_eof()
         return reply
@@ -117,7 +117,7 @@ class LineStream:
     async def _start(self) -> web.StreamResponse:
         if self._reply is None:
             headers = {
-                **SERVER,
+                **SERVER_HEADER,
                 **self._headers,
                 # Generated clients cannot parse NDJSON, but can pass bytes through.
                 "Content-Type": BYTES if self._request.headers.get("Accept") == BYTES else NDJSON,
@@ -125,14 +125,14 @@ class LineStream:
                 "X-Accel-Buffering": "no",  # otherwise nginx holds lines until its buffer is full
             }
             self._reply = web.StreamResponse(headers=headers)
-            if is_unread(self._request):
+            if is_incomplete(self._request):
                 self._reply.force_close()
             await self._reply.prepare(self._request)
         return self._reply
 
 
 @asynccontextmanager
-async def patience(request: web.BaseRequest, limits: Limits) -> AsyncIterator[None]:
+async def write_timeout(request: web.BaseRequest, limits: Limits) -> AsyncIterator[None]:
     """Abort the connection if the enclosed write takes longer than `write_seconds`."""
     try:
         async with asyncio.timeout(limits.write_seconds):

@@ -18,12 +18,12 @@ from aiohttp.http_exceptions import LineTooLong
 from blixard.model.errors import BlixardError, Code
 from blixard.services.base.call import Dispatcher
 from blixard.transport.accepting import Acceptor
-from blixard.transport.calls import Observer, unobserved
+from blixard.transport.calls import Observer, null_observer
 from blixard.transport.http.handler import Handler
-from blixard.transport.http.replies import failure
+from blixard.transport.http.replies import error_response
 from blixard.transport.limits import MIB, Limits
 from blixard.transport.listening import bind, tcp_listener
-from blixard.transport.proxies import Proxies
+from blixard.transport.proxies import TrustedProxies
 from blixard.transport.status import TooLongError
 from blixard.transport.unix_socket import PublishedSocket
 
@@ -40,16 +40,16 @@ class HttpServer:
         self,
         dispatcher: Dispatcher,
         *,
-        observer: Observer = unobserved,
+        observer: Observer = null_observer,
         limits: Limits | None = None,
-        proxies: Proxies | None = None,
+        proxies: TrustedProxies | None = None,
     ) -> None:
         self._limits = limits or Limits()
         self._handler = Handler(
-            dispatcher, observer=observer, limits=self._limits, proxies=proxies or Proxies()
+            dispatcher, observer=observer, limits=self._limits, proxies=proxies or TrustedProxies()
         )
-        self._protocols: _Connections | None = None
-        self._acceptor = Acceptor(lambda _: self._connections()(), self._limits.handshake_seconds)
+        self._server: _Server | None = None
+        self._acceptor = Acceptor(lambda _: self._get_server()(), self._limits.handshake_seconds)
         self._published: list[PublishedSocket] = []
 
     async def listen_unix(self, path: str | Path, *, group: str | None = None) -> None:
@@ -84,26 +84,26 @@ class HttpServer:
     async def close(self, grace_seconds: float = 5.0) -> None:
         """Stop accepting, let calls finish for `grace_seconds`, cancel the rest."""
         await self._acceptor.close()
-        if self._protocols is not None:
-            self._protocols.pre_shutdown()
+        if self._server is not None:
+            self._server.pre_shutdown()
             # aiohttp waits twice: for handlers to finish, then again after aborting their bodies.
-            await self._protocols.shutdown(grace_seconds / 2)
+            await self._server.shutdown(grace_seconds / 2)
         for published in self._published:
             await asyncio.to_thread(published.release)
         self._published = []
 
-    def _connections(self) -> _Connections:
+    def _get_server(self) -> _Server:
         """Return aiohttp's server, created lazily because it needs a running event loop."""
-        if self._protocols is None:
-            self._protocols = _Connections(self._handler, self._limits)
-        return self._protocols
+        if self._server is None:
+            self._server = _Server(self._handler, self._limits)
+        return self._server
 
 
-class _Connections(web.Server):
+class _Server(web.Server):
     """aiohttp's server, with `_Connection` as the connection class."""
 
     def __init__(self, handler: Handler, limits: Limits) -> None:
-        super().__init__(handler.answer, handler_cancellation=True)
+        super().__init__(handler.handle, handler_cancellation=True)
         # aiohttp has a C parser and a Python parser, so both size limits are set.
         self._settings: dict[str, Any] = {
             "max_line_size": limits.max_target_bytes,
@@ -137,7 +137,7 @@ class _Connection(web.RequestHandler):
             raise ConnectionResetError(
                 "the response has already started, so the connection is reset"
             )
-        reply = failure(_error_of(status, exc, self.max_line_size, self.max_field_size))
+        reply = error_response(_error_of(status, exc, self.max_line_size, self.max_field_size))
         reply.force_close()
         return reply
 

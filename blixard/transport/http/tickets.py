@@ -19,7 +19,7 @@ from blixard.services.base.call import Dispatcher
 PATH = "/ticket"
 SUBPROTOCOL = "blixard"
 """The subprotocol that the daemon selects. A browser disconnects if none is selected."""
-OPENED = tuple(method.key for method in METHODS if method.kind is Kind.BIDIRECTIONAL)
+TICKET_METHODS = tuple(method.key for method in METHODS if method.kind is Kind.BIDIRECTIONAL)
 
 
 class TicketRequest(Value, frozen=True):
@@ -36,19 +36,19 @@ def issue(dispatcher: Dispatcher, principal: Principal, data: bytes) -> bytes:
     try:
         request = msgspec.json.decode(data, type=TicketRequest)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        right = f'{{"method": "{OPENED[0]}", "name": "web1"}}'
+        right = f'{{"method": "{TICKET_METHODS[0]}", "name": "web1"}}'
         raise BlixardError(Code.INVALID_ARGUMENT, f"the body must have the form {right}") from error
-    if request.method not in OPENED:
+    if request.method not in TICKET_METHODS:
         raise invalid(
             "method",
-            f"{shown(request.method)} does not accept tickets: only {', '.join(OPENED)} do",
+            f"{shown(request.method)} does not accept tickets: only {', '.join(TICKET_METHODS)} do",
         )
     VM_NAME.check(request.name, "name")
-    ticket = dispatcher.ticket(principal, request.method, request.name)
-    return msgspec.json.encode({"ticket": ticket, "seconds": console_tickets.SECONDS})
+    ticket = dispatcher.issue_ticket(principal, request.method, request.name)
+    return msgspec.json.encode({"ticket": ticket, "seconds": console_tickets.LIFETIME_SECONDS})
 
 
-def offered(request: web.BaseRequest) -> str:
+def ticket_in_handshake(request: web.BaseRequest) -> str:
     """Return the ticket in a WebSocket handshake, or ''.
 
     :raises BlixardError: UNAUTHENTICATED if the ticket is offered without `SUBPROTOCOL`.

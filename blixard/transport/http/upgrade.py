@@ -18,37 +18,37 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Method
 from blixard.transport.http.codec import decode_request, encode_error
-from blixard.transport.http.replies import SERVER, UpgradeRequiredError, patience
+from blixard.transport.http.replies import SERVER_HEADER, UpgradeRequiredError, write_timeout
 from blixard.transport.http.tickets import SUBPROTOCOL
 from blixard.transport.limits import Limits
 
 _PROBES = 3
 # A message up to this multiple of the limit is still read, so that its sender gets the error.
-_REFUSED_AT_ONCE = 4
+_MAX_MESSAGE_FACTOR = 4
 
 
-class Conversation:
+class WebSocketCall:
     """The daemon's side of one call. The request handler closes `reply` at the end.
 
-    `hung_up` is true if the client closed the WebSocket after its last item, which cancels the
+    `client_closed` is true if the client closed the WebSocket after its last item, which cancels the
     call.
     """
 
     def __init__(self, request: web.BaseRequest, limits: Limits) -> None:
         self._request = request
         self._limits = limits
-        self._all_sent = asyncio.Event()
-        self.hung_up = False
+        self._input_ended = asyncio.Event()
+        self.client_closed = False
         self.reply = web.WebSocketResponse(
             protocols=(SUBPROTOCOL,),
             timeout=limits.linger_seconds,
             autoclose=False,
             compress=False,
-            max_msg_size=_REFUSED_AT_ONCE * limits.max_request_bytes,
+            max_msg_size=_MAX_MESSAGE_FACTOR * limits.max_request_bytes,
         )
-        self.reply.headers.update(SERVER)
+        self.reply.headers.update(SERVER_HEADER)
 
-    def check(self) -> None:
+    def check_upgrade(self) -> None:
         """Raise INVALID_ARGUMENT (a `BlixardError`) unless the client requests a WebSocket."""
         if not self.reply.can_prepare(self._request).ok:
             raise UpgradeRequiredError(self._request.path)
@@ -60,17 +60,17 @@ class Conversation:
         A vanished client is detected by TCP keepalive or by a ping that cannot be sent. Pongs are
         not awaited, because they queue behind items that the handler may be slow to read.
         """
-        async with patience(self._request, self._limits):
+        async with write_timeout(self._request, self._limits):
             await self.reply.prepare(self._request)
-        _probe(self._request, int(self._limits.keepalive_seconds))
+        _enable_tcp_keepalive(self._request, int(self._limits.keepalive_seconds))
         background = []
         try:
             async with asyncio.timeout(None) as call:
                 loop = asyncio.get_running_loop()
-                background = [loop.create_task(self._ping()), loop.create_task(self._read_on(call))]
+                background = [loop.create_task(self._ping_loop()), loop.create_task(self._read_until_closed(call))]
                 yield
         except TimeoutError:
-            if not self.hung_up:
+            if not self.client_closed:
                 raise
         finally:
             for task in background:
@@ -86,7 +86,7 @@ class Conversation:
         while True:
             message = await self.reply.receive()
             if message.type is WSMsgType.ERROR:
-                raise self._refused(message.data)
+                raise self._translate_error(message.data)
             if message.type in {WSMsgType.CLOSE, WSMsgType.CLOSING, WSMsgType.CLOSED}:
                 raise BlixardError(Code.UNAVAILABLE, "the caller has disconnected")
             if message.type is not WSMsgType.TEXT:
@@ -94,15 +94,15 @@ class Conversation:
                     Code.INVALID_ARGUMENT, "items must be text messages that contain JSON"
                 )
             if not message.data:
-                self._all_sent.set()
+                self._input_ended.set()
                 return
             if len(message.data) > self._limits.max_request_bytes:
-                raise self._too_long()
+                raise self._too_long_error()
             yield decode_request(method.request, message.data.encode())
 
     async def send(self, item: bytes) -> None:
         """Send one item. :raises ConnectionError: the client is gone or stopped reading."""
-        async with patience(self._request, self._limits):
+        async with write_timeout(self._request, self._limits):
             await self.reply.send_str(item.decode())
 
     async def fail(self, error: BlixardError) -> None:
@@ -110,31 +110,31 @@ class Conversation:
         if not self.reply.closed:
             await self.send(encode_error(error))
 
-    def _refused(self, error: Exception) -> BlixardError:
+    def _translate_error(self, error: Exception) -> BlixardError:
         if isinstance(error, WebSocketError) and error.code == WSCloseCode.MESSAGE_TOO_BIG:
-            return self._too_long()
+            return self._too_long_error()
         return BlixardError(Code.INVALID_ARGUMENT, "this is not a valid WebSocket message")
 
-    def _too_long(self) -> BlixardError:
+    def _too_long_error(self) -> BlixardError:
         limit = self._limits.max_request_bytes
         return BlixardError(Code.RESOURCE_EXHAUSTED, f"the item is too long: at most {limit} bytes")
 
-    async def _read_on(self, call: asyncio.Timeout) -> None:
+    async def _read_until_closed(self, call: asyncio.Timeout) -> None:
         """Keep reading after the last item. Pings and close frames are handled only by reads."""
-        await self._all_sent.wait()
+        await self._input_ended.wait()
         while (await self.reply.receive()).type in {WSMsgType.TEXT, WSMsgType.BINARY}:
             continue
-        self.hung_up = True
+        self.client_closed = True
         call.reschedule(0)
 
-    async def _ping(self) -> None:
+    async def _ping_loop(self) -> None:
         with suppress(ConnectionError):  # a lost connection cancels the handler anyway
             while True:
-                await asyncio.sleep(min(self._limits.keepalive_seconds, self._limits.quiet_seconds))
+                await asyncio.sleep(min(self._limits.keepalive_seconds, self._limits.stream_keepalive_seconds))
                 await self.reply.ping()
 
 
-def _probe(request: web.BaseRequest, seconds: int) -> None:
+def _enable_tcp_keepalive(request: web.BaseRequest, seconds: int) -> None:
     """Enable TCP keepalive to detect a client whose host has vanished; see tcp(7)."""
     connection = request.get_extra_info("socket")
     if connection is None or connection.family == socket.AF_UNIX:

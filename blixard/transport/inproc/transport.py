@@ -16,14 +16,14 @@ from blixard.transport.calls import (
     check_inputs,
     deadline_after,
     find_method,
-    observed,
+    observe_call,
     run_stream,
     run_unary,
-    unobserved,
+    null_observer,
 )
 from blixard.transport.integers import check_integers
 
-WIRE = "inproc"
+TRANSPORT_NAME = "inproc"
 
 
 class InprocTransport:
@@ -33,7 +33,7 @@ class InprocTransport:
     """
 
     def __init__(
-        self, dispatcher: Dispatcher, principal: Principal, *, observer: Observer = unobserved
+        self, dispatcher: Dispatcher, principal: Principal, *, observer: Observer = null_observer
     ) -> None:
         self._dispatcher = dispatcher
         self._principal = principal
@@ -49,8 +49,8 @@ class InprocTransport:
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """As Endpoint.unary."""
-        with observed(self._observer, WIRE, method.key):
-            call = self._call(method, request, request_id, timeout, body)
+        with observe_call(self._observer, TRANSPORT_NAME, method.key):
+            call = self._build_call(method, request, request_id, timeout, body)
             return await run_unary(self._dispatcher, call)
 
     async def stream(
@@ -63,9 +63,9 @@ class InprocTransport:
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
         """As Endpoint.stream."""
-        with observed(self._observer, WIRE, method.key):
+        with observe_call(self._observer, TRANSPORT_NAME, method.key):
             sent = None if inputs is None else _Inputs(inputs)
-            call = self._call(method, request, request_id, timeout, None, sent)
+            call = self._build_call(method, request, request_id, timeout, None, sent)
             try:
                 async with aclosing(run_stream(self._dispatcher, call)) as items:
                     async for item in items:
@@ -78,7 +78,7 @@ class InprocTransport:
     async def close(self) -> None:
         """Do nothing: calls in progress run in their callers' tasks."""
 
-    def _call(
+    def _build_call(
         self,
         method: Method,
         request: Value,
@@ -95,7 +95,7 @@ class InprocTransport:
             method=row,
             request=request,
             principal=self._principal,
-            wire=WIRE,
+            transport=TRANSPORT_NAME,
             request_id=request_id,
             deadline=deadline_after(timeout),
             body=body,

@@ -14,11 +14,11 @@ from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs
 from blixard.transport.integers import check_integers
 from blixard.transport.quic import framing
-from blixard.transport.quic.connections import Connections
+from blixard.transport.quic.connections import ConnectionPool
 from blixard.transport.quic.families import ALPNS
-from blixard.transport.quic.flow import Flow
-from blixard.transport.quic.framing import Frame, Frames, Head
-from blixard.transport.sending import CallEnded, Sender
+from blixard.transport.quic.flow import FramedStream
+from blixard.transport.quic.framing import FrameKind, FrameParser, Head
+from blixard.transport.sending import CallEnded, InputSender
 from blixard.transport.unreachable import unavailable
 
 _PART_BYTES = 256 * 1024
@@ -38,7 +38,7 @@ class QuicClient:
 
     def __init__(
         self,
-        connections: Connections,
+        connections: ConnectionPool,
         *,
         token: str = "",
         caller: str = "",
@@ -47,7 +47,7 @@ class QuicClient:
         address: str = "",
     ) -> None:
         self._connections = connections
-        self._more = (caller, f"Bearer {token}" if token else "", incarnation, principal, address)
+        self._head_fields = (caller, f"Bearer {token}" if token else "", incarnation, principal, address)
 
     async def unary(
         self,
@@ -63,10 +63,10 @@ class QuicClient:
         call = _Call(self._connections, method, timeout)
         async with call:
             head = self._head(method, request_id, timeout)
-            await call.begin(head, request, more=body is not None)
+            await call.begin(head, request, has_more=body is not None)
             if body is not None:
-                call.send(body, call.write_part)
-            reply = await call.reply()
+                call.start_sending(body, call.write_part)
+            reply = await call.next_reply()
             if reply is None:
                 raise BlixardError(Code.INTERNAL, f"{method.key} ended without a reply")
             return reply
@@ -85,10 +85,10 @@ class QuicClient:
         call = _Call(self._connections, method, timeout)
         async with call:
             head = self._head(method, request_id, timeout)
-            await call.begin(head, request, more=inputs is not None)
+            await call.begin(head, request, has_more=inputs is not None)
             if inputs is not None:
-                call.send(inputs, call.write_item)
-            while (reply := await call.reply()) is not None:
+                call.start_sending(inputs, call.write_item)
+            while (reply := await call.next_reply()) is not None:
                 yield reply
 
     async def close(self) -> None:
@@ -96,24 +96,24 @@ class QuicClient:
         self._connections.close()
 
     def _head(self, method: Method, request_id: str, seconds: float | None) -> Head:
-        return Head(method.key, request_id, seconds, *self._more)
+        return Head(method.key, request_id, seconds, *self._head_fields)
 
 
 class _Call:
     """Context manager for the lifetime of one call."""
 
-    def __init__(self, connections: Connections, method: Method, seconds: float | None) -> None:
+    def __init__(self, connections: ConnectionPool, method: Method, seconds: float | None) -> None:
         self._connections = connections
         self._method = method
-        self._flow = Flow(Frames(), self._lost)
-        self._sender: Sender[Any] | None = None
+        self._flow = FramedStream(FrameParser(), self._on_reset)
+        self._sender: InputSender[Any] | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._until: float | None = None
-        self._begun = False
+        self._deadline: float | None = None
+        self._started = False
         if seconds is not None:
             loop = asyncio.get_running_loop()
-            self._until = loop.time() + seconds
-            self._timer = loop.call_at(self._until, self._late)
+            self._deadline = loop.time() + seconds
+            self._timer = loop.call_at(self._deadline, self._on_deadline)
 
     async def __aenter__(self) -> None:
         """Do nothing: `begin` sends the request."""
@@ -126,47 +126,47 @@ class _Call:
     ) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        if self._begun:
-            self._flow.leave()
+        if self._started:
+            self._flow.abandon()
         if self._sender is not None:
             await self._sender.close()
             if self._sender.error is not None and isinstance(error, BlixardError):
                 raise self._sender.error from None
 
-    async def begin(self, head: Head, request: Value, *, more: bool) -> None:
+    async def begin(self, head: Head, request: Value, *, has_more: bool) -> None:
         """Connect if needed, and send the request."""
-        data = framing.opening(head, _encoded(request))
+        data = framing.encode_opening(head, _encode_request(request))
         alpn = ALPNS.get(self._method.service, _ANY_ALPN)
-        if not self._connections.open_now(alpn, self._flow):
+        if not self._connections.try_open(alpn, self._flow):
             try:
-                async with asyncio.timeout_at(self._until):
+                async with asyncio.timeout_at(self._deadline):
                     await self._connections.open(alpn, self._flow)
             except TimeoutError as error:
-                raise self._too_late() from error
-        self._begun = True
-        if more:
+                raise self._deadline_error() from error
+        self._started = True
+        if has_more:
             await self._flow.send(data)
         else:
             self._flow.end(data)
 
-    async def reply(self) -> Value | None:
+    async def next_reply(self) -> Value | None:
         """Return the next reply, or None after the last.
         :raises BlixardError: on failure.
         """
-        frame = await self._flow.next()
+        frame = await self._flow.read_frame()
         if frame is None:
             return None
-        if frame[0] == Frame.ERROR:
-            raise framing.error_of(frame[1])
+        if frame[0] == FrameKind.ERROR:
+            raise framing.decode_error(frame[1])
         return convert.decode(self._method.reply, frame[1])
 
-    def send(self, items: AsyncIterator[Any], write: Callable[[Any], Awaitable[None]]) -> None:
+    def start_sending(self, items: AsyncIterator[Any], write: Callable[[Any], Awaitable[None]]) -> None:
         """Start sending `items` in the background while replies are read."""
-        self._sender = Sender(items, write=write, finish=self._finish, abort=self._abort)
+        self._sender = InputSender(items, write=write, finish=self._finish, abort=self._abort)
 
     async def write_item(self, item: Value) -> None:
         """Send one item of a bidirectional call."""
-        await self._write(framing.message(_encoded(item)))
+        await self._write(framing.encode_message(_encode_request(item)))
 
     async def write_part(self, part: bytes) -> None:
         """Send part of an upload's body."""
@@ -185,19 +185,19 @@ class _Call:
     async def _abort(self) -> None:
         self._flow.fail(BlixardError(Code.INTERNAL, "failed to read the call's input"))
 
-    def _lost(self, code: int) -> None:
+    def _on_reset(self, code: int) -> None:
         self._flow.fail(unavailable(self._connections.target, "the connection was lost"))
 
-    def _late(self) -> None:
-        self._flow.fail(self._too_late())
+    def _on_deadline(self) -> None:
+        self._flow.fail(self._deadline_error())
 
-    def _too_late(self) -> BlixardError:
+    def _deadline_error(self) -> BlixardError:
         return BlixardError(
             Code.DEADLINE_EXCEEDED, f"{self._method.key} did not finish before its deadline"
         )
 
 
-def _encoded(request: Value) -> bytes:
+def _encode_request(request: Value) -> bytes:
     check_integers(request)
     try:
         return convert.encode(request)

@@ -16,27 +16,27 @@ from blixard.model.errors import BlixardError, Code, invalid
 from blixard.schema import convert
 from blixard.schema.methods import BY_KEY, Kind, Method
 from blixard.services.base.call import Call, Dispatcher
-from blixard.transport.allowance import Allowance
+from blixard.transport.allowance import MemoryBudget
 from blixard.transport.calls import (
     UNKNOWN,
     Observer,
     Origin,
     deadline_after,
     find_method,
-    observed,
+    observe_call,
     run_stream,
     run_unary,
-    unobserved,
+    null_observer,
 )
 from blixard.transport.limits import Limits
 from blixard.transport.quic import framing
-from blixard.transport.quic.crew import Crew, Job
+from blixard.transport.quic.crew import TaskPool, Job
 from blixard.transport.quic.families import ALPNS
-from blixard.transport.quic.flow import Flow
-from blixard.transport.quic.framing import Frame, Frames, Head
+from blixard.transport.quic.flow import FramedStream
+from blixard.transport.quic.framing import FrameKind, FrameParser, Head
 from blixard.transport.quic.ports import Connection, Reader, Stream
 
-WIRE = "quic"
+TRANSPORT_NAME = "quic"
 T = TypeVar("T")
 
 Identify = Callable[[Head], Origin]
@@ -60,118 +60,118 @@ class CallServer:
         dispatcher: Dispatcher,
         admit: Admit,
         *,
-        observer: Observer = unobserved,
+        observer: Observer = null_observer,
         limits: Limits | None = None,
     ) -> None:
         self._dispatcher = dispatcher
         self._admit = admit
         self._observer = observer
         self._limits = limits or Limits()
-        self._crew = Crew(_failed)
-        self._allowances: WeakValueDictionary[int, Allowance] = WeakValueDictionary()
+        self._task_pool = TaskPool(_log_failure)
+        self._budgets: WeakValueDictionary[int, MemoryBudget] = WeakValueDictionary()
 
     def accept(self, connection: Connection) -> Callable[[Stream], Reader]:
         """As ports.Accept."""
         identify, alpn = self._admit(connection), connection.alpn
-        allowance = self._allowance(connection)
+        allowance = self._budget_for(connection)
 
-        def opened(stream: Stream) -> Reader:
+        def on_stream(stream: Stream) -> Reader:
             # The call starts when the stream opens, and is cancelled if the stream breaks.
             call: Job
-            frames = Frames(self._limits.max_request_bytes, versioned=True)
-            flow = Flow(frames, lambda _: call.cancel(), allowance)
+            frames = FrameParser(self._limits.max_request_bytes, versioned=True)
+            flow = FramedStream(frames, lambda _: call.cancel(), allowance)
             flow.stream = stream
-            call = self._crew.begin(self._serve(flow, identify, alpn))
+            call = self._task_pool.submit(self._serve(flow, identify, alpn))
             return flow
 
-        return opened
+        return on_stream
 
-    def _allowance(self, connection: Connection) -> Allowance:
+    def _budget_for(self, connection: Connection) -> MemoryBudget:
         """Return the memory budget shared by all connections with the same certificate."""
         number = connection.certificate.serial_number
-        allowance = self._allowances.get(number)
+        allowance = self._budgets.get(number)
         if allowance is None:
-            allowance = self._allowances[number] = Allowance(self._limits.max_held_bytes)
+            allowance = self._budgets[number] = MemoryBudget(self._limits.max_caller_memory_bytes)
         return allowance
 
-    async def drained(self) -> None:
+    async def wait_idle(self) -> None:
         """Wait until no call is in progress."""
-        await self._crew.idle()
+        await self._task_pool.wait_idle()
 
-    async def _serve(self, flow: Flow, identify: Identify, alpn: str) -> None:
+    async def _serve(self, flow: FramedStream, identify: Identify, alpn: str) -> None:
         """Serve one call, from its head to the end of its response."""
         try:
-            head = await self._head(flow)
+            head = await self._read_head(flow)
             row = BY_KEY.get(head.method)
-            with observed(self._observer, WIRE, UNKNOWN if row is None else row.key):
+            with observe_call(self._observer, TRANSPORT_NAME, UNKNOWN if row is None else row.key):
                 origin = identify(head)
                 method = find_method(head.method)
                 if ALPNS[method.service] != alpn:
                     raise invalid(
                         "method", f"{method.key} requires the ALPN protocol {ALPNS[method.service]}"
                     )
-                request = convert.decode(method.request, await self._owed(flow, Frame.MESSAGE))
-                await self._answer(flow, self._call(flow, method, head, origin, request))
+                request = convert.decode(method.request, await self._expect_frame(flow, FrameKind.MESSAGE))
+                await self._send_replies(flow, self._build_call(flow, method, head, origin, request))
         except BlixardError as error:
-            flow.end(framing.failure(error))
+            flow.end(framing.encode_error(error))
         except ConnectionError:
-            _log.info("disconnected a caller that stopped reading", wire=WIRE)
+            _log.info("disconnected a caller that stopped reading", wire=TRANSPORT_NAME)
         except Exception:
             _log.exception("unexpected error while serving a QUIC call")
             message = "the call failed with an internal error: see the daemon's log"
-            flow.end(framing.failure(BlixardError(Code.INTERNAL, message)))
+            flow.end(framing.encode_error(BlixardError(Code.INTERNAL, message)))
         finally:
-            flow.ignore()
+            flow.discard_input()
 
-    async def _answer(self, flow: Flow, call: Call) -> None:
+    async def _send_replies(self, flow: FramedStream, call: Call) -> None:
         if call.method.kind in {Kind.UNARY, Kind.UPLOAD}:
             reply = convert.encode(await run_unary(self._dispatcher, call))
-            await flow.deliver(framing.message(reply), within=self._limits.write_seconds)
+            await flow.send_last(framing.encode_message(reply), timeout_seconds=self._limits.write_seconds)
             return
         async with aclosing(run_stream(self._dispatcher, call)) as items:
             async for item in items:
-                data = framing.message(convert.encode(item))
-                await flow.send(data, within=self._limits.write_seconds)
-        await flow.deliver(within=self._limits.write_seconds)
+                data = framing.encode_message(convert.encode(item))
+                await flow.send(data, timeout_seconds=self._limits.write_seconds)
+        await flow.send_last(timeout_seconds=self._limits.write_seconds)
 
-    def _call(self, flow: Flow, method: Method, head: Head, origin: Origin, request: Value) -> Call:
+    def _build_call(self, flow: FramedStream, method: Method, head: Head, origin: Origin, request: Value) -> Call:
         converses = method.kind is Kind.BIDIRECTIONAL
         return Call(
             method=method,
             request=request,
             principal=origin.principal,
-            asked=origin.asked,
+            entry_node=origin.forwarded_by,
             address=origin.address,
-            wire=WIRE,
+            transport=TRANSPORT_NAME,
             request_id=head.request_id,
             caller=head.caller,
             deadline=deadline_after(head.seconds),
-            body=_Sent(partial(self._part, flow)) if method.kind is Kind.UPLOAD else None,
-            inputs=_Sent(partial(_item, flow, method)) if converses else None,
+            body=_CallerInput(partial(self._read_part, flow)) if method.kind is Kind.UPLOAD else None,
+            inputs=_CallerInput(partial(_read_item, flow, method)) if converses else None,
         )
 
-    async def _head(self, flow: Flow) -> Head:
+    async def _read_head(self, flow: FramedStream) -> Head:
         try:
-            return framing.head_of(await self._owed(flow, Frame.HEAD))
+            return framing.decode_head(await self._expect_frame(flow, FrameKind.HEAD))
         except BlixardError as error:
-            self._observer(WIRE, UNKNOWN, error.code.value, 0.0)
+            self._observer(TRANSPORT_NAME, UNKNOWN, error.code.value, 0.0)
             raise
 
-    async def _owed(self, flow: Flow, kind: Frame) -> bytes:
+    async def _expect_frame(self, flow: FramedStream, kind: FrameKind) -> bytes:
         """Return the content of the next frame, which must be of the given kind."""
-        frame = flow.take() or await self._in_time(flow.next())
+        frame = flow.poll_frame() or await self._with_read_timeout(flow.read_frame())
         if frame is None or frame[0] != kind:
             raise invalid("frame", f"expected a {kind.name.lower()} frame")
         return frame[1]
 
-    async def _part(self, flow: Flow) -> bytes | None:
-        return await self._in_time(flow.part())
+    async def _read_part(self, flow: FramedStream) -> bytes | None:
+        return await self._with_read_timeout(flow.read_raw())
 
-    async def _in_time(self, coming: Coroutine[Any, Any, T]) -> T:
+    async def _with_read_timeout(self, read: Coroutine[Any, Any, T]) -> T:
         """Await input from the caller within the read timeout."""
         try:
             async with asyncio.timeout(self._limits.read_seconds):
-                return await coming
+                return await read
         except TimeoutError as error:
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
@@ -179,29 +179,29 @@ class CallServer:
             ) from error
 
 
-class _Sent(AsyncIterator[T]):
+class _CallerInput(AsyncIterator[T]):
     """Iterates over the input that a caller sends after its request."""
 
-    def __init__(self, coming: Callable[[], Awaitable[T | None]]) -> None:
-        self._coming = coming
+    def __init__(self, read_next: Callable[[], Awaitable[T | None]]) -> None:
+        self._read_next = read_next
 
     async def __anext__(self) -> T:
-        item = await self._coming()
+        item = await self._read_next()
         if item is None:
             raise StopAsyncIteration
         return item
 
 
-async def _item(flow: Flow, method: Method) -> Value | None:
+async def _read_item(flow: FramedStream, method: Method) -> Value | None:
     # A bidirectional call has no read timeout.
-    flow.done()
-    frame = await flow.next()
+    flow.release_frames()
+    frame = await flow.read_frame()
     if frame is None:
         return None
-    if frame[0] != Frame.MESSAGE:
+    if frame[0] != FrameKind.MESSAGE:
         raise invalid("frame", "only message frames may follow the request")
     return convert.decode(method.request, frame[1])
 
 
-def _failed(error: BaseException) -> None:
+def _log_failure(error: BaseException) -> None:
     _log.error("unexpected error while serving a QUIC call", exc_info=error)

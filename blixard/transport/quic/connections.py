@@ -6,12 +6,12 @@ import asyncio
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.quic.flow import Flow
+from blixard.transport.quic.flow import FramedStream
 from blixard.transport.quic.ports import Connection, Engine, PeerAddress
 from blixard.transport.unreachable import NotSent, unavailable
 
 
-class Connections:
+class ConnectionPool:
     """Opens streams to a peer. `target` is the peer's name in error messages.
 
     :param server_name: the name that the peer's certificate must contain.
@@ -21,31 +21,31 @@ class Connections:
         self._engine = engine
         self._address = address
         self._server_name = server_name
-        self._held: dict[str, Connection] = {}
+        self._by_alpn: dict[str, Connection] = {}
         self._connecting: dict[str, asyncio.Task[None]] = {}
         host = f"[{address.host}]" if ":" in address.host else address.host
         self.target = f"{host}:{address.port}"
 
-    def open_now(self, alpn: str, flow: Flow) -> bool:
+    def try_open(self, alpn: str, flow: FramedStream) -> bool:
         """Open a stream for `flow` on an existing connection. Return False if there is none."""
-        held = self._held.get(alpn)
+        held = self._by_alpn.get(alpn)
         if held is None:
             return False
         try:
             flow.stream = held.open(flow)
         except BlixardError:  # the connection has ended
-            del self._held[alpn]
+            del self._by_alpn[alpn]
             return False
         return True
 
-    async def open(self, alpn: str, flow: Flow) -> None:
+    async def open(self, alpn: str, flow: FramedStream) -> None:
         """Open a stream for `flow`.
         :raises NotSent: with the code from Engine.connect.
         """
-        while not self.open_now(alpn, flow):
+        while not self.try_open(alpn, flow):
             task = self._connecting.get(alpn)
             if task is None:
-                task = spawn(self._connect(alpn), name=f"connect {alpn}", on_failure=_told)
+                task = spawn(self._connect(alpn), name=f"connect {alpn}", on_failure=_ignore_error)
                 self._connecting[alpn] = task
             # All waiters share the attempt, so one waiter's cancellation must not cancel it.
             await asyncio.shield(task)
@@ -54,13 +54,13 @@ class Connections:
         """Close all connections and end their calls."""
         for task in self._connecting.values():
             task.cancel()
-        for connection in self._held.values():
+        for connection in self._by_alpn.values():
             connection.close()
-        self._held.clear()
+        self._by_alpn.clear()
 
     async def _connect(self, alpn: str) -> None:
         try:
-            self._held[alpn] = await self._engine.connect(
+            self._by_alpn[alpn] = await self._engine.connect(
                 self._address, alpn=alpn, server_name=self._server_name
             )
         except BlixardError as error:
@@ -73,5 +73,5 @@ class Connections:
             del self._connecting[alpn]
 
 
-def _told(error: BaseException) -> None:
+def _ignore_error(error: BaseException) -> None:
     """Ignore the error: the tasks that wait for the connection receive it."""

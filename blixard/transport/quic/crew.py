@@ -29,7 +29,7 @@ class Job:
             self.work = None
 
 
-class Crew:
+class TaskPool:
     """Starts jobs in order, without letting one job block another.
 
     One task runs the jobs in sequence as long as none of them suspends. Once a job suspends, each
@@ -40,41 +40,41 @@ class Crew:
 
     def __init__(self, on_failure: Callable[[BaseException], None]) -> None:
         self._on_failure = on_failure
-        self._waiting: deque[Job] = deque()
+        self._queue: deque[Job] = deque()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._begun = False
+        self._scheduled = False
 
-    def begin(self, work: Coroutine[Any, Any, None]) -> Job:
+    def submit(self, work: Coroutine[Any, Any, None]) -> Job:
         """Schedule `work` to start in the next event loop iteration."""
         job = Job(work)
-        self._waiting.append(job)
-        if not self._begun:
-            self._begun = True
-            self._hire()
-            asyncio.get_running_loop().call_soon(self._look)
+        self._queue.append(job)
+        if not self._scheduled:
+            self._scheduled = True
+            self._spawn_worker()
+            asyncio.get_running_loop().call_soon(self._spawn_for_remaining)
         return job
 
-    async def idle(self) -> None:
+    async def wait_idle(self) -> None:
         """Wait until no job is running."""
         while self._tasks:
             await asyncio.wait(self._tasks)
 
-    def _hire(self) -> None:
-        task = spawn(self._work(), name="calls", on_failure=self._on_failure)
+    def _spawn_worker(self) -> None:
+        task = spawn(self._run_jobs(), name="calls", on_failure=self._on_failure)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def _look(self) -> None:
+    def _spawn_for_remaining(self) -> None:
         """Start a task for each job that the first task did not reach in its first run."""
-        self._begun = False
-        for _ in self._waiting:
-            self._hire()
+        self._scheduled = False
+        for _ in self._queue:
+            self._spawn_worker()
 
-    async def _work(self) -> None:
+    async def _run_jobs(self) -> None:
         task = asyncio.current_task()
         assert task is not None
-        while self._waiting and not task.cancelling():
-            job = self._waiting.popleft()
+        while self._queue and not task.cancelling():
+            job = self._queue.popleft()
             if job.work is None:
                 continue
             job.task = task

@@ -13,32 +13,32 @@ from blixard.model.errors import invalid
 from blixard.schema.methods import METHODS
 from blixard.transport.quic.framing import VERSION
 
-_WORD_BEGINS = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
+_WORD_BOUNDARY = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 
 
 def alpn(service: str) -> str:
     """Return the ALPN protocol of a service."""
-    words = _WORD_BEGINS.sub("-", service.removesuffix("Service")).lower()
+    words = _WORD_BOUNDARY.sub("-", service.removesuffix("Service")).lower()
     return f"blixard/{words}/{VERSION}"
 
 
 ALPNS: dict[str, str] = {method.service: alpn(method.service) for method in METHODS}
 """The protocol of each service."""
 
-_ON_REQUEST = frozenset({ALPNS["VmService"], ALPNS["VmImageService"]})
+_OPTIONAL_ALPNS = frozenset({ALPNS["VmService"], ALPNS["VmImageService"]})
 
 
-def offered(listed: Collection[str]) -> tuple[str, ...]:
-    """Return the protocols that a node serves. The VM and image protocols must be in `listed`.
+def served_alpns(configured: Collection[str]) -> tuple[str, ...]:
+    """Return the protocols that a node serves. The VM and image protocols must be in `configured`.
 
     :raises BlixardError: INVALID_ARGUMENT for a name that belongs to no service.
     """
     known = tuple(ALPNS.values())
-    for name in listed:
+    for name in configured:
         if name not in known:
             raise invalid(
                 "transport.iroh.alpn_protocols",
                 f"{name!r} is not the ALPN protocol of a service: expected one of "
                 f"{', '.join(known)}",
             )
-    return tuple(name for name in known if name in listed or name not in _ON_REQUEST)
+    return tuple(name for name in known if name in configured or name not in _OPTIONAL_ALPNS)

@@ -8,245 +8,245 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.allowance import Allowance
+from blixard.transport.allowance import MemoryBudget
 from blixard.transport.limits import MIB
-from blixard.transport.quic.framing import CANCELLED, Frames
+from blixard.transport.quic.framing import CANCELLED, FrameParser
 from blixard.transport.quic.ports import Stream
 
-LONG = MIB // 16
+UNCHARGED_REPLY_BYTES = MIB // 16
 """A reply up to this size is not charged to the caller's memory budget."""
-FULL = 2 * MIB
+BLOCKED_WRITER_BYTES = 2 * MIB
 """The memory charged for a stream whose writer is blocked."""
 
 
-class Flow:
+class FramedStream:
     """The Reader of one stream. Supports one reading and one writing coroutine at a time.
 
     Received data is buffered unparsed until it is requested, and only then is the peer granted more
     credit. A stalled reader therefore costs one window plus one frame.
 
-    :param on_broken: called when the peer aborts the stream or the connection ends.
-    :param allowance: the budget charged for the call's buffered data. None disables accounting.
+    :param on_reset: called when the peer aborts the stream or the connection ends.
+    :param budget: the budget charged for the call's buffered data. None disables accounting.
     """
 
     __slots__ = (
-        "_allowance",
-        "_deaf",
-        "_ended",
-        "_framed",
-        "_frames",
-        "_on_broken",
+        "_budget",
+        "_discarding",
+        "_fin_received",
+        "_frame_bytes",
+        "_parser",
+        "_reset_callback",
         "_parts",
-        "_reading",
-        "_refused",
-        "_said_end",
-        "_writing",
+        "_read_waiter",
+        "_budget_error",
+        "_fin_sent",
+        "_write_waiter",
         "stream",
-        "why",
+        "error",
     )
 
     def __init__(
         self,
-        frames: Frames,
-        on_broken: Callable[[int], object],
-        allowance: Allowance | None = None,
+        parser: FrameParser,
+        on_reset: Callable[[int], object],
+        budget: MemoryBudget | None = None,
     ) -> None:
-        self._frames = frames
-        self._framed = 0
-        self._allowance = allowance
-        self._refused: BlixardError | None = None
-        self._on_broken = on_broken
+        self._parser = parser
+        self._frame_bytes = 0
+        self._budget = budget
+        self._budget_error: BlixardError | None = None
+        self._reset_callback = on_reset
         self._parts: deque[bytes] = deque()
-        self._ended = False
-        self._said_end = False
-        self._deaf = False
-        self._reading: asyncio.Future[None] | None = None
-        self._writing: asyncio.Future[None] | None = None
+        self._fin_received = False
+        self._fin_sent = False
+        self._discarding = False
+        self._read_waiter: asyncio.Future[None] | None = None
+        self._write_waiter: asyncio.Future[None] | None = None
         self.stream: Stream
-        self.why: BlixardError | None = None
+        self.error: BlixardError | None = None
         """The error that ended the stream, if any."""
 
     # Events from the engine.
 
-    def received(self, data: bytes, end: bool) -> None:
+    def on_data(self, data: bytes, end: bool) -> None:
         """As Reader.received."""
-        if self._deaf:
+        if self._discarding:
             self.stream.consumed(len(data))
         elif data:
             self._parts.append(data)
-            if self._allowance is not None:
-                self._hold(self._allowance, len(data))
-        self._ended = self._ended or end
-        _wake(self._reading)
+            if self._budget is not None:
+                self._charge_input(self._budget, len(data))
+        self._fin_received = self._fin_received or end
+        _wake(self._read_waiter)
 
-    def writable(self) -> None:
+    def on_writable(self) -> None:
         """As Reader.writable."""
-        _wake(self._writing)
+        _wake(self._write_waiter)
 
-    def broken(self, code: int) -> None:
+    def on_reset(self, code: int) -> None:
         """As Reader.broken."""
-        self._on_broken(code)
+        self._reset_callback(code)
 
     # The call's interface.
 
-    def fail(self, why: BlixardError) -> None:
-        """Make the writer raise `why`, and the reader too after the buffered data."""
-        self.why = self.why or why
-        _wake(self._reading)
-        _wake(self._writing)
+    def fail(self, error: BlixardError) -> None:
+        """Make the writer raise `error`, and the reader too after the buffered data."""
+        self.error = self.error or error
+        _wake(self._read_waiter)
+        _wake(self._write_waiter)
 
-    def take(self) -> tuple[int, bytes] | None:
+    def poll_frame(self) -> tuple[int, bytes] | None:
         """Return the next frame's kind and content, or None if no frame is complete.
 
         :raises BlixardError: if the frame is invalid or the memory budget is exceeded.
         """
-        if self._refused is not None:
-            raise self._refused
-        frames = self._frames
-        while (frame := frames.next()) is None and self._parts:
-            data = self._taken()
-            self._framed += len(data)
+        if self._budget_error is not None:
+            raise self._budget_error
+        frames = self._parser
+        while (frame := frames.next_frame()) is None and self._parts:
+            data = self._pop_part()
+            self._frame_bytes += len(data)
             frames.feed(data)
         return frame
 
-    async def next(self) -> tuple[int, bytes] | None:
+    async def read_frame(self) -> tuple[int, bytes] | None:
         """Return the next frame, or None at the end.
-        :raises BlixardError: as `take`, or `why`.
+        :raises BlixardError: as `poll_frame`, or `error`.
         """
-        while (frame := self.take()) is None:
-            if self._ended:
-                if self._frames.held:
+        while (frame := self.poll_frame()) is None:
+            if self._fin_received:
+                if self._parser.buffered_bytes:
                     raise BlixardError(
                         Code.INVALID_ARGUMENT, "the stream ended in the middle of a frame"
                     )
                 return None
-            await self._more()
+            await self._wait_for_input()
         return frame
 
-    async def part(self) -> bytes | None:
-        """Return the next raw bytes after the last frame, or None at the end. May raise `why`."""
-        if data := self._frames.rest():
+    async def read_raw(self) -> bytes | None:
+        """Return the next raw bytes after the last frame, or None at the end. May raise `error`."""
+        if data := self._parser.take_unframed():
             return data
         while not self._parts:
-            if self._refused is not None:
-                raise self._refused
-            if self._ended:
+            if self._budget_error is not None:
+                raise self._budget_error
+            if self._fin_received:
                 return None
-            await self._more()
-        data = self._taken()
-        self._let_go(len(data))
+            await self._wait_for_input()
+        data = self._pop_part()
+        self._release(len(data))
         return data
 
-    def done(self) -> None:
+    def release_frames(self) -> None:
         """Release the memory charge for the frames that were taken."""
-        count = self._framed - self._frames.held
-        self._framed -= count
-        self._let_go(count)
+        count = self._frame_bytes - self._parser.buffered_bytes
+        self._frame_bytes -= count
+        self._release(count)
 
-    async def send(self, data: bytes, *, within: float | None = None) -> None:
+    async def send(self, data: bytes, *, timeout_seconds: float | None = None) -> None:
         """Send data and wait for buffer space.
 
-        :param within: seconds to wait before resetting the stream. None waits indefinitely.
-        :raises BlixardError: `why`, or RESOURCE_EXHAUSTED if the memory budget is exceeded.
+        :param timeout_seconds: seconds to wait before resetting the stream. None waits indefinitely.
+        :raises BlixardError: `error`, or RESOURCE_EXHAUSTED if the memory budget is exceeded.
         :raises ConnectionError: if the peer stops reading.
         """
-        if self.why is not None:
-            raise self.why
+        if self.error is not None:
+            raise self.error
         if not self.stream.write(data):
             try:
-                with self._holding(FULL):
-                    await self._room(within)
+                with self._charge_output(BLOCKED_WRITER_BYTES):
+                    await self._wait_writable(timeout_seconds)
             except BlixardError:
-                if self.why is None:  # too many of this caller's streams are blocked
+                if self.error is None:  # too many of this caller's streams are blocked
                     self.stream.reset(CANCELLED)
                 raise
 
-    async def deliver(self, data: bytes = b"", *, within: float) -> None:
+    async def send_last(self, data: bytes = b"", *, timeout_seconds: float) -> None:
         """Send the last data and wait until most of it is acknowledged. Raises as `send` does.
 
         :raises BlixardError: RESOURCE_EXHAUSTED if the memory budget is exceeded. Nothing is sent.
         """
-        if len(data) > LONG:
-            with self._holding(len(data)):
-                await self._last(data, within)
+        if len(data) > UNCHARGED_REPLY_BYTES:
+            with self._charge_output(len(data)):
+                await self._write_last(data, timeout_seconds)
         else:
-            await self._last(data, within)
+            await self._write_last(data, timeout_seconds)
 
     def end(self, data: bytes = b"") -> None:
         """Send the last data without waiting."""
-        self._said_end = True
+        self._fin_sent = True
         self.stream.write(data, end=True)
 
-    def ignore(self) -> None:
+    def discard_input(self) -> None:
         """Stop reading, and discard further data."""
-        self._deaf = True
+        self._discarding = True
         while self._parts:
-            self._let_go(len(self._taken()))
-        self._let_go(self._framed)
-        self._framed = 0
+            self._release(len(self._pop_part()))
+        self._release(self._frame_bytes)
+        self._frame_bytes = 0
 
-    def leave(self) -> None:
+    def abandon(self) -> None:
         """Abandon the call. Resets the stream unless both directions have ended."""
-        self.ignore()
-        if not (self._ended and self._said_end):
+        self.discard_input()
+        if not (self._fin_received and self._fin_sent):
             self.stream.reset(CANCELLED)
 
-    async def _last(self, data: bytes, within: float) -> None:
-        self._said_end = True
+    async def _write_last(self, data: bytes, timeout_seconds: float) -> None:
+        self._fin_sent = True
         if not self.stream.write(data, end=True):
-            await self._room(within)
+            await self._wait_writable(timeout_seconds)
 
-    async def _room(self, within: float | None) -> None:
+    async def _wait_writable(self, timeout_seconds: float | None) -> None:
         """Wait until the peer has acknowledged most of the written data."""
-        self._writing = asyncio.get_running_loop().create_future()
+        self._write_waiter = asyncio.get_running_loop().create_future()
         try:
-            async with asyncio.timeout(within):
-                await self._writing
+            async with asyncio.timeout(timeout_seconds):
+                await self._write_waiter
         except TimeoutError as error:
             self.stream.reset(CANCELLED)
             raise ConnectionResetError("the peer has stopped reading") from error
-        if self.why is not None:
-            raise self.why
+        if self.error is not None:
+            raise self.error
 
     @contextmanager
-    def _holding(self, count: int) -> Iterator[None]:
+    def _charge_output(self, count: int) -> Iterator[None]:
         """Charge outgoing bytes to the budget.
-        :raises BlixardError: as `Allowance.spend`.
+        :raises BlixardError: as `MemoryBudget.charge`.
         """
-        if self._allowance is None:
+        if self._budget is None:
             yield
             return
-        self._allowance.spend(count)
+        self._budget.charge(count)
         try:
             yield
         finally:
-            self._allowance.regain(count)
+            self._budget.release(count)
 
-    def _hold(self, allowance: Allowance, count: int) -> None:
+    def _charge_input(self, budget: MemoryBudget, count: int) -> None:
         try:
-            allowance.spend(count)
+            budget.charge(count)
         except BlixardError as error:
-            self._refused = error
-            allowance.regain(-count)  # charge anyway, because `ignore` releases these bytes
-            self.ignore()
+            self._budget_error = error
+            budget.release(-count)  # charge anyway, because `discard_input` releases these bytes
+            self.discard_input()
 
-    def _let_go(self, count: int) -> None:
-        if self._allowance is not None:
-            self._allowance.regain(count)
+    def _release(self, count: int) -> None:
+        if self._budget is not None:
+            self._budget.release(count)
 
-    def _taken(self) -> bytes:
+    def _pop_part(self) -> bytes:
         data = self._parts.popleft()
         self.stream.consumed(len(data))
         return data
 
-    async def _more(self) -> None:
+    async def _wait_for_input(self) -> None:
         """Wait for more input."""
-        if self.why is not None:
-            raise self.why
-        self._reading = asyncio.get_running_loop().create_future()
-        await self._reading
+        if self.error is not None:
+            raise self.error
+        self._read_waiter = asyncio.get_running_loop().create_future()
+        await self._read_waiter
 
 
-def _wake(waiting: asyncio.Future[None] | None) -> None:
-    if waiting is not None and not waiting.done():
-        waiting.set_result(None)
+def _wake(waiter: asyncio.Future[None] | None) -> None:
+    if waiter is not None and not waiter.done():
+        waiter.set_result(None)

@@ -19,12 +19,12 @@ import msgspec
 from blixard.model.errors import BlixardError, Code, invalid
 
 VERSION = 1
-_ANY_LENGTH = 2**32 - 1
+_LENGTH_MAX = 2**32 - 1
 _MESSAGE_CHARACTERS_MAX = 8000
 _FIELD_CHARACTERS_MAX = 500
 
 
-class Frame(IntEnum):
+class FrameKind(IntEnum):
     """The kinds of frames."""
 
     HEAD = 1
@@ -32,7 +32,7 @@ class Frame(IntEnum):
     ERROR = 3
 
 
-_LONGEST: dict[int, int] = {Frame.HEAD: 32 * 1024, Frame.ERROR: 64 * 1024}
+_LENGTH_MAX_BY_KIND: dict[int, int] = {FrameKind.HEAD: 32 * 1024, FrameKind.ERROR: 64 * 1024}
 
 
 CANCELLED = 1
@@ -78,38 +78,38 @@ _VERSION = bytes((VERSION,))
 _CODES = {code.value: code for code in Code}
 
 
-def opening(head: Head, request: bytes) -> bytes:
+def encode_opening(head: Head, request: bytes) -> bytes:
     """Encode the version, head and request, which are all that a unary call sends."""
     content = _encode(head)
     return b"".join(
         (
             _VERSION,
-            _pack(Frame.HEAD, len(content)),
+            _pack(FrameKind.HEAD, len(content)),
             content,
-            _pack(Frame.MESSAGE, len(request)),
+            _pack(FrameKind.MESSAGE, len(request)),
             request,
         )
     )
 
 
-def message(content: bytes) -> bytes:
+def encode_message(content: bytes) -> bytes:
     """Encode a message frame.
     :raises BlixardError: INVALID_ARGUMENT from 4 GiB on.
     """
-    if len(content) > _ANY_LENGTH:
-        raise BlixardError(Code.INVALID_ARGUMENT, f"a message must not exceed {_ANY_LENGTH} bytes")
-    return _pack(Frame.MESSAGE, len(content)) + content
+    if len(content) > _LENGTH_MAX:
+        raise BlixardError(Code.INVALID_ARGUMENT, f"a message must not exceed {_LENGTH_MAX} bytes")
+    return _pack(FrameKind.MESSAGE, len(content)) + content
 
 
-def failure(error: BlixardError) -> bytes:
+def encode_error(error: BlixardError) -> bytes:
     """Encode an error frame."""
-    text = _sendable(error.message[:_MESSAGE_CHARACTERS_MAX])
-    field = _sendable(error.field[:_FIELD_CHARACTERS_MAX])
+    text = _valid_utf8(error.message[:_MESSAGE_CHARACTERS_MAX])
+    field = _valid_utf8(error.field[:_FIELD_CHARACTERS_MAX])
     content = _encode(_Error(error.code.value, text, field, error.retry_after, error.reason))
-    return _pack(Frame.ERROR, len(content)) + content
+    return _pack(FrameKind.ERROR, len(content)) + content
 
 
-def head_of(content: bytes) -> Head:
+def decode_head(content: bytes) -> Head:
     """Decode a head frame.
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -119,7 +119,7 @@ def head_of(content: bytes) -> Head:
         raise invalid("head", f"cannot decode the head frame of the call: {error}") from error
 
 
-def error_of(content: bytes) -> BlixardError:
+def decode_error(content: bytes) -> BlixardError:
     """Decode an error frame. A code that this version does not know becomes INTERNAL.
 
     :raises BlixardError: INTERNAL where the frame cannot be read.
@@ -137,61 +137,61 @@ def error_of(content: bytes) -> BlixardError:
     )
 
 
-def _sendable(text: str) -> str:
+def _valid_utf8(text: str) -> str:
     return text.encode(errors="replace").decode()
 
 
-class Frames:
+class FrameParser:
     """Parses a stream's bytes into frames incrementally, buffering at most one partial frame.
 
     :param limit: the maximum content length of a message.
     :param versioned: whether the first byte is the version.
     """
 
-    __slots__ = ("_at", "_data", "_limit", "_versioned", "_wanted")
+    __slots__ = ("_offset", "_data", "_limit", "_expects_version", "_needed_bytes")
 
-    def __init__(self, limit: int = _ANY_LENGTH, *, versioned: bool = False) -> None:
+    def __init__(self, limit: int = _LENGTH_MAX, *, versioned: bool = False) -> None:
         self._limit = limit
-        self._versioned = versioned
+        self._expects_version = versioned
         self._data: bytes | bytearray = b""
-        self._at = 0
-        self._wanted = 0
+        self._offset = 0
+        self._needed_bytes = 0
 
     @property
-    def held(self) -> int:
+    def buffered_bytes(self) -> int:
         """The number of buffered bytes that have not been returned as a frame."""
-        return len(self._data) - self._at
+        return len(self._data) - self._offset
 
     def feed(self, data: bytes) -> None:
-        """Add bytes. Call `next` until it returns None before adding more."""
-        if self._at == len(self._data):
+        """Add bytes. Call `next_frame` until it returns None before adding more."""
+        if self._offset == len(self._data):
             self._data = data
         else:
             if not isinstance(self._data, bytearray):
-                self._data = bytearray(self._data[self._at :])
-            elif self._at:
-                del self._data[: self._at]
+                self._data = bytearray(self._data[self._offset :])
+            elif self._offset:
+                del self._data[: self._offset]
             self._data += data
-        self._at = 0
+        self._offset = 0
 
-    def next(self) -> tuple[int, bytes] | None:
+    def next_frame(self) -> tuple[int, bytes] | None:
         """Return the next frame's kind and content, or None if the frame is incomplete.
 
         :raises BlixardError: UNSUPPORTED for another version; INVALID_ARGUMENT for an invalid
             frame; RESOURCE_EXHAUSTED for a frame that is too long, before its content has arrived.
         """
-        data, at = self._data, self._at
-        if len(data) - at < self._wanted:
+        data, at = self._data, self._offset
+        if len(data) - at < self._needed_bytes:
             return None
-        if self._versioned and at < len(data):
+        if self._expects_version and at < len(data):
             if data[at] != VERSION:
                 raise BlixardError(
                     Code.UNSUPPORTED,
                     f"unsupported call framing version {data[at]}: this node supports version "
                     f"{VERSION}",
                 )
-            self._versioned = False
-            self._at = at = at + 1
+            self._expects_version = False
+            self._offset = at = at + 1
         begin = at + _PREFIX_BYTES
         if len(data) < begin:
             return None
@@ -199,20 +199,20 @@ class Frames:
         self._check(kind, length)
         end = begin + length
         if len(data) < end:
-            self._wanted = end - at
+            self._needed_bytes = end - at
             return None
-        self._wanted = 0
-        self._at = end
+        self._needed_bytes = 0
+        self._offset = end
         return kind, bytes(data[begin:end])
 
-    def rest(self) -> bytes:
+    def take_unframed(self) -> bytes:
         """Remove and return the unframed bytes after the last frame."""
-        data, self._data = bytes(self._data[self._at :]), b""
-        self._at = 0
+        data, self._data = bytes(self._data[self._offset :]), b""
+        self._offset = 0
         return data
 
     def _check(self, kind: int, length: int) -> None:
-        limit = self._limit if kind == Frame.MESSAGE else _LONGEST.get(kind)
+        limit = self._limit if kind == FrameKind.MESSAGE else _LENGTH_MAX_BY_KIND.get(kind)
         if limit is None:
             raise invalid("frame", f"unknown frame kind {kind}")
         if length > limit:

@@ -9,89 +9,89 @@ from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.services.base.call import Call
 from blixard.transport.quic.call_client import QuicClient
-from blixard.transport.quic.connections import Connections
+from blixard.transport.quic.connections import ConnectionPool
 from blixard.transport.quic.engine import QuicEngine
 from blixard.transport.quic.framing import Head
-from blixard.transport.quic.lines import QuicLine
+from blixard.transport.quic.lines import QuicPeerStream
 from blixard.transport.quic.ports import PeerAddress
 
 
-class QuicMembers:
-    """Implements `blixard.transport.strategy.peers.Wire` and `blixard.transport.lines.Lines`.
+class QuicPeers:
+    """Implements `blixard.transport.strategy.peers.PeerTransport` and `blixard.transport.lines.PeerStreams`.
 
     Nodes have the same address as for gRPC: the UDP port has the same number as the TCP port.
 
     :param address: this node's advertised ``HOST:PORT``, sent when a peer stream opens.
-    :param find: returns a node's ``HOST:PORT`` for its number, or '' if unknown.
+    :param find_address: returns a node's ``HOST:PORT`` for its number, or '' if unknown.
     """
 
     def __init__(
         self,
-        me: NodeIdentity,
+        identity: NodeIdentity,
         credentials: NodeCredentials,
         *,
         incarnation: int,
         address: str,
-        find: Callable[[int], str],
+        find_address: Callable[[int], str],
     ) -> None:
-        self._cluster_id = me.cluster_id
+        self._cluster_id = identity.cluster_id
         self._incarnation = incarnation
         self._address = address
-        self._find = find
+        self._find_address = find_address
         self._engine = QuicEngine(credentials)
-        self._held: dict[int, tuple[str, Connections]] = {}
+        self._pools: dict[int, tuple[str, ConnectionPool]] = {}
 
     def endpoint(self, to: int, call: Call | None) -> QuicClient:
         """As Wire.endpoint."""
-        connections = self._connections(to)
+        connections = self._pool_for(to)
         if call is None:
             return QuicClient(connections, incarnation=self._incarnation)
         return QuicClient(
             connections,
             caller=call.caller,
             incarnation=self._incarnation,
-            principal=call.principal.told(),
+            principal=call.principal.encode(),
             address=call.address,
         )
 
     def open(
         self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None
-    ) -> QuicLine:
+    ) -> QuicPeerStream:
         """As Lines.open."""
-        connections = self._connections(member)
-        return QuicLine(
+        connections = self._pool_for(member)
+        return QuicPeerStream(
             connections,
             Head(purpose, caller=self._address, incarnation=self._incarnation),
-            current=lambda: self._held.get(member, ("", None))[1] is connections,
+            is_current=lambda: self._pools.get(member, ("", None))[1] is connections,
             on_end=on_end,
         )
 
-    def revive(self, member: int, purpose: str) -> None:
+    def reset_backoff(self, member: int, purpose: str) -> None:
         """As Lines.revive. Does nothing, because QUIC connections have no backoff."""
 
     def present(self, credentials: NodeCredentials) -> None:
         """Use this certificate on future connections."""
         self._engine.present(credentials)
 
-    def moved(self, address: str) -> None:
+    def advertise(self, address: str) -> None:
         """Advertise a new address for this node, starting with the next peer stream."""
         self._address = address
 
     def forget(self, member: int) -> None:
         """End all calls to a node."""
-        _, connections = self._held.pop(member, ("", None))
+        _, connections = self._pools.pop(member, ("", None))
         if connections is not None:
             connections.close()
 
     async def close(self) -> None:
         """End all calls."""
-        for member in tuple(self._held):
+        for member in tuple(self._pools):
             self.forget(member)
         await self._engine.close()
 
-    def _connections(self, to: int) -> Connections:
-        address = self._find(to)
-        known, connections = self._held.get(to, ("", None))
+    def _pool_for(self, to: int) -> ConnectionPool:
+        address = self._find_address(to)
+        known, connections = self._pools.get(to, ("", None))
         if connections is not None and known == address:
             return connections
         if not address:
@@ -102,8 +102,8 @@ class QuicMembers:
         host, _, port = address.rpartition(":")
         # Verify the node's identity in the certificate, regardless of the address used.
         peer = NodeIdentity(cluster_id=self._cluster_id, name="", number=to)
-        connections = Connections(
+        connections = ConnectionPool(
             self._engine, PeerAddress(host.strip("[]"), int(port)), server_name=peer.host
         )
-        self._held[to] = address, connections
+        self._pools[to] = address, connections
         return connections

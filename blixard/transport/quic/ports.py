@@ -24,15 +24,15 @@ class PeerAddress:
 class Reader(Protocol):
     """Receives the events of one stream. The callbacks must not block or raise."""
 
-    def received(self, data: bytes, end: bool) -> None:
+    def on_data(self, data: bytes, end: bool) -> None:
         """Handle the next bytes, in order. `end` is true if the peer sends no more."""
         ...
 
-    def writable(self) -> None:
+    def on_writable(self) -> None:
         """Handle that the stream accepts data again, after `Stream.write` returned False."""
         ...
 
-    def broken(self, code: int) -> None:
+    def on_reset(self, code: int) -> None:
         """Handle a reset by the peer or the end of the connection. No further events follow."""
         ...
 
@@ -41,9 +41,9 @@ class Stream(Protocol):
     """One bidirectional stream."""
 
     def write(self, data: bytes, *, end: bool = False) -> bool:
-        """Send bytes. Return False if the writer should wait for `Reader.writable`.
+        """Send bytes. Return False if the writer should wait for `Reader.on_writable`.
 
-        After the last write, False means that `Reader.writable` is called when nearly all data is
+        After the last write, False means that `Reader.on_writable` is called when nearly all data is
         acknowledged. Data is buffered until it is acknowledged, so ignoring False costs memory.
         Writing to a broken stream does nothing.
         """
@@ -57,7 +57,7 @@ class Stream(Protocol):
         ...
 
     def reset(self, code: int) -> None:
-        """Abort both directions. `Reader.broken` is not called."""
+        """Abort both directions. `Reader.on_reset` is not called."""
         ...
 
 
@@ -81,12 +81,12 @@ class Connection(Protocol):
         """
         ...
 
-    async def closed(self) -> str:
+    async def wait_closed(self) -> str:
         """Wait until the connection ends, and return the reason."""
         ...
 
     def close(self, code: int = 0, reason: str = "") -> None:
-        """Close the connection immediately, and call `Reader.broken` for each stream."""
+        """Close the connection immediately, and call `Reader.on_reset` for each stream."""
         ...
 
 

@@ -17,13 +17,13 @@ from blixard.transport.quic.framing import Head
 from blixard.transport.quic.ports import Connection
 
 
-class Visitors:
+class QuicAuthenticator:
     """Authenticates connections and their calls. Pass `admit` to a CallServer."""
 
     def __init__(self, dispatcher: Dispatcher, admission: Admission) -> None:
         self._dispatcher = dispatcher
         self._admission = admission
-        self._members: dict[int, WeakSet[Connection]] = {}
+        self._member_connections: dict[int, WeakSet[Connection]] = {}
 
     def admit(self, connection: Connection) -> Identify:
         """As call_server.Admit. A removed node is refused even if it presents a token."""
@@ -33,22 +33,22 @@ class Visitors:
             member = identity_of(connection.certificate)
         except BlixardError:
             shown = connection.certificate.public_bytes(Encoding.DER)
-            return lambda head: Origin(self._caller(shown, head), address=host)
+            return lambda head: Origin(self._identify_client(shown, head), address=host)
         self._admission.check_member(member, address)
-        self._members.setdefault(member.number, WeakSet()).add(connection)
-        return lambda head: self._identify(member, head, address)
+        self._member_connections.setdefault(member.number, WeakSet()).add(connection)
+        return lambda head: self._identify_member(member, head, address)
 
     def forget(self, member: int) -> None:
         """Close a removed node's connections, which ends its calls."""
-        for connection in tuple(self._members.pop(member, ())):
+        for connection in tuple(self._member_connections.pop(member, ())):
             connection.close(reason="this node is no longer a member of the cluster")
 
-    def _caller(self, certificate: bytes, head: Head) -> Principal:
+    def _identify_client(self, certificate: bytes, head: Head) -> Principal:
         if head.authorization:
             return authenticate(self._dispatcher, head.authorization)
-        return self._dispatcher.certified(certificate)
+        return self._dispatcher.authenticate_certificate(certificate)
 
-    def _identify(self, member: NodeIdentity, head: Head, address: str) -> Origin:
+    def _identify_member(self, member: NodeIdentity, head: Head, address: str) -> Origin:
         if head.authorization:
             self._admission.check_member(member, address)
             return Origin(authenticate(self._dispatcher, head.authorization))

@@ -14,9 +14,9 @@ from blixard.model.transport import CircuitState, TransportKind
 
 SAMPLES_MIN = 10
 """Samples required of each transport before the transports are compared."""
-BETTER = 0.75
+SWITCH_RATIO = 0.75
 """To switch, the other transport's expected time must be at most this fraction of the current."""
-BETTER_SECONDS = 30.0
+SWITCH_AFTER_SECONDS = 30.0
 """How long the other transport must stay better before the switch."""
 
 
@@ -34,15 +34,15 @@ class RoundTrip:
         return self.smoothed + 4 * self.deviation
 
 
-def measured(before: RoundTrip, seconds: float) -> RoundTrip:
+def with_sample(stats: RoundTrip, seconds: float) -> RoundTrip:
     """Return the statistics updated with one more sample."""
-    if not before.samples:
+    if not stats.samples:
         return RoundTrip(smoothed=seconds, deviation=seconds / 2, samples=1)
-    off = abs(seconds - before.smoothed)
+    off = abs(seconds - stats.smoothed)
     return RoundTrip(
-        smoothed=before.smoothed + (seconds - before.smoothed) / 8,
-        deviation=before.deviation + (off - before.deviation) / 4,
-        samples=before.samples + 1,
+        smoothed=stats.smoothed + (seconds - stats.smoothed) / 8,
+        deviation=stats.deviation + (off - stats.deviation) / 4,
+        samples=stats.samples + 1,
     )
 
 
@@ -54,7 +54,7 @@ class Choice:
     better_since: float | None = None
 
 
-def adapted(
+def update_choice(
     choice: Choice,
     *,
     states: Mapping[TransportKind, CircuitState],
@@ -71,13 +71,13 @@ def adapted(
         return replace(choice, better_since=None)
     if states[current] is not CircuitState.CLOSED:
         return Choice(transport=other)
-    if not _better(round_trips[other], round_trips[current]):
+    if not _is_better(round_trips[other], round_trips[current]):
         return replace(choice, better_since=None)
     if choice.better_since is None:
         return replace(choice, better_since=now)
-    return Choice(transport=other) if now - choice.better_since >= BETTER_SECONDS else choice
+    return Choice(transport=other) if now - choice.better_since >= SWITCH_AFTER_SECONDS else choice
 
 
-def _better(candidate: RoundTrip, than: RoundTrip) -> bool:
-    enough = min(candidate.samples, than.samples) >= SAMPLES_MIN
-    return enough and candidate.expected <= BETTER * than.expected
+def _is_better(candidate: RoundTrip, current: RoundTrip) -> bool:
+    enough = min(candidate.samples, current.samples) >= SAMPLES_MIN
+    return enough and candidate.expected <= SWITCH_RATIO * current.expected

@@ -10,81 +10,81 @@ from dataclasses import dataclass, replace
 
 from blixard.model.transport import CircuitState
 
-PAUSE_SECONDS_MIN = 0.5
-PAUSE_SECONDS_MAX = 30.0
+BACKOFF_SECONDS_MIN = 0.5
+BACKOFF_SECONDS_MAX = 30.0
 
 
 @dataclass(frozen=True, kw_only=True)
 class Circuit:
     """The state of a circuit breaker.
 
-    `since` is the time of the last state change. `answered` is the time of the last reply, or None
+    `since` is the time of the last state change. `last_reply_at` is the time of the last reply, or None
     if there was no reply or a reply is overdue.
 
-    `failures` counts how often the circuit opened without staying closed for `PAUSE_SECONDS_MAX` in
+    `failures` counts how often the circuit opened without staying closed for `BACKOFF_SECONDS_MAX` in
     between. The backoff therefore also grows if probes succeed but calls fail.
     """
 
     state: CircuitState = CircuitState.CLOSED
     since: float = 0.0
     failures: int = 0
-    answered: float | None = None
+    last_reply_at: float | None = None
 
     @property
     def retry_at(self) -> float:
         """When an open circuit may be probed."""
         # Cap the exponent, which would overflow the float if a node stays down for long.
-        pause = PAUSE_SECONDS_MIN * 2.0 ** min(self.failures - 1, 16)
-        return self.since + min(pause, PAUSE_SECONDS_MAX)
+        pause = BACKOFF_SECONDS_MIN * 2.0 ** min(self.failures - 1, 16)
+        return self.since + min(pause, BACKOFF_SECONDS_MAX)
 
 
-def succeeded(circuit: Circuit, *, began: float, now: float) -> Circuit:
+def after_success(circuit: Circuit, *, started_at: float, now: float) -> Circuit:
     """Return the circuit after a call got a reply, which may be an error.
 
     A call that began before the last state change is ignored.
     """
-    return circuit if began < circuit.since else _closed(circuit, now)
+    return circuit if started_at < circuit.since else _close(circuit, now)
 
 
-def failed(circuit: Circuit, *, began: float, now: float) -> Circuit:
+def after_failure(circuit: Circuit, *, started_at: float, now: float) -> Circuit:
     """Return the circuit after the transport failed to deliver a call or its reply.
 
     One failure opens the circuit, because another transport is available and the first backoff is
     short. Concurrent failures, and failures while the circuit is not closed, count once.
     """
-    if began < circuit.since or circuit.state is not CircuitState.CLOSED:
+    if started_at < circuit.since or circuit.state is not CircuitState.CLOSED:
         return circuit
-    return _opened(circuit, now)
+    return _open(circuit, now)
 
 
-def overdue(circuit: Circuit) -> Circuit:
+def after_timeout(circuit: Circuit) -> Circuit:
     """Return the circuit after a call timed out, which may be the handler's fault."""
-    return replace(circuit, answered=None)
+    return replace(circuit, last_reply_at=None)
 
 
-def due(circuit: Circuit, now: float) -> bool:
+def is_probe_due(circuit: Circuit, now: float) -> bool:
     """Return whether a probe is due."""
     return circuit.state is CircuitState.OPEN and now >= circuit.retry_at
 
 
-def probing(circuit: Circuit, now: float) -> Circuit:
+def start_probe(circuit: Circuit, now: float) -> Circuit:
     """Return the half-open circuit. Calls use another transport until the probe ends."""
-    return replace(circuit, state=CircuitState.HALF_OPEN, since=now, answered=None)
+    return replace(circuit, state=CircuitState.HALF_OPEN, since=now, last_reply_at=None)
 
 
-def probed(circuit: Circuit, *, answered: bool, now: float) -> Circuit:
+def after_probe(circuit: Circuit, *, succeeded: bool, now: float) -> Circuit:
     """Return the circuit after a probe has ended."""
-    if answered:
-        return _closed(circuit, now)
-    return circuit if circuit.state is CircuitState.OPEN else _opened(circuit, now)
+    if succeeded:
+        return _close(circuit, now)
+    return circuit if circuit.state is CircuitState.OPEN else _open(circuit, now)
 
 
-def _closed(circuit: Circuit, now: float) -> Circuit:
+def _close(circuit: Circuit, now: float) -> Circuit:
     since = circuit.since if circuit.state is CircuitState.CLOSED else now
-    return replace(circuit, state=CircuitState.CLOSED, since=since, answered=now)
+    return replace(circuit, state=CircuitState.CLOSED, since=since, last_reply_at=now)
 
 
-def _opened(circuit: Circuit, now: float) -> Circuit:
-    worked = circuit.state is CircuitState.CLOSED and now - circuit.since >= PAUSE_SECONDS_MAX
+def _open(circuit: Circuit, now: float) -> Circuit:
+    worked = circuit.state is CircuitState.CLOSED and now - circuit.since >= BACKOFF_SECONDS_MAX
     failures = 1 if worked else circuit.failures + 1
     return Circuit(state=CircuitState.OPEN, since=now, failures=failures)

@@ -12,27 +12,27 @@ from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs
 from blixard.transport.endpoint import Endpoint
 from blixard.transport.integers import check_integers
-from blixard.transport.strategy.links import Links
-from blixard.transport.strategy.silence import unless_silent
-from blixard.transport.strategy.trip import Trip
+from blixard.transport.strategy.links import NodeLinks
+from blixard.transport.strategy.silence import await_while_reachable
+from blixard.transport.strategy.trip import CallAttempts
 from blixard.transport.unreachable import Unreachable
 
 T = TypeVar("T")
 
 
-class ChoosingEndpoint:
+class FallbackEndpoint:
     """Calls one node over the transport that the strategy selects.
 
     If a transport fails during a call, the call is retried on the next transport when that is safe.
     Otherwise the caller gets the error, and the next call uses the other transport.
 
-    :param over: returns the endpoint for a transport. Called once per transport that is used.
+    :param open_endpoint: returns the endpoint for a transport. Called once per transport that is used.
     """
 
-    def __init__(self, links: Links, over: Callable[[TransportKind], Endpoint]) -> None:
+    def __init__(self, links: NodeLinks, open_endpoint: Callable[[TransportKind], Endpoint]) -> None:
         self._links = links
-        self._over = over
-        self._used: dict[TransportKind, Endpoint] = {}
+        self._open_endpoint = open_endpoint
+        self._endpoints: dict[TransportKind, Endpoint] = {}
 
     async def unary(
         self,
@@ -46,21 +46,21 @@ class ChoosingEndpoint:
         """As Endpoint.unary."""
         check_body(method, body)
         check_integers(request)
-        sent = None if body is None else _Taken(body)
-        trip = Trip(self._links, method, request_id=request_id, seconds=timeout)
+        sent = None if body is None else _TrackedInput(body)
+        trip = CallAttempts(self._links, method, request_id=request_id, seconds=timeout)
         while True:
-            attempt = await trip.attempt()
+            attempt = await trip.next_attempt()
             endpoint = self._endpoint(attempt.link.kind)
             try:
                 with attempt:
                     reply = endpoint.unary(
-                        method, request, request_id=request_id, timeout=trip.seconds(), body=sent
+                        method, request, request_id=request_id, timeout=trip.seconds_left(), body=sent
                     )
-                    if trip.repeatable(streamed=sent is not None):
-                        return await unless_silent(attempt.link, reply)
+                    if trip.can_retry(streamed=sent is not None):
+                        return await await_while_reachable(attempt.link, reply)
                     return await reply
             except Unreachable as error:
-                if not trip.goes_on(error, streamed=sent is not None and sent.begun):
+                if not trip.should_retry(error, streamed=sent is not None and sent.started):
                     raise
 
     async def stream(
@@ -75,47 +75,47 @@ class ChoosingEndpoint:
         """As Endpoint.stream."""
         check_inputs(method, inputs)
         check_integers(request)
-        sent = None if inputs is None else _Taken(inputs)
-        trip = Trip(self._links, method, request_id=request_id, seconds=timeout)
+        sent = None if inputs is None else _TrackedInput(inputs)
+        trip = CallAttempts(self._links, method, request_id=request_id, seconds=timeout)
         given = False
         while True:
-            attempt = await trip.attempt()
+            attempt = await trip.next_attempt()
             items = self._endpoint(attempt.link.kind).stream(
-                method, request, request_id=request_id, timeout=trip.seconds(), inputs=sent
+                method, request, request_id=request_id, timeout=trip.seconds_left(), inputs=sent
             )
             try:
                 with attempt:
                     async with aclosing(items):
                         async for item in items:
-                            attempt.answered()
+                            attempt.record_reply()
                             given = True
                             yield item
                 return
             except Unreachable as error:
-                if not trip.goes_on(error, streamed=given or (sent is not None and sent.begun)):
+                if not trip.should_retry(error, streamed=given or (sent is not None and sent.started)):
                     raise
 
     async def close(self) -> None:
         """As Endpoint.close. The transports' health state remains in `links`."""
-        for endpoint in self._used.values():
+        for endpoint in self._endpoints.values():
             await endpoint.close()
 
     def _endpoint(self, kind: TransportKind) -> Endpoint:
-        if (used := self._used.get(kind)) is None:
-            used = self._used[kind] = self._over(kind)
+        if (used := self._endpoints.get(kind)) is None:
+            used = self._endpoints[kind] = self._open_endpoint(kind)
         return used
 
 
-class _Taken(Generic[T]):
+class _TrackedInput(Generic[T]):
     """Wraps a caller's items and records whether reading began, which rules out a retry."""
 
     def __init__(self, items: AsyncIterator[T]) -> None:
         self._items = items
-        self.begun = False
+        self.started = False
 
     def __aiter__(self) -> AsyncIterator[T]:
         return self
 
     async def __anext__(self) -> T:
-        self.begun = True
+        self.started = True
         return await anext(self._items)

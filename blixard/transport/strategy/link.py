@@ -14,33 +14,33 @@ from blixard.model.requests import HealthCheckRequest
 from blixard.model.transport import CircuitState, TransportKind, TransportLink
 from blixard.schema.methods import method
 from blixard.transport.endpoint import Endpoint
-from blixard.transport.strategy.adaptive import RoundTrip, measured
+from blixard.transport.strategy.adaptive import RoundTrip, with_sample
 from blixard.transport.strategy.circuit import (
     Circuit,
-    due,
-    failed,
-    overdue,
-    probed,
-    probing,
-    succeeded,
+    is_probe_due,
+    after_failure,
+    after_timeout,
+    after_probe,
+    start_probe,
+    after_success,
 )
 from blixard.transport.unreachable import Unreachable
 
-_HEALTH = method("ClusterService", "HealthCheck")
+_HEALTH_CHECK = method("ClusterService", "HealthCheck")
 
-REFUSED_SECONDS = 60.0
+UNSUPPORTED_SECONDS = 60.0
 """How long a transport is avoided for a service that the node does not serve over it."""
 
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Patience:
+class ProbeTimeouts:
     """Timeouts for probing a transport, in seconds."""
 
     fresh_seconds: float = 5.0
     """How long after a reply calls are sent without probing first."""
-    quiet_seconds: float = 0.25
+    probe_after_seconds: float = 0.25
     """How long a call may go without a reply before the node is probed."""
     wait_seconds: float = 1.0
     """How long a call waits for a probe before it uses another transport."""
@@ -51,8 +51,8 @@ class Patience:
 class Link:
     """The health of one transport to one node, as observed by calls and probes.
 
-    :param own: returns an endpoint for this node's own calls, which the probes use.
-    :param connected: called when `connected` changes. `connected` means that the node has replied
+    :param probe_endpoint: returns an endpoint for this node's own calls, which the probes use.
+    :param on_change: called when `connected` changes. `connected` means that the node has replied
         and no call has failed since.
     """
 
@@ -60,25 +60,25 @@ class Link:
         self,
         node: str,
         kind: TransportKind,
-        own: Callable[[], Endpoint],
+        probe_endpoint: Callable[[], Endpoint],
         *,
-        patience: Patience,
-        connected: Callable[[bool], None],
+        timeouts: ProbeTimeouts,
+        on_change: Callable[[bool], None],
     ) -> None:
         self.kind = kind
         self.circuit = Circuit()
         self.round_trip = RoundTrip()
         self.error = ""
         self.node = node
-        self._own = own
-        self.patience = patience
-        self._on_change = connected
+        self._probe_endpoint = probe_endpoint
+        self.timeouts = timeouts
+        self._on_change = on_change
         self.connected = False
-        self._refused: dict[str, float] = {}
+        self._unsupported: dict[str, float] = {}
         self._now = asyncio.get_running_loop().time
         self._probe: asyncio.Task[None] | None = None
 
-    def seen(self, node: str) -> TransportLink:
+    def status(self, node: str) -> TransportLink:
         """Return the link's status for the API."""
         circuit, now = self.circuit, self._now()
         is_open = circuit.state is CircuitState.OPEN
@@ -91,110 +91,110 @@ class Link:
             round_trip_us=round(self.round_trip.smoothed * 1e6),
         )
 
-    def answered(self, began: float) -> None:
-        """Record that a call started at `began` got a reply, which may be an error."""
-        self._become(succeeded(self.circuit, began=began, now=self._now()))
+    def record_reply(self, started_at: float) -> None:
+        """Record that a call started at `started_at` got a reply, which may be an error."""
+        self._set_circuit(after_success(self.circuit, started_at=started_at, now=self._now()))
 
-    def broke(self, began: float, error: BlixardError) -> None:
-        """Record that the transport failed for a call started at `began`."""
-        self._become(failed(self.circuit, began=began, now=self._now()), str(error))
+    def record_failure(self, started_at: float, error: BlixardError) -> None:
+        """Record that the transport failed for a call started at `started_at`."""
+        self._set_circuit(after_failure(self.circuit, started_at=started_at, now=self._now()), str(error))
 
-    def refused(self, service: str) -> None:
+    def record_unsupported(self, service: str) -> None:
         """Record that the transport works, but the node does not serve `service` over it."""
-        self._refused[service] = self._now() + REFUSED_SECONDS
+        self._unsupported[service] = self._now() + UNSUPPORTED_SECONDS
 
     def state(self, service: str) -> CircuitState:
         """Return the circuit state that applies to calls of `service`."""
-        refused = self._now() < self._refused.get(service, 0.0)
+        refused = self._now() < self._unsupported.get(service, 0.0)
         return CircuitState.OPEN if refused else self.circuit.state
 
-    def overdue(self) -> None:
+    def record_timeout(self) -> None:
         """Record that a call timed out."""
-        self._become(overdue(self.circuit))
+        self._set_circuit(after_timeout(self.circuit))
 
-    def look(self) -> None:
+    def probe_if_due(self) -> None:
         """Start a probe if the circuit is open and its backoff has elapsed."""
-        if due(self.circuit, self._now()):
-            self._become(probing(self.circuit, self._now()))
-            self._probing()
+        if is_probe_due(self.circuit, self._now()):
+            self._set_circuit(start_probe(self.circuit, self._now()))
+            self._ensure_probe()
 
-    async def works(self, *, fresh: float, within: float | None = None) -> bool:
+    async def is_usable(self, *, max_age: float, timeout_seconds: float | None = None) -> bool:
         """Return whether a call can be sent. Probes the node unless it replied recently.
 
-        :param fresh: how long a reply counts as recent, in seconds. 0 always probes.
-        :param within: seconds until the call's deadline.
+        :param max_age: how long a reply counts as recent, in seconds. 0 always probes.
+        :param timeout_seconds: seconds until the call's deadline.
         """
-        last = self.circuit.answered
-        if last is not None and self._now() - last < fresh:
+        last = self.circuit.last_reply_at
+        if last is not None and self._now() - last < max_age:
             return True
         if self.circuit.state is CircuitState.OPEN:
-            self._become(probing(self.circuit, self._now()))
-        probe, seconds = self._probing(), self.patience.wait_seconds
-        hurry = within is not None and within < seconds
-        await asyncio.wait({probe}, timeout=within if hurry else seconds)
+            self._set_circuit(start_probe(self.circuit, self._now()))
+        probe, seconds = self._ensure_probe(), self.timeouts.wait_seconds
+        hurry = timeout_seconds is not None and timeout_seconds < seconds
+        await asyncio.wait({probe}, timeout=timeout_seconds if hurry else seconds)
         if not probe.done() and not hurry and self.circuit.state is CircuitState.CLOSED:
             # The probe may still succeed. Until then, other calls do not wait for it.
-            self._become(probing(self.circuit, self._now()), "the node is not responding")
+            self._set_circuit(start_probe(self.circuit, self._now()), "the node is not responding")
         return self.circuit.state is CircuitState.CLOSED
 
     async def close(self) -> None:
         """Cancel the probe."""
         await cancel_and_wait(self._probe)
-        self._say(connected=False)
+        self._set_connected(connected=False)
 
-    def _probing(self) -> asyncio.Task[None]:
+    def _ensure_probe(self) -> asyncio.Task[None]:
         """Return the running probe, starting one if needed. Only one probe runs at a time."""
         if self._probe is None or self._probe.done():
             name = f"probe {self.node} over {self.kind}"
-            self._probe = spawn(self._ask(), name=name, on_failure=_defect)
+            self._probe = spawn(self._run_probe(), name=name, on_failure=_log_failure)
         return self._probe
 
-    async def _ask(self) -> None:
+    async def _run_probe(self) -> None:
         began = self._now()
         try:
-            error = await self._failure()
+            error = await self._health_check_error()
         except Exception as defect:
-            self._become(probed(self.circuit, answered=False, now=self._now()), str(defect))
+            self._set_circuit(after_probe(self.circuit, succeeded=False, now=self._now()), str(defect))
             raise
         now = self._now()
         if not error:
-            self.round_trip = measured(self.round_trip, now - began)
-        self._become(probed(self.circuit, answered=not error, now=now), error)
+            self.round_trip = with_sample(self.round_trip, now - began)
+        self._set_circuit(after_probe(self.circuit, succeeded=not error, now=now), error)
 
-    async def _failure(self) -> str:
+    async def _health_check_error(self) -> str:
         """Send a health check. Return the reason if no reply came, or else ''."""
         try:
-            endpoint = self._own()
+            endpoint = self._probe_endpoint()
         except BlixardError as unknown:
             return str(unknown)
         try:
-            await endpoint.unary(_HEALTH, HealthCheckRequest(), timeout=self.patience.probe_seconds)
+            await endpoint.unary(_HEALTH_CHECK, HealthCheckRequest(), timeout=self.timeouts.probe_seconds)
         except BlixardError as error:
             if isinstance(error, Unreachable) or error.code is Code.DEADLINE_EXCEEDED:
                 return str(error)
         return ""  # even an error from the node shows that the transport works
 
-    def _become(self, circuit: Circuit, error: str = "") -> None:
+    def _set_circuit(self, circuit: Circuit, error: str = "") -> None:
         worked, works = (
             state is CircuitState.CLOSED for state in (self.circuit.state, circuit.state)
         )
         self.circuit = circuit
         self.error = "" if works else error or self.error
         if worked and not works:
-            _log.warning("transport to a node failed", **self._names(), error=self.error)
+            _log.warning("transport to a node failed", **self._log_fields(), error=self.error)
         elif works and not worked:
-            _log.info("transport to a node recovered", **self._names())
-        if not works or circuit.answered is not None:
-            self._say(connected=works)
+            _log.info("transport to a node recovered", **self._log_fields())
+        if not works or circuit.last_reply_at is not None:
+            self._set_connected(connected=works)
 
-    def _names(self) -> dict[str, str]:
+    def _log_fields(self) -> dict[str, str]:
         return {"to": self.node, "transport": self.kind.value}
 
-    def _say(self, *, connected: bool) -> None:
+    def _set_connected(self, *, connected: bool) -> None:
         if connected is not self.connected:
             self.connected = connected
             self._on_change(connected)
 
 
-def _defect(error: BaseException) -> None:
+def _log_failure(error: BaseException) -> None:
     _log.error("unexpected error while probing a node", exc_info=error)

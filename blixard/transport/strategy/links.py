@@ -8,25 +8,25 @@ from collections.abc import Callable, Iterator, Mapping
 from blixard.model.transport import ServiceGroup, TransportKind
 from blixard.observability.metrics import TransportMetrics
 from blixard.transport.endpoint import Endpoint
-from blixard.transport.strategy.link import Link, Patience
-from blixard.transport.strategy.rules import Rules, Ways, sound_first, ways
+from blixard.transport.strategy.link import Link, ProbeTimeouts
+from blixard.transport.strategy.rules import Rules, TransportOrder, healthy_first, transports_for
 
 
-class Links:
+class NodeLinks:
     """The health of each transport to one node, kept across calls.
 
     :param node: the other node's name for logs.
-    :param own: for each transport to the node, a factory of endpoints for this node's own calls.
+    :param probe_endpoints: for each transport to the node, a factory of endpoints for this node's own calls.
     """
 
     def __init__(
         self,
         node: str,
         rules: Rules,
-        own: Mapping[TransportKind, Callable[[], Endpoint]],
+        probe_endpoints: Mapping[TransportKind, Callable[[], Endpoint]],
         *,
         metrics: TransportMetrics,
-        patience: Patience | None = None,
+        timeouts: ProbeTimeouts | None = None,
     ) -> None:
         self.node = node
         self.metrics = metrics
@@ -36,10 +36,10 @@ class Links:
                 node,
                 kind,
                 endpoint,
-                patience=patience or Patience(),
-                connected=metrics.connected(kind.value),
+                timeouts=timeouts or ProbeTimeouts(),
+                on_change=metrics.connection_callback(kind.value),
             )
-            for kind, endpoint in own.items()
+            for kind, endpoint in probe_endpoints.items()
         }
 
     def __getitem__(self, kind: TransportKind) -> Link:
@@ -48,20 +48,20 @@ class Links:
     def __iter__(self) -> Iterator[Link]:
         return iter(self._links.values())
 
-    def preferred(self, group: ServiceGroup) -> Ways:
+    def preferred(self, group: ServiceGroup) -> TransportOrder:
         """Return the transports in the configured order of preference."""
-        return ways(self._rules, group, self._links)
+        return transports_for(self._rules, group, self._links)
 
-    def sound_first(self, preferred: Ways, service: str) -> Ways:
+    def healthy_first(self, preferred: TransportOrder, service: str) -> TransportOrder:
         """Return `preferred` with working transports first, and start any probes that are due."""
         if len(preferred) > 1:  # with a single transport, the call itself is the probe
             for kind in preferred:
-                self._links[kind].look()
-        return sound_first(
+                self._links[kind].probe_if_due()
+        return healthy_first(
             preferred, {kind: self._links[kind].state(service) for kind in preferred}
         )
 
-    def selected(self, kind: TransportKind, preferred: Ways, group: ServiceGroup) -> None:
+    def count_selection(self, kind: TransportKind, preferred: TransportOrder, group: ServiceGroup) -> None:
         """Count the selection of a transport in the metrics."""
         self.metrics.calls.labels(kind.value, group.value).inc()
         if kind is not preferred[0]:

@@ -12,13 +12,13 @@ from blixard.observability.metrics import TransportMetrics
 from blixard.services.base.call import Call
 from blixard.transport import carrying
 from blixard.transport.endpoint import Endpoint
-from blixard.transport.strategy.endpoint import ChoosingEndpoint
-from blixard.transport.strategy.link import Patience
-from blixard.transport.strategy.links import Links
+from blixard.transport.strategy.endpoint import FallbackEndpoint
+from blixard.transport.strategy.link import ProbeTimeouts
+from blixard.transport.strategy.links import NodeLinks
 from blixard.transport.strategy.rules import Rules
 
 
-class Wire(Protocol):
+class PeerTransport(Protocol):
     """One transport to the other nodes, addressed by node number."""
 
     def endpoint(self, to: int, call: Call | None) -> Endpoint:
@@ -31,28 +31,28 @@ class Wire(Protocol):
         ...
 
 
-class StrategicPeers:
+class PeerRouter:
     """Implements `blixard.services.routing.Peers`.
 
-    :param wires: the transports that are enabled on this node.
-    :param name: returns a node's name for its number.
+    :param transports: the transports that are enabled on this node.
+    :param name_of: returns a node's name for its number.
     """
 
     def __init__(
         self,
         rules: Rules,
-        wires: Mapping[TransportKind, Wire],
+        transports: Mapping[TransportKind, PeerTransport],
         *,
-        name: Callable[[int], str],
+        name_of: Callable[[int], str],
         metrics: TransportMetrics,
-        patience: Patience | None = None,
+        timeouts: ProbeTimeouts | None = None,
     ) -> None:
         self.rules = rules
-        self._wires = wires
-        self._name = name
+        self._transports = transports
+        self._name_of = name_of
         self._metrics = metrics
-        self._patience = patience or Patience()
-        self._links: dict[int, Links] = {}
+        self._timeouts = timeouts or ProbeTimeouts()
+        self._links: dict[int, NodeLinks] = {}
 
     async def unary(self, to: int, call: Call) -> Value:
         """As Peers.unary."""
@@ -67,7 +67,7 @@ class StrategicPeers:
     def links(self) -> tuple[TransportLink, ...]:
         """Return the status of each transport to each node that has been called."""
         return tuple(
-            link for number in sorted(self._links, key=self._name) for link in self._seen(number)
+            link for number in sorted(self._links, key=self._name_of) for link in self._link_statuses(number)
         )
 
     async def forget(self, member: int) -> None:
@@ -80,23 +80,23 @@ class StrategicPeers:
         for member in tuple(self._links):
             await self.forget(member)
 
-    def to(self, member: int) -> Links:
+    def links_to(self, member: int) -> NodeLinks:
         """Return the health state of the transports to a node."""
         if (links := self._links.get(member)) is None:
-            links = self._links[member] = Links(
-                self._name(member),
+            links = self._links[member] = NodeLinks(
+                self._name_of(member),
                 self.rules,
-                {kind: self._own(wire, member) for kind, wire in self._wires.items()},
+                {kind: self._probe_endpoint(wire, member) for kind, wire in self._transports.items()},
                 metrics=self._metrics,
-                patience=self._patience,
+                timeouts=self._timeouts,
             )
         return links
 
-    def _endpoint(self, to: int, call: Call) -> ChoosingEndpoint:
-        return ChoosingEndpoint(self.to(to), lambda kind: self._wires[kind].endpoint(to, call))
+    def _endpoint(self, to: int, call: Call) -> FallbackEndpoint:
+        return FallbackEndpoint(self.links_to(to), lambda kind: self._transports[kind].endpoint(to, call))
 
-    def _own(self, wire: Wire, to: int) -> Callable[[], Endpoint]:
-        return lambda: wire.endpoint(to, None)
+    def _probe_endpoint(self, transport: PeerTransport, to: int) -> Callable[[], Endpoint]:
+        return lambda: transport.endpoint(to, None)
 
-    def _seen(self, number: int) -> tuple[TransportLink, ...]:
-        return tuple(link.seen(self._name(number)) for link in self._links[number])
+    def _link_statuses(self, member: int) -> tuple[TransportLink, ...]:
+        return tuple(link.status(self._name_of(member)) for link in self._links[member])

@@ -8,11 +8,11 @@ from contextlib import contextmanager
 
 from blixard.model.errors import Code
 from blixard.model.transport import CircuitState, ServiceGroup, TransportKind
-from blixard.transport.lines import Line, Lines
-from blixard.transport.strategy.adaptive import Choice, adapted
+from blixard.transport.lines import PeerStream, PeerStreams
+from blixard.transport.strategy.adaptive import Choice, update_choice
 from blixard.transport.strategy.link import Link
-from blixard.transport.strategy.links import Links
-from blixard.transport.strategy.rules import Rules, Ways, raft_ways
+from blixard.transport.strategy.links import NodeLinks
+from blixard.transport.strategy.rules import Rules, TransportOrder, raft_transports
 from blixard.transport.unreachable import Unreachable, unavailable
 
 MEASURE_SECONDS = 1.0
@@ -20,8 +20,8 @@ _SERVICE = "Raft"
 _CLOSED = CircuitState.CLOSED
 
 
-class RaftLines:
-    """Implements `blixard.transport.lines.Lines`. `measure` must run in the background.
+class RaftStreams:
+    """Implements `blixard.transport.lines.PeerStreams`. `measure` must run in the background.
 
     Raft cannot wait for a probe. A stream therefore starts on a transport that is known to work,
     and switches once the preferred transport has replied. A switch can duplicate or delay messages,
@@ -31,25 +31,25 @@ class RaftLines:
     """
 
     def __init__(
-        self, rules: Rules, lines: Mapping[TransportKind, Lines], links: Callable[[int], Links]
+        self, rules: Rules, streams: Mapping[TransportKind, PeerStreams], links: Callable[[int], NodeLinks]
     ) -> None:
         self._rules = rules
-        self._lines = lines
+        self._streams = streams
         self._links = links
         self._choices: dict[int, Choice] = {}
 
-    def open(self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None) -> Line:
+    def open(self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None) -> PeerStream:
         """As Lines.open."""
         links, preferred = self._links(member), self._preferred(member)
-        kind = _best(links, preferred)
-        line = self._lines[kind].open(member, purpose, on_end=on_end)
-        links.selected(kind, preferred, ServiceGroup.RAFT)
-        return _Tracked(line, links[kind], lambda: _best(links, self._preferred(member)) is kind)
+        kind = _best_transport(links, preferred)
+        line = self._streams[kind].open(member, purpose, on_end=on_end)
+        links.count_selection(kind, preferred, ServiceGroup.RAFT)
+        return _TrackedStream(line, links[kind], lambda: _best_transport(links, self._preferred(member)) is kind)
 
-    def revive(self, member: int, purpose: str) -> None:
+    def reset_backoff(self, member: int, purpose: str) -> None:
         """As Lines.revive."""
-        for lines in self._lines.values():
-            lines.revive(member, purpose)
+        for lines in self._streams.values():
+            lines.reset_backoff(member, purpose)
 
     def forget(self, member: int) -> None:
         """Discard the state of a removed node."""
@@ -66,87 +66,87 @@ class RaftLines:
             return  # the node was just removed
         links, preferred = self._links(member), self._preferred(member)
         for kind in preferred:
-            links[kind].look()
+            links[kind].probe_if_due()
         works = [links[kind] for kind in preferred if links[kind].circuit.state is _CLOSED]
-        await asyncio.gather(*(link.works(fresh=0.0) for link in works))
+        await asyncio.gather(*(link.is_usable(max_age=0.0) for link in works))
         if member in self._choices and len(preferred) == len(TransportKind):
-            self._choices[member] = adapted(
+            self._choices[member] = update_choice(
                 self._choices[member],
                 states={kind: links[kind].circuit.state for kind in preferred},
                 round_trips={kind: links[kind].round_trip for kind in preferred},
                 now=asyncio.get_running_loop().time(),
             )
 
-    def _preferred(self, member: int) -> Ways:
+    def _preferred(self, member: int) -> TransportOrder:
         choice = self._choices.setdefault(member, Choice())
-        return raft_ways(self._rules, choice.transport, self._lines)
+        return raft_transports(self._rules, choice.transport, self._streams)
 
 
-def _best(links: Links, preferred: Ways) -> TransportKind:
+def _best_transport(links: NodeLinks, preferred: TransportOrder) -> TransportKind:
     """Return the first transport known to work. gRPC needs no probe: all nodes serve it."""
     for kind in preferred:
         link = links[kind]
         proved = link.connected or kind is TransportKind.GRPC
         if proved and link.state(_SERVICE) is _CLOSED:
             return kind
-        link.look()
+        link.probe_if_due()
     return TransportKind.GRPC
 
 
-class _Tracked:
+class _TrackedStream:
     """A peer stream that reports its successes and failures to its link.
 
-    :param best: returns whether this transport is still the best choice.
+    :param is_best: returns whether this transport is still the best choice.
     """
 
-    def __init__(self, line: Line, link: Link, best: Callable[[], bool]) -> None:
-        self._line = line
+    def __init__(self, stream: PeerStream, link: Link, is_best: Callable[[], bool]) -> None:
+        self._stream = stream
         self._link = link
-        self._best = best
-        self._began = asyncio.get_running_loop().time()
+        self._is_best = is_best
+        self._started_at = asyncio.get_running_loop().time()
 
     @property
     def target(self) -> str:
-        return self._line.target
+        return self._stream.target
 
     @property
-    def old(self) -> bool:
-        return self._line.old or not self._best()
+    def is_superseded(self) -> bool:
+        return self._stream.is_superseded or not self._is_best()
 
-    async def accepted(self) -> None:
-        with self._told():
-            await self._line.accepted()
-        self._link.answered(self._began)
+    async def wait_accepted(self) -> None:
+        with self._record_failures():
+            await self._stream.wait_accepted()
+        self._link.record_reply(self._started_at)
 
     async def read(self) -> bytes:
-        with self._told():
-            return await self._line.read()
+        with self._record_failures():
+            return await self._stream.read()
 
     async def write(self, frame: bytes) -> None:
-        with self._told():
-            await self._line.write(frame)
+        with self._record_failures():
+            await self._stream.write(frame)
 
     def check(self) -> None:
-        with self._told():
-            self._line.check()
+        with self._record_failures():
+            self._stream.check()
 
     async def finish(self) -> None:
         if self._link.circuit.state is not _CLOSED:
             # No confirmation would arrive. Give up and let Raft resend the messages.
             raise unavailable(self.target, "the transport has failed")
-        with self._told():
-            await self._line.finish()
+        with self._record_failures():
+            await self._stream.finish()
 
     def close(self) -> None:
-        self._line.close()
+        self._stream.close()
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _record_failures(self) -> Iterator[None]:
         try:
             yield
         except Unreachable as error:
             if error.code is Code.UNSUPPORTED:
-                self._link.refused(_SERVICE)
+                self._link.record_unsupported(_SERVICE)
             else:
-                self._link.broke(self._began, error)
+                self._link.record_failure(self._started_at, error)
             raise

@@ -14,7 +14,7 @@ from blixard.model.transport import (
 )
 from blixard.schema.methods import Effect
 
-Ways = tuple[TransportKind, ...]
+TransportOrder = tuple[TransportKind, ...]
 """Transports in the order in which they are tried."""
 
 _GRPC, _IROH = TransportKind.GRPC, TransportKind.IROH
@@ -30,56 +30,56 @@ class Rules:
     fallback_to_grpc: bool = True
 
 
-def started(mode: TransportMode) -> Ways:
+def enabled_transports(mode: TransportMode) -> TransportOrder:
     """Return the transports that connect nodes in `mode`."""
     return (_GRPC, _IROH) if mode is TransportMode.DUAL else (TransportKind(mode.value),)
 
 
-def ways(rules: Rules, group: ServiceGroup, offered: Collection[TransportKind]) -> Ways:
-    """Return the transports for a call of `group`, best first, among those `offered`.
+def transports_for(rules: Rules, group: ServiceGroup, available: Collection[TransportKind]) -> TransportOrder:
+    """Return the transports for a call of `group`, best first, among those `available`.
 
     A node without QUIC is called over gRPC regardless of `fallback_to_grpc`. That setting applies
     only when QUIC is offered but fails.
     """
-    both = _offered(rules, offered)
+    both = _usable(rules, available)
     if len(both) < len(TransportKind):
         return both
-    return _preferring(rules, _IROH if group in rules.prefer_iroh_for else _GRPC)
+    return _with_fallback(rules, _IROH if group in rules.prefer_iroh_for else _GRPC)
 
 
-def raft_ways(rules: Rules, adapted: TransportKind, offered: Collection[TransportKind]) -> Ways:
+def raft_transports(rules: Rules, adaptive_choice: TransportKind, available: Collection[TransportKind]) -> TransportOrder:
     """Return the transports for Raft messages, best first.
 
     gRPC is available to Raft in every mode, and is the fallback regardless of `fallback_to_grpc`. A
     node must reach the others before it can serve anything, and is down without consensus.
 
-    :param adapted: the choice of `blixard.transport.strategy.adaptive`.
+    :param adaptive_choice: the choice of `blixard.transport.strategy.adaptive`.
     """
-    if _IROH not in _offered(rules, offered) or rules.raft_transport is RaftTransport.ALWAYS_GRPC:
+    if _IROH not in _usable(rules, available) or rules.raft_transport is RaftTransport.ALWAYS_GRPC:
         return (_GRPC,)
-    iroh_first = rules.raft_transport is RaftTransport.ALWAYS_IROH or adapted is _IROH
+    iroh_first = rules.raft_transport is RaftTransport.ALWAYS_IROH or adaptive_choice is _IROH
     return (_IROH, _GRPC) if iroh_first else (_GRPC, _IROH)
 
 
-def _offered(rules: Rules, offered: Collection[TransportKind]) -> Ways:
-    return tuple(way for way in started(rules.mode) if way in offered)
+def _usable(rules: Rules, available: Collection[TransportKind]) -> TransportOrder:
+    return tuple(way for way in enabled_transports(rules.mode) if way in available)
 
 
-def _preferring(rules: Rules, first: TransportKind) -> Ways:
+def _with_fallback(rules: Rules, first: TransportKind) -> TransportOrder:
     if first is _GRPC:
         return (_GRPC, _IROH)
     return (_IROH, _GRPC) if rules.fallback_to_grpc else (_IROH,)
 
 
-def sound_first(ways: Ways, states: Mapping[TransportKind, CircuitState]) -> Ways:
-    """Return `ways` with working transports before failed transports.
+def healthy_first(transports: TransportOrder, states: Mapping[TransportKind, CircuitState]) -> TransportOrder:
+    """Return `transports` with working transports before failed transports.
 
     No transport is dropped, so a call is never refused without an attempt.
     """
-    return tuple(sorted(ways, key=lambda way: states[way] is not CircuitState.CLOSED))
+    return tuple(sorted(transports, key=lambda way: states[way] is not CircuitState.CLOSED))
 
 
-def repeatable(effect: Effect, *, request_id: str, streamed: bool) -> bool:
+def is_retryable(effect: Effect, *, request_id: str, streamed: bool) -> bool:
     """Return whether a call that may have started can be retried on another transport.
 
     :param streamed: whether items were already delivered to the caller or consumed from the caller.

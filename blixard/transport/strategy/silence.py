@@ -17,7 +17,7 @@ T = TypeVar("T")
 _log = structlog.get_logger(__name__)
 
 
-async def unless_silent(link: Link, call: Awaitable[T]) -> T:
+async def await_while_reachable(link: Link, call: Awaitable[T]) -> T:
     """Await a call while probing the node. A transport needs seconds to detect packet loss.
 
     :raises Unreachable: if the call has no reply and the node does not respond to a probe.
@@ -26,14 +26,14 @@ async def unless_silent(link: Link, call: Awaitable[T]) -> T:
     watching: list[asyncio.Task[None]] = []
 
     async def watch() -> None:
-        while await link.works(fresh=link.patience.quiet_seconds):  # noqa: ASYNC110 - no event
-            await asyncio.sleep(link.patience.fresh_seconds)
+        while await link.is_usable(max_age=link.timeouts.probe_after_seconds):  # noqa: ASYNC110 - no event
+            await asyncio.sleep(link.timeouts.fresh_seconds)
         limit.reschedule(loop.time())
 
-    def begin() -> None:
-        watching.append(spawn(watch(), name=f"watch {link.node}", on_failure=_defect))
+    def start_watching() -> None:
+        watching.append(spawn(watch(), name=f"watch {link.node}", on_failure=_log_failure))
 
-    timer = loop.call_later(link.patience.quiet_seconds, begin)
+    timer = loop.call_later(link.timeouts.probe_after_seconds, start_watching)
     try:
         async with limit:
             return await call
@@ -47,5 +47,5 @@ async def unless_silent(link: Link, call: Awaitable[T]) -> T:
             task.cancel()
 
 
-def _defect(error: BaseException) -> None:
+def _log_failure(error: BaseException) -> None:
     _log.error("unexpected error while monitoring a call to another node", exc_info=error)

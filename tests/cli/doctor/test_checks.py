@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from blixard.cli.doctor import checks
-from blixard.cli.doctor.command import text
+from blixard.cli.doctor.command import format_findings
 from blixard.cli.doctor.facts import (
     Access,
     Certificate,
@@ -24,7 +24,7 @@ from blixard.cli.doctor.facts import (
     Software,
     Storage,
     System,
-    Wanted,
+    Requirements,
 )
 from blixard.model.cluster import Member, MemberClock
 from blixard.model.vm_backup import VmBackupStore
@@ -35,7 +35,7 @@ DEVICE = PathFacts(path="/dev/kvm", mode=0o660, owner="root", group="kvm", usabl
 SOCKET = PathFacts(path="/run/b/api.sock", mode=0o660, owner="root", group="blixard", usable=True)
 GOOD = Facts(
     now=NOW,
-    wanted=Wanted(backend="libvirt", accelerator="auto", libvirt_uri="qemu:///system"),
+    wanted=Requirements(backend="libvirt", accelerator="auto", libvirt_uri="qemu:///system"),
     config=Config(path="/etc/b.toml", present=True),
     software=Software(
         python=(3, 11, 2),
@@ -87,11 +87,11 @@ def changed(group: str, **fields: object) -> Facts:
 
 
 def test_a_good_host_has_nothing_to_do() -> None:
-    findings = checks.judge(GOOD)
+    findings = checks.run_checks(GOOD)
     assert {finding.level for finding in findings} == {Level.OK}
     assert not any(finding.remedy for finding in findings)
-    assert not checks.failed(findings)
-    assert text(findings, quiet=True) == ""
+    assert not checks.has_failure(findings)
+    assert format_findings(findings, quiet=True) == ""
 
 
 @pytest.mark.parametrize(
@@ -276,21 +276,21 @@ def test_a_good_host_has_nothing_to_do() -> None:
 def test_each_fault_is_found_alone(
     facts: Facts, check: str, level: str, said: str, remedy: str
 ) -> None:
-    findings = checks.judge(facts)
+    findings = checks.run_checks(facts)
     (found,) = [finding for finding in findings if finding.level is not Level.OK]
     assert (found.check, found.level) == (check, Level[level])
     assert said in found.message
     assert remedy in found.remedy
-    assert checks.failed(findings) == (level == "FAIL")
-    assert text(findings, quiet=True).count("\n") == 1
+    assert checks.has_failure(findings) == (level == "FAIL")
+    assert format_findings(findings, quiet=True).count("\n") == 1
 
 
 def test_kvm_that_was_asked_for_must_work() -> None:
     facts = replace(
         changed("kvm", runs_guest=False),
-        wanted=Wanted(backend="libvirt", accelerator="kvm", libvirt_uri="qemu:///system"),
+        wanted=Requirements(backend="libvirt", accelerator="kvm", libvirt_uri="qemu:///system"),
     )
-    assert [finding.level for finding in checks.kvm(facts)] == [Level.FAIL]
+    assert [finding.level for finding in checks.check_kvm(facts)] == [Level.FAIL]
 
 
 def test_root_without_libvirt_has_no_excuse() -> None:
@@ -298,22 +298,22 @@ def test_root_without_libvirt_has_no_excuse() -> None:
         changed("software", libvirt="", libvirt_problem="refused"),
         access=replace(GOOD.access, is_root=True),
     )
-    assert [finding.level for finding in checks.libvirt(facts)] == [Level.FAIL]
+    assert [finding.level for finding in checks.check_libvirt(facts)] == [Level.FAIL]
 
 
 def test_the_fake_backend_needs_no_libvirt_and_no_kvm() -> None:
     facts = replace(
         changed("software", libvirt="", qemu="", libvirt_problem="missing"),
-        wanted=Wanted(backend="fake", accelerator="auto", libvirt_uri=""),
+        wanted=Requirements(backend="fake", accelerator="auto", libvirt_uri=""),
         kvm=Kvm(device=PathFacts(path="/dev/kvm", mode=0o600), cpu_flag=False),
         system=replace(GOOD.system, guests_unit="disabled"),
     )
-    assert {finding.level for finding in checks.judge(facts)} == {Level.OK}
+    assert {finding.level for finding in checks.run_checks(facts)} == {Level.OK}
 
 
 def test_clocks_that_agree_are_shown_with_their_offsets() -> None:
     members = (Member(name="a", clock=MemberClock()), Member(name="b"))
-    findings = checks.judge(changed("daemon", members=members))
+    findings = checks.run_checks(changed("daemon", members=members))
     (found,) = [one for one in findings if one.check == "clocks"]
     assert (found.level.value, found.message) == ("ok", "a +0.0 s, b unknown")
 
@@ -327,7 +327,7 @@ def test_clocks_that_agree_are_shown_with_their_offsets() -> None:
 )
 def test_damage_in_a_backup_store_is_a_warning(backups: int, message: str, remedy: str) -> None:
     store = VmBackupStore(name="nas", free_bytes=2 << 30, damaged_backups=backups, damaged_packs=1)
-    findings = checks.judge(changed("daemon", stores=(store,)))
+    findings = checks.run_checks(changed("daemon", stores=(store,)))
     (finding,) = (finding for finding in findings if finding.check == "backups")
     assert (finding.level, finding.message) == (Level.WARN, message)
     assert remedy in finding.remedy
@@ -340,15 +340,15 @@ def test_each_store_for_backups_has_a_line() -> None:
         VmBackupStore(name="usb", path="/media/usb", problem="it is not mounted"),
     )
     found = [
-        one for one in checks.judge(changed("daemon", stores=stores)) if one.check == "backups"
+        one for one in checks.run_checks(changed("daemon", stores=stores)) if one.check == "backups"
     ]
     assert [one.level for one in found] == [Level.OK, Level.WARN, Level.WARN]
     assert found[2].message == "it is not mounted"
 
 
 def test_lines_are_aligned_and_name_the_remedy() -> None:
-    findings = checks.judge(changed("system", clock_synchronized=False))
-    lines = text(findings).splitlines()
+    findings = checks.run_checks(changed("system", clock_synchronized=False))
+    lines = format_findings(findings).splitlines()
     assert len(lines) == len(findings)
     (clock,) = [line for line in lines if " clock " in line]
     assert clock.startswith("warn  clock")
@@ -356,7 +356,7 @@ def test_lines_are_aligned_and_name_the_remedy() -> None:
 
 
 def finding_of(facts: Facts, check: str) -> Finding:
-    (found,) = (finding for finding in checks.judge(facts) if finding.check == check)
+    (found,) = (finding for finding in checks.run_checks(facts) if finding.check == check)
     return found
 
 

@@ -62,7 +62,7 @@ def test_sockets_that_do_not_listen_are_no_listeners() -> None:
         "   0: 0100007F:1F41 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 77 1\n"
         "   1: 0100007F:1F42 0100007F:9999 01 00000000:00000000 00:00000000 00000000 0 0 78 1\n"
     )
-    assert listeners.listening([table, table.replace("77", "79")]) == {8001: {"77", "79"}}
+    assert listeners.listening_inodes([table, table.replace("77", "79")]) == {8001: {"77", "79"}}
 
 
 def test_modes_and_owners(tmp_path: Path) -> None:

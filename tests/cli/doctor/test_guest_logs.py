@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from blixard.cli.doctor.facts import GuestLogs, Level
-from blixard.cli.doctor.guest_logs import gather, judge
+from blixard.cli.doctor.guest_logs import gather, check_settings
 
 
 def found(tmp_path: Path, *, qemu: str | None = None, virtlogd: str | None = None) -> GuestLogs:
@@ -35,7 +35,7 @@ def test_what_is_set_last_holds(tmp_path: Path) -> None:
 
 def test_what_cannot_be_read_is_said(tmp_path: Path) -> None:
     (tmp_path / "qemu.conf").mkdir()
-    (finding,) = judge(found(tmp_path))
+    (finding,) = check_settings(found(tmp_path))
     assert (finding.level, "qemu.conf" in finding.message) == (Level.WARN, True)
 
 
@@ -50,7 +50,7 @@ def test_what_cannot_be_read_is_said(tmp_path: Path) -> None:
     ],
 )
 def test_judgement(logs: GuestLogs, level: Level, said: str, remedy: str) -> None:
-    (finding,) = judge(logs)
+    (finding,) = check_settings(logs)
     assert finding.level is level
     assert said in finding.message
     assert remedy in finding.remedy and bool(finding.remedy) == bool(remedy)

@@ -11,7 +11,7 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.client.retry import NEVER
 from blixard.model.errors import BlixardError, Code
-from tests.support.ssh_home import Home
+from tests.support.ssh_home import SshHome
 from tests.support.sshd import make_key
 
 Add = Callable[[Path], None]
@@ -36,12 +36,12 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Add]:
     process.stdout.close()
 
 
-def replace(home: Home, old: str, new: str) -> None:
+def replace(home: SshHome, old: str, new: str) -> None:
     config = home.path / "config"
     config.write_text(config.read_text().replace(old, new))
 
 
-async def test_the_agents_key_lets_in(home: Home, far: str, agent: Add) -> None:
+async def test_the_agents_key_lets_in(home: SshHome, far: str, agent: Add) -> None:
     agent(home.server.key_file)
     replace(home, f"IdentityFile {home.server.key_file}", "IdentityFile /nowhere")
     async with AsyncClient(f"ssh://node1{far}") as client:
@@ -49,7 +49,7 @@ async def test_the_agents_key_lets_in(home: Home, far: str, agent: Add) -> None:
 
 
 async def test_the_configurations_key_comes_before_the_agents_others(
-    home: Home, far: str, agent: Add, tmp_path: Path
+    home: SshHome, far: str, agent: Add, tmp_path: Path
 ) -> None:
     # A server hangs up after six keys.
     for number in range(7):
@@ -59,7 +59,7 @@ async def test_the_configurations_key_comes_before_the_agents_others(
         assert (await client.health()).healthy
 
 
-async def test_no_key_is_accepted(home: Home, far: str, tmp_path: Path) -> None:
+async def test_no_key_is_accepted(home: SshHome, far: str, tmp_path: Path) -> None:
     stranger = make_key(tmp_path / "stranger")
     locked = make_key(tmp_path / "locked", passphrase="hush")
     replace(home, str(home.server.key_file), f"{stranger}\nIdentityFile {locked}")

@@ -9,7 +9,7 @@ import pytest
 from blixard.client.grammar import read
 from blixard.client.ssh.route import parse_route, route_to
 from blixard.model.errors import BlixardError
-from tests.support.ssh_home import Home
+from tests.support.ssh_home import SshHome
 
 SAID = """\
 user anna
@@ -52,7 +52,7 @@ def test_without_openssh_the_address_says_all(monkeypatch: pytest.MonkeyPatch) -
     assert Path("~/.ssh/known_hosts").expanduser() in route.known_hosts
 
 
-def test_a_wrong_configuration_is_named(home: Home) -> None:
+def test_a_wrong_configuration_is_named(home: SshHome) -> None:
     home.write("Porrt 22")
     with pytest.raises(BlixardError, match="porrt") as caught:
         route_to(read("ssh://node1"))

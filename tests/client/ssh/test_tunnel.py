@@ -15,7 +15,7 @@ from blixard.client.retry import NEVER
 from blixard.model.errors import BlixardError, Code
 from tests.client.conftest import QUICK
 from tests.support.api_node import BOOT_LOG, STALL, ApiNode
-from tests.support.ssh_home import Home
+from tests.support.ssh_home import SshHome
 from tests.support.sshd import proxy
 
 CONTENT = os.urandom(5_000_000)
@@ -28,7 +28,7 @@ both_ways = pytest.mark.parametrize(
 
 @both_ways
 async def test_calls_streams_and_uploads(
-    home: Home, far: str, cluster: ApiNode, tmp_path: Path
+    home: SshHome, far: str, cluster: ApiNode, tmp_path: Path
 ) -> None:
     await cluster.add_vm("web1")
     file = tmp_path / "disk.raw"
@@ -42,7 +42,7 @@ async def test_calls_streams_and_uploads(
 
 
 @both_ways
-async def test_the_console(home: Home, far: str, cluster: ApiNode) -> None:
+async def test_the_console(home: SshHome, far: str, cluster: ApiNode) -> None:
     await cluster.add_vm("web1")
 
     async def typed() -> AsyncIterator[bytes]:
@@ -60,7 +60,7 @@ async def test_the_console(home: Home, far: str, cluster: ApiNode) -> None:
 
 
 @both_ways
-async def test_leaving_a_stream_cancels_it(home: Home, far: str, cluster: ApiNode) -> None:
+async def test_leaving_a_stream_cancels_it(home: SshHome, far: str, cluster: ApiNode) -> None:
     await cluster.add_vm("web1")
     async with AsyncClient(f"ssh://node1{far}") as client:
         async with aclosing(client.console("web1", follow=True)) as shown:
@@ -70,7 +70,7 @@ async def test_leaving_a_stream_cancels_it(home: Home, far: str, cluster: ApiNod
 
 
 async def test_a_broken_connection_is_unavailable_and_the_next_call_logs_in_anew(
-    home: Home, far: str, cluster: ApiNode
+    home: SshHome, far: str, cluster: ApiNode
 ) -> None:
     cluster.answer("WaitVm", STALL)
     async with proxy(home.server.port) as between:
@@ -88,14 +88,14 @@ async def test_a_broken_connection_is_unavailable_and_the_next_call_logs_in_anew
         assert between.connections == 2
 
 
-async def test_nobody_listens_there(home: Home, tmp_path: Path) -> None:
+async def test_nobody_listens_there(home: SshHome, tmp_path: Path) -> None:
     async with AsyncClient(f"ssh://node1{tmp_path}/nothing", retry=NEVER) as client:
         with pytest.raises(BlixardError, match="is blixardd running there") as caught:
             await client.health()
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_no_sshd_there(home: Home, far: str) -> None:
+async def test_no_sshd_there(home: SshHome, far: str) -> None:
     async with AsyncClient(f"ssh://node1:1{far}", retry=QUICK) as client:
         with pytest.raises(BlixardError, match="Connection refused") as caught:
             await client.health()
@@ -104,7 +104,7 @@ async def test_no_sshd_there(home: Home, far: str) -> None:
 
 @pytest.mark.parametrize("known", ["", "other"])
 async def test_an_unknown_host_is_shown_nothing(
-    home: Home, far: str, cluster: ApiNode, known: str
+    home: SshHome, far: str, cluster: ApiNode, known: str
 ) -> None:
     other = (home.server.key_file.with_name("user.pub")).read_text()
     home.write(
@@ -119,26 +119,26 @@ async def test_an_unknown_host_is_shown_nothing(
 
 
 async def test_the_next_endpoint_is_asked_where_ssh_does_not_let_in(
-    home: Home, far: str, socket: str
+    home: SshHome, far: str, socket: str
 ) -> None:
     home.write(known="")
     async with AsyncClient(f"ssh://node1{far},{socket}", retry=NEVER) as client:
         assert (await client.health()).healthy
 
 
-async def test_through_another_host(home: Home, far: str) -> None:
+async def test_through_another_host(home: SshHome, far: str) -> None:
     home.write("Host inner", "ProxyJump node1", f"HostName 127.0.0.1\nPort {home.server.port}")
     async with AsyncClient(f"ssh://inner{far}") as client:
         assert (await client.health()).healthy
 
 
-async def test_through_a_program(home: Home, far: str) -> None:
+async def test_through_a_program(home: SshHome, far: str) -> None:
     home.write("Host inner", "HostName 127.0.0.1", "ProxyCommand ssh -W %h:%p node1")
     async with AsyncClient(f"ssh://inner:{home.server.port}{far}") as client:
         assert (await client.health()).healthy
 
 
-async def test_a_host_behind_itself(home: Home, far: str) -> None:
+async def test_a_host_behind_itself(home: SshHome, far: str) -> None:
     home.write("Host a", "ProxyJump b", "Host b", "ProxyJump a")
     async with AsyncClient(f"ssh://a{far}", retry=NEVER) as client:
         with pytest.raises(BlixardError, match="hosts to jump through"):

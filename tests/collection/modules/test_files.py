@@ -13,7 +13,7 @@ from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, li
 from ansible_collections.blixard.core.tests.unit.values import image
 from blixard.state.nodes.state_backup import unpack
 from tests.collection.modules.conftest import SMALL, Task, names, result_of
-from tests.support.archives import packed
+from tests.support.archives import pack_tar
 from tests.support.ovf import disk_item, ovf_text
 
 
@@ -53,7 +53,7 @@ def test_an_ova_is_imported_with_another_root_disk(task: Task, tmp_path: Path) -
     ova = tmp_path / "two.ova"
     disks = (("d1.img", b"one".ljust(1 << 20)), ("d2.img", b"two".ljust(2 << 20)))
     description = ovf_text(disk_item("d2", 1), disks=("d2",)).encode()
-    ova.write_bytes(gzip.compress(packed(("two.ovf", description), *disks)))
+    ova.write_bytes(gzip.compress(pack_tar(("two.ovf", description), *disks)))
     made = task("vm_import", name="two", path=str(ova), root_disk="d2")["vm"]["spec"]
     assert (made["disk_mib"], [disk["size_mib"] for disk in made["disks"]]) == (2, [1])
 

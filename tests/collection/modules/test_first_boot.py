@@ -14,7 +14,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._logins import (
 )
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, reply
 from ansible_collections.blixard.core.tests.unit.values import applied, vm
-from blixard.cli.vm.cloud_init import user_data as by_command
+from blixard.cli.vm.cloud_init import build_user_data as by_command
 from blixard.cloud_init.passwords import hashed
 from tests.collection.conftest import Play
 from tests.collection.modules.conftest import SMALL, Task

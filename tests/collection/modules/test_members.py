@@ -60,7 +60,7 @@ async def test_a_drain_is_cancelled(task: Task, cluster: Cluster, tmp_path: Path
 async def test_a_domain_is_adopted_once(task: Task, cluster: Cluster, tmp_path: Path) -> None:
     disk = tmp_path / "legacy.img"
     disk.write_bytes(b"somebody's data" * 1000)
-    cluster.backend("node1").foreigners += (
+    cluster.backend("node1").foreign_domains += (
         ForeignDomain(name="legacy", uuid="u", vcpus=2, memory_mib=48, disk_path=str(disk)),
         ForeignDomain(name="busy", uuid="b", problem="it is on: shut it down first"),
     )

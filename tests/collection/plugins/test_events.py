@@ -181,7 +181,7 @@ def test_the_first_look_reports_unreachable_nodes() -> None:
 
 
 def test_records_that_a_node_lacks_are_a_gap() -> None:
-    (event,) = _events.record_events(asdict(audit.lost(ClusterState(), 3, 9)))
+    (event,) = _events.record_events(asdict(audit.gap_event(ClusterState(), 3, 9)))
     assert (event["type"], event["entries"]) == ("gap", "3-9")
 
 

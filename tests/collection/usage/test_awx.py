@@ -242,7 +242,7 @@ async def test_a_drain_outlives_its_job_and_the_next_job_attaches(
 ) -> None:
     homes = await put_vms(client, cluster.root)
     moving, attached = asyncio.Event(), asyncio.Event()
-    send, unary = FakeMigration._send, Pipeline.unary
+    send, unary = FakeMigration._send_live, Pipeline.unary
 
     async def held_send(*arguments: Any) -> bool:
         moving.set()
@@ -255,7 +255,7 @@ async def test_a_drain_outlives_its_job_and_the_next_job_attaches(
         return await unary(pipeline, call)
 
     monkeypatch.setattr(Pipeline, "unary", watched_unary)
-    monkeypatch.setattr(FakeMigration, "_send", held_send)
+    monkeypatch.setattr(FakeMigration, "_send_live", held_send)
     with jobs.launch("Blixard: Drain a node", node_name="node2") as first:
         await asyncio.wait_for(moving.wait(), TIMEOUT_S)
         first.process.terminate()

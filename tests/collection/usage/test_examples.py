@@ -97,7 +97,7 @@ async def test_the_examples_run(
 ) -> None:
     endpoint = cluster.endpoints["node1"]
     await asyncio.to_thread(furnish, partial(result_of, endpoint=endpoint), file.stem, tmp_path)
-    cluster.backend("node1").foreigners.append(
+    cluster.backend("node1").foreign_domains.append(
         ForeignDomain(name="old", vcpus=1, memory_mib=64, disk_path=f"{tmp_path}/debian-13.1.qcow2")
     )
     text = re.sub(r"https://\S+SUMS", SHA256, examples(file))  # lists come over https alone

@@ -13,12 +13,12 @@ from pathlib import Path
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.options import Options
-from blixard.consensus.storage.raft.creating import create_founder, create_joiner
+from blixard.consensus.storage.raft.creating import create_for_bootstrap, create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.grpc.peer import Peers, PeerWire
+from blixard.transport.grpc.peer import PeerCallbacks, PeerNetwork
 from tests.consensus.raft.machine import Ledger
 from tests.support.members import CLUSTER, authority, member
 from tests.transport.grpc.peer.rig import free_port
@@ -32,7 +32,7 @@ class Host:
     """A node that runs."""
 
     engine: RaftEngine
-    wire: PeerWire
+    wire: PeerNetwork
     machine: Ledger
 
 
@@ -52,12 +52,12 @@ class Hosts:
     def found(self) -> None:
         """Make the files of the members."""
         for number in MEMBERS:
-            create_founder(self._directory(number), identity(number), ConfState(voters=MEMBERS), ())
+            create_for_bootstrap(self._directory(number), identity(number), ConfState(voters=MEMBERS), ())
 
     async def join(self, *numbers: int, known: Iterable[int] = MEMBERS) -> None:
         """Make the files of agents, which know some members, and start them."""
         for number in numbers:
-            create_joiner(self._directory(number), identity(number, agent=True), known)
+            create_for_join(self._directory(number), identity(number, agent=True), known)
         await self.start(*numbers)
 
     async def start(self, *numbers: int) -> None:
@@ -84,7 +84,7 @@ class Hosts:
 
     def followed(self, agent: int) -> int:
         """The member that an agent follows now; 0 for none."""
-        following: int = self.engine(agent)._member._following.member  # type: ignore[union-attr]
+        following: int = self.engine(agent)._member._follower.member  # type: ignore[union-attr]
         return following
 
     async def until(self, holds: Callable[[], bool]) -> None:
@@ -98,7 +98,7 @@ class Hosts:
 
         def led() -> bool:
             nonlocal found
-            found = next((n for n, h in self.running.items() if h.engine.standing().leads), 0)
+            found = next((n for n, h in self.running.items() if h.engine.status().is_leader), 0)
             return found != 0
 
         await self.until(led)
@@ -130,11 +130,11 @@ class Hosts:
     async def _start(self, number: int) -> None:
         port = self.ports.setdefault(number, free_port())
         who = member(number)
-        wire = PeerWire(
+        wire = PeerNetwork(
             who,
             authority().issue(who),
-            Peers(
-                admits=lambda _, other: other not in self.removed,
+            PeerCallbacks(
+                is_member=lambda _, other: other not in self.removed,
                 address=lambda to: self._address(number, to),
             ),
             incarnation=1,
@@ -172,7 +172,7 @@ async def running(
     root: Path, agents: Iterable[int] = (), options: Options | None = None
 ) -> AsyncIterator[Hosts]:
     """Three members that have a leader, and agents."""
-    hosts = Hosts(root, options or Options(patience_seconds=60))
+    hosts = Hosts(root, options or Options(leader_wait_seconds=60))
     hosts.found()
     await hosts.start(*MEMBERS)
     try:

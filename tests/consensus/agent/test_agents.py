@@ -82,8 +82,8 @@ async def test_an_agent_leaves_a_member_that_was_removed_and_does_not_know_it(
         for op in (ConfChangeOp.ADD_LEARNER, ConfChangeOp.REMOVE):
             await hosts.engine(removed).read_index()  # it has heard of the change before
             change = ConfChange(changes=(ConfChangeSingle(op, removed),))
-            await hosts.engine(leader).change(change)
-        assert hosts.engine(removed).standing().leader == leader, "it goes on believing"
+            await hosts.engine(leader).change_configuration(change)
+        assert hosts.engine(removed).status().leader == leader, "it goes on believing"
         await hosts.request("after", "after", at=other)
         await hosts.until(lambda: hosts.running[11].machine.texts == ["after"])
         assert hosts.followed(11) != removed
@@ -91,7 +91,7 @@ async def test_an_agent_leaves_a_member_that_was_removed_and_does_not_know_it(
 
 @pytest.mark.slow
 async def test_an_agent_that_is_far_behind_is_sent_a_snapshot(tmp_path: Path) -> None:
-    options = Options(patience_seconds=60, snapshot_entries=50)
+    options = Options(leader_wait_seconds=60, snapshot_entries=50)
     async with running(tmp_path, AGENTS, options) as hosts:
         await hosts.request("first", "first", at=11)
         await hosts.stop(11)
@@ -111,21 +111,21 @@ async def test_an_agent_that_is_far_behind_is_sent_a_snapshot(tmp_path: Path) ->
 
 
 async def test_an_agent_starts_without_the_cluster_and_says_so(tmp_path: Path) -> None:
-    async with running(tmp_path, AGENTS[:1], Options(patience_seconds=1)) as hosts:
+    async with running(tmp_path, AGENTS[:1], Options(leader_wait_seconds=1)) as hosts:
         for number in range(30):
             await hosts.request(f"r{number}", str(number), at=11)
         await hosts.stop(11, *MEMBERS)
         await hosts.start(11)
         agent = hosts.running[11]
         assert len(agent.machine.texts) == 30
-        await hosts.until(lambda: "does not follow the cluster" in agent.engine.trouble)
+        await hosts.until(lambda: "does not follow the cluster" in agent.engine.follow_error)
         for work in (agent.engine.read_index(), agent.engine.propose(b"r=x")):
             with pytest.raises(BlixardError) as caught:
                 await work
             assert caught.value.code is Code.UNAVAILABLE
         await hosts.start(*MEMBERS)
         await hosts.request("r30", "30", at=11)
-        assert agent.engine.trouble == ""
+        assert agent.engine.follow_error == ""
         assert len((await hosts.agree()).texts) == 31
 
 
@@ -135,7 +135,7 @@ async def test_a_removed_agent_hears_nothing_any_more(tmp_path: Path) -> None:
         hosts.removed.add(11)
         for number in MEMBERS:
             await hosts.running[number].wire.forget(11)
-        await hosts.until(lambda: "no member of this cluster" in hosts.engine(11).trouble)
+        await hosts.until(lambda: "no member of this cluster" in hosts.engine(11).follow_error)
         await hosts.request("two", "two", at=12)
         assert hosts.running[11].machine.texts == ["one"]
 

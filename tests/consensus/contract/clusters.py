@@ -15,13 +15,13 @@ from functools import partial
 from pathlib import Path
 
 from blixard.consensus.core.messages import ConfState
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.etcd.directory import create
 from blixard.consensus.etcd.engine import EtcdEngine
 from blixard.consensus.etcd.options import BATCH_BYTES_MAX, Options
 from blixard.consensus.ports import Consensus, StateMachine
 from blixard.consensus.raft.engine import RaftEngine
-from blixard.consensus.storage.raft.creating import create_founder
+from blixard.consensus.storage.raft.creating import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity, read_identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.store import RaftStore
@@ -120,7 +120,7 @@ class Raft(Cluster):
         if state_of(directory) is DirectoryState.EMPTY:
             identity = Identity(cluster_id="c", node_id=number, incarnation=1)
             voters = tuple(self._numbers.values())
-            create_founder(directory, identity, ConfState(voters=voters), ())
+            create_for_bootstrap(directory, identity, ConfState(voters=voters), ())
         return RaftStore.open(directory)
 
     def writer(self, name: str) -> Sequence[str]:
@@ -137,7 +137,7 @@ class OnEtcd(Cluster):
         self, directory: Path, endpoints: Sequence[str], prefix: str, **options: float
     ) -> None:
         self.directory = directory
-        self.access = Access(endpoints=tuple(endpoints))
+        self.access = ClientConfig(endpoints=tuple(endpoints))
         self.prefix = prefix
         self.options = Options(**{"lease_seconds": 5, **options})  # type: ignore[arg-type]
 
@@ -148,10 +148,10 @@ class OnEtcd(Cluster):
             joined(self.directory, name),
             machine,
             member=name,
-            access=self.access,
+            client_config=self.access,
             prefix=self.prefix,
             options=self.options,
-            founder=partial(draw, name),  # of whom the first one to start is the founder
+            bootstrap_identity=partial(draw, name),  # of whom the first one to start is the founder
             configuration=lambda _: ConfState(voters=tuple(map(ord, self.names))),
             name_of=chr,
             on_fatal=on_fatal,

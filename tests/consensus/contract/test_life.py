@@ -9,7 +9,7 @@ import pytest
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.contract.clusters import Cluster
 from tests.consensus.raft.machine import Recorder, event_loop_goes_on
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 
 @pytest.mark.parametrize("which", [0, -1])
@@ -19,9 +19,9 @@ async def test_stop_finishes_what_was_accepted_and_refuses_the_rest(
     async with cluster.running() as members:
         engine = members[which].engine
         await engine.propose(b"first")
-        accepted = [begin(engine.propose(b"%d" % number)) for number in range(100)]
+        accepted = [start_task(engine.propose(b"%d" % number)) for number in range(100)]
         await asyncio.sleep(0)
-        stopping = begin(engine.stop())
+        stopping = start_task(engine.stop())
         await asyncio.sleep(0)
         with pytest.raises(BlixardError) as caught:
             await engine.propose(b"late")
@@ -50,12 +50,12 @@ async def test_waiting_for_an_index_ends_with_the_entry_or_the_engine(cluster: C
         await first.propose(b"one")
         index = await last.read_index()
         await last.wait_applied(index)
-        waiting = begin(last.wait_applied(index + 1))
+        waiting = start_task(last.wait_applied(index + 1))
         await asyncio.sleep(0)
         assert not waiting.done()
         await first.propose(b"two")
         await waiting
-        never = begin(last.wait_applied(index + 99))
+        never = start_task(last.wait_applied(index + 99))
         await asyncio.sleep(0)
     with pytest.raises(BlixardError) as caught:
         await never
@@ -73,7 +73,7 @@ async def test_a_watcher_sees_the_newest_index_and_the_end(cluster: Cluster) -> 
             await writer.propose(b"%d" % number)
         await watched.has(21)
         assert await anext(watch) == (seen := watched.engine.applied_index)
-        waiting = begin(anext(watch))
+        waiting = start_task(anext(watch))
         await writer.propose(b"more")
         assert await waiting > seen
     async for index in watch:

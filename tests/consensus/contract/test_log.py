@@ -9,7 +9,7 @@ import pytest
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.contract.clusters import Cluster
 from tests.consensus.raft.machine import Recorder
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 
 async def test_a_new_log_is_empty_and_names_its_members(cluster: Cluster) -> None:
@@ -73,7 +73,7 @@ async def test_a_cancelled_proposer_does_not_take_the_command_back(cluster: Clus
         for member in members:
             await member.engine.read_index()
             before = len(member.machine.entries)
-            proposals = [begin(member.engine.propose(b"%d" % number)) for number in range(3)]
+            proposals = [start_task(member.engine.propose(b"%d" % number)) for number in range(3)]
             await asyncio.sleep(0)
             for proposal in proposals:
                 proposal.cancel()

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from blixard.consensus.core import confchange
-from blixard.consensus.core.errors import ConfChangeRefused
+from blixard.consensus.core.errors import ConfChangeRejected
 from blixard.consensus.core.messages import (
     ConfChange,
     ConfChangeOp,
@@ -34,7 +34,7 @@ changes = st.builds(
 
 def tracker_of(state: ConfState) -> Tracker:
     tracker = Tracker(1, 10, NO_LIMIT)
-    tracker.install(*confchange.restored(tracker, state, 1))
+    tracker.install(*confchange.restore(tracker, state, 1))
     return tracker
 
 
@@ -45,7 +45,7 @@ def test_every_sequence_keeps_the_configuration_sound(sequence: list[ConfChange]
         before = tracker.conf_state
         try:
             changed = confchange.apply_change(tracker, change, 7)
-        except ConfChangeRefused:
+        except ConfChangeRejected:
             assert tracker.conf_state is before
             continue
         tracker.install(*changed)

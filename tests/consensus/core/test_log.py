@@ -59,18 +59,18 @@ def test_the_hint_is_the_last_place_that_may_agree(
 ) -> None:
     log, found = log_of(increments, stored=min(stored, len(increments)))
     if index > len(found):
-        assert log.agreement_hint(index, term) == (index, 0)
+        assert log.find_conflict_by_term(index, term) == (index, 0)
         return
     own = [0, *(entry.term for entry in found)]
     place = max(i for i in range(index + 1) if own[i] <= term)
-    assert log.agreement_hint(index, term) == (place, own[place])
+    assert log.find_conflict_by_term(index, term) == (place, own[place])
 
 
 def test_the_hint_ends_where_the_log_is_compacted() -> None:
     log, _ = log_of([4, 0, 1], stored=2, first=5)
-    assert log.agreement_hint(7, 0) == (3, 0)
-    assert log.agreement_hint(2, 9) == (2, 0)
-    assert log.agreement_hint(6, 5) == (6, 5)
+    assert log.find_conflict_by_term(7, 0) == (3, 0)
+    assert log.find_conflict_by_term(2, 9) == (2, 0)
+    assert log.find_conflict_by_term(6, 5) == (6, 5)
 
 
 @given(terms, terms, st.integers(0, 14), st.data())
@@ -106,14 +106,14 @@ def test_the_commit_index_moves_only_forward_and_not_beyond_the_log() -> None:
 
 def test_what_is_committed_is_applied_in_pieces() -> None:
     log, found = log_of([0, 0, 0, 1], stored=2)
-    assert not log.has_applicable()
+    assert not log.has_entries_to_apply()
     log.commit_to(4)
-    assert log.applicable(1) == (found[0],)
+    assert log.entries_to_apply(1) == (found[0],)
     log.applied_to(1)
-    assert log.applicable(NO_LIMIT) == tuple(found[1:])
+    assert log.entries_to_apply(NO_LIMIT) == tuple(found[1:])
     assert not log.has_unapplied_conf_change()
     log.applied_to(4)
-    assert log.applicable(NO_LIMIT) == ()
+    assert log.entries_to_apply(NO_LIMIT) == ()
 
 
 def test_what_was_compacted_before_advance_is_in_force() -> None:
@@ -129,7 +129,7 @@ def test_a_snapshot_replaces_the_log_until_it_is_stored() -> None:
     snapshot = Snapshot(SnapshotMeta(9, 4))
     log.restore(snapshot)
     assert (log.first_index(), log.last_index(), log.last_term(), log.committed) == (10, 9, 4, 9)
-    assert not log.has_applicable()
+    assert not log.has_entries_to_apply()
     with pytest.raises(Compacted):
         log.term(2)
     with pytest.raises(Compacted):
@@ -154,4 +154,4 @@ def test_entries_that_were_replaced_meanwhile_are_not_stored() -> None:
 def test_up_to_date_is_by_last_term_then_by_length(term: int, index: int, longer: bool) -> None:
     log, found = log_of([1, 0, 1], stored=2)
     expected = (term, index) >= (found[-1].term, found[-1].index)
-    assert log.up_to_date(index, term) is expected
+    assert log.is_up_to_date(index, term) is expected

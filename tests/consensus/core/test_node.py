@@ -207,7 +207,7 @@ def test_who_answers_does_so_over_the_leaders_looks_for_a_quorum() -> None:
     timeout = config().election_tick
 
     def answers() -> list[bool]:
-        return [node.status().progress[other].answers for other in (2, 3)]
+        return [node.status().progress[other].responsive for other in (2, 3)]
 
     assert answers() == [False, False], "nobody was heard by this leader"
     for _ in range(3):

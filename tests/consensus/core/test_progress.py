@@ -16,37 +16,37 @@ def test_inflights_are_full_by_count_or_by_bytes() -> None:
     inflights = Inflights(3, 100)
     for index in (2, 4):
         inflights.add(index, 40)
-        assert not inflights.full
+        assert not inflights.is_full
     inflights.add(5, 40)
-    assert inflights.full
+    assert inflights.is_full
     inflights.free_to(3)
-    assert (len(inflights), inflights.full) == (2, False)
+    assert (len(inflights), inflights.is_full) == (2, False)
     inflights.add(6, 20)
-    assert inflights.full
+    assert inflights.is_full
     inflights.free_to(6)
-    assert (len(inflights), inflights.full) == (0, False)
+    assert (len(inflights), inflights.is_full) == (0, False)
     inflights.add(7, 1_000)
-    assert inflights.full
+    assert inflights.is_full
 
 
 def test_a_copy_is_independent() -> None:
     one = progress(match=3)
     one.become_replicate()
-    one.sent(2, 10)
+    one.record_sent(2, 10)
     other = one.copy()
-    one.sent(1, 10)
-    assert one.paused
+    one.record_sent(1, 10)
+    assert one.is_paused
     one.update(4)
     assert (other.match, other.next, len(other.inflights)) == (3, 6, 1)
-    assert not other.paused
+    assert not other.is_paused
 
 
 def test_a_probe_waits_for_its_answer() -> None:
     probe = progress()
-    probe.sent(0, 0)
-    assert not probe.paused
-    probe.sent(1, 10)
-    assert probe.paused
+    probe.record_sent(0, 0)
+    assert not probe.is_paused
+    probe.record_sent(1, 10)
+    assert probe.is_paused
     assert probe.next == 5
     assert probe.decrease_to(4, 2)
     assert (probe.next, probe.paused) == (3, False)
@@ -62,12 +62,12 @@ def test_replication_runs_ahead_up_to_its_limit() -> None:
     node = progress(match=4)
     node.become_replicate()
     for _ in range(2):
-        assert not node.paused
-        node.sent(3, 30)
-    assert (node.next, node.paused) == (11, True)
+        assert not node.is_paused
+        node.record_sent(3, 30)
+    assert (node.next, node.is_paused) == (11, True)
     assert node.update(7)
     node.inflights.free_to(7)
-    assert (node.match, node.paused, len(node.inflights)) == (7, False, 1)
+    assert (node.match, node.is_paused, len(node.inflights)) == (7, False, 1)
     assert not node.update(7)
     assert not node.decrease_to(7, 3)
     assert node.decrease_to(9, 8)
@@ -77,7 +77,7 @@ def test_replication_runs_ahead_up_to_its_limit() -> None:
 def test_after_a_snapshot_sending_goes_on_behind_it() -> None:
     node = progress(match=2)
     node.become_snapshot(9)
-    assert (node.state, node.paused, node.next, node.sent_commit) == (
+    assert (node.state, node.is_paused, node.next, node.sent_commit) == (
         ProgressState.SNAPSHOT,
         True,
         10,
@@ -95,7 +95,7 @@ def test_after_a_snapshot_sending_goes_on_behind_it() -> None:
 def test_a_new_leader_knows_nothing() -> None:
     node = progress(match=4)
     node.become_replicate()
-    node.sent(3, 30)
+    node.record_sent(3, 30)
     node.sent_commit = 4
     node.reset(0, 12)
     assert (node.match, node.next, node.sent_commit, len(node.inflights)) == (0, 12, 0, 0)

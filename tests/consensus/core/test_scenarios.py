@@ -6,23 +6,23 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.raft.scenarios import SCENARIOS, difference, rewritten
+from tests.support.raft.scenarios import SCENARIOS, first_difference, regenerate
 
 
 @pytest.mark.parametrize("path", sorted(SCENARIOS.glob("*.txt")), ids=lambda path: path.stem)
 def test_scenario(path: Path) -> None:
-    assert difference(path) == ""
+    assert first_difference(path) == ""
 
 
 def test_what_is_rewritten_is_what_is_expected() -> None:
     path = SCENARIOS / "figure_8.txt"
-    assert rewritten(path) == path.read_text()
+    assert regenerate(path) == path.read_text()
 
 
 def test_a_difference_is_seen(tmp_path: Path) -> None:
     text = (SCENARIOS / "one_vote_a_term.txt").read_text()
     changed = tmp_path / "changed.txt"
     changed.write_text(text.replace("1: StateLeader", "1: StateFollower"))
-    assert "-1: StateFollower" in difference(changed)
+    assert "-1: StateFollower" in first_difference(changed)
     changed.write_text(text.replace("campaign 2", "campaign 9"))
-    assert "KeyError" in difference(changed)
+    assert "KeyError" in first_difference(changed)

@@ -18,7 +18,7 @@ from blixard.consensus.core.messages import (
 from blixard.consensus.core.storage import (
     ENTRY_OVERHEAD_BYTES,
     NO_LIMIT,
-    entries_within,
+    count_fitting,
 )
 from tests.support.raft.log_storage import MemoryStorage
 
@@ -65,7 +65,7 @@ def test_a_limit_in_bytes_lets_the_first_entry_pass(
     storage.append(log)
     lo = data.draw(st.integers(1, len(log) + 1))
     given_entries = list(storage.entries(lo, len(log) + 1, limit))
-    assert given_entries == log[lo - 1 : lo - 1 + entries_within(log[lo - 1 :], limit)]
+    assert given_entries == log[lo - 1 : lo - 1 + count_fitting(log[lo - 1 :], limit)]
     total = sum(len(entry.data) + ENTRY_OVERHEAD_BYTES for entry in given_entries)
     assert total <= limit or len(given_entries) == 1
     rest = log[lo - 1 + len(given_entries) :]

@@ -12,15 +12,15 @@ from pathlib import Path
 from typing import Any
 
 from blixard.consensus.core.messages import ConfState
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.etcd.engine import EtcdEngine
-from blixard.consensus.etcd.errors import EtcdError, Uncertain
+from blixard.consensus.etcd.errors import EtcdError, UncertainOutcome
 from blixard.consensus.etcd.options import Options
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.storage.raft.identity import Identity
 from tests.consensus.contract.clusters import draw, joined
 from tests.consensus.raft.machine import Recorder
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 A = ord("a")
 
@@ -50,7 +50,7 @@ class Node:
 def make(
     directory: Path,
     name: str,
-    access: Access,
+    access: ClientConfig,
     *,
     founder: Callable[[], Identity] | None = None,
     configuration: Callable[[int], ConfState] = lambda _: ConfState(voters=(A, A + 1, A + 2)),
@@ -63,10 +63,10 @@ def make(
         joined(directory, name),
         machine,
         member=name,
-        access=access,
+        client_config=access,
         prefix=f"/test/{directory}",
         options=limits,
-        founder=founder or partial(draw, name),
+        bootstrap_identity=founder or partial(draw, name),
         configuration=configuration,
         on_fatal=fatal.append,
     )
@@ -93,7 +93,7 @@ class Work:
         self._ending = False
         self.acknowledged: list[tuple[int, bytes]] = []
         self._tasks = [
-            begin(self._client(node, number)) for node in nodes for number in range(clients)
+            start_task(self._client(node, number)) for node in nodes for number in range(clients)
         ]
 
     async def _client(self, node: Node, client: int) -> None:
@@ -151,10 +151,10 @@ def lose_some_answers(node: Node, rng: random.Random) -> list[asyncio.Task[None]
         if method != "KV/Txn" or fate == "arrives":
             return await real(method, request, **rest)
         if fate == "late":
-            late.append(begin(arrive_late(request)))
+            late.append(start_task(arrive_late(request)))
         else:
             await real(method, request, **rest)
-        raise Uncertain("planted: the answer was lost")
+        raise UncertainOutcome("planted: the answer was lost")
 
     connection.call = call  # type: ignore[method-assign]
     return late

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.etcd.harness import make, running
 from tests.support.certificates import certificates
 from tests.support.etcd import Etcd, etcd
 
 
-async def refused(directory: Path, access: Access) -> BlixardError:
+async def refused(directory: Path, access: ClientConfig) -> BlixardError:
     node = make(directory, "refused", access, start_seconds=0.5)
     with pytest.raises(BlixardError) as caught:
         await node.engine.start()
@@ -35,19 +35,19 @@ async def test_both_sides_show_certificates(tmp_path: Path) -> None:
         "--client-cert-auth",
     )
     with etcd(tmp_path, flags=flags, scheme="https") as server:
-        access = Access(endpoints=server.endpoints, ca_file=ca, cert_file=cert, key_file=key)
+        access = ClientConfig(endpoints=server.endpoints, ca_file=ca, cert_file=cert, key_file=key)
         node = make(tmp_path, "a", access)
         async with running(node):
             assert await node.engine.propose(b"sealed") == (1, b"sealed")
         for wrong in (
-            Access(endpoints=server.endpoints, ca_file=ca),
-            Access(
+            ClientConfig(endpoints=server.endpoints, ca_file=ca),
+            ClientConfig(
                 endpoints=server.endpoints,
                 ca_file=ca,
                 cert_file=tmp_path / "other-cert",
                 key_file=tmp_path / "other-key",
             ),
-            Access(
+            ClientConfig(
                 endpoints=server.endpoints,
                 ca_file=tmp_path / "other-ca",
                 cert_file=cert,
@@ -55,7 +55,7 @@ async def test_both_sides_show_certificates(tmp_path: Path) -> None:
             ),
         ):
             assert (await refused(tmp_path, wrong)).code is Code.UNAVAILABLE
-        missing = Access(endpoints=server.endpoints, ca_file=tmp_path / "missing")
+        missing = ClientConfig(endpoints=server.endpoints, ca_file=tmp_path / "missing")
         error = await refused(tmp_path, missing)
         assert error.code is Code.FAILED_PRECONDITION
         assert "missing" in str(error)
@@ -83,7 +83,7 @@ def guarded(tmp_path: Path) -> Iterator[Etcd]:
 async def test_a_user_that_may_use_the_prefix_is_enough(guarded: Etcd, tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("open sesame\n")
-    access = Access(endpoints=guarded.endpoints, user="blixard", password_file=password)
+    access = ClientConfig(endpoints=guarded.endpoints, user="blixard", password_file=password)
     nodes = [make(tmp_path, name, access) for name in ("a", "b")]
     async with running(*nodes):
         assert await nodes[0].engine.propose(b"one") == (1, b"one")
@@ -111,7 +111,7 @@ async def test_who_may_not_is_told_why(
 ) -> None:
     file = tmp_path / "password"
     file.write_text(password)
-    access = Access(endpoints=guarded.endpoints, user=user, password_file=file if user else None)
+    access = ClientConfig(endpoints=guarded.endpoints, user=user, password_file=file if user else None)
     error = await refused(tmp_path, access)
     assert error.code is Code.FAILED_PRECONDITION
     assert reason in str(error)

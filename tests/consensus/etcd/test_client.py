@@ -6,20 +6,20 @@ import socket
 
 import pytest
 
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.etcd.client import EtcdClient
-from blixard.consensus.etcd.errors import Uncertain
+from blixard.consensus.etcd.errors import UncertainOutcome
 
 
 async def test_a_failed_lease_renewal_counts_as_an_outage() -> None:
     with socket.socket() as reserved:  # bound but not listening, so connections are refused
         reserved.bind(("127.0.0.1", 0))
-        access = Access(endpoints=(f"http://127.0.0.1:{reserved.getsockname()[1]}",))
+        access = ClientConfig(endpoints=(f"http://127.0.0.1:{reserved.getsockname()[1]}",))
         client = EtcdClient(access, outage_seconds=0)
         try:
-            with pytest.raises(Uncertain):
-                await client.renew(1)
-            assert client.silent_seconds > 0
-            assert client.away
+            with pytest.raises(UncertainOutcome):
+                await client.renew_lease(1)
+            assert client.failing_seconds > 0
+            assert client.outage
         finally:
             await client.close()

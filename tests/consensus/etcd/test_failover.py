@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.etcd.directory import create
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.model.errors import BlixardError, Code
@@ -27,7 +27,7 @@ async def test_an_etcd_that_is_killed_in_the_middle_of_appends_loses_nothing(
     tmp_path: Path,
 ) -> None:
     with etcd(tmp_path) as server:
-        nodes = [make(tmp_path, name, Access(endpoints=server.endpoints)) for name in ("a", "b")]
+        nodes = [make(tmp_path, name, ClientConfig(endpoints=server.endpoints)) for name in ("a", "b")]
         async with running(*nodes):
             work = Work(nodes)
             for _ in range(2):
@@ -42,7 +42,7 @@ async def test_an_etcd_that_is_killed_in_the_middle_of_appends_loses_nothing(
 @pytest.mark.slow
 async def test_a_minority_of_etcd_may_end_or_freeze(tmp_path: Path) -> None:
     with etcd(tmp_path, members=3) as server:
-        nodes = [make(tmp_path, name, Access(endpoints=server.endpoints)) for name in ("a", "b")]
+        nodes = [make(tmp_path, name, ClientConfig(endpoints=server.endpoints)) for name in ("a", "b")]
         async with running(*nodes):
             work = Work(nodes)
             for member in range(3):
@@ -63,7 +63,7 @@ async def test_without_etcd_new_work_is_refused_and_accepted_work_is_finished_la
     tmp_path: Path,
 ) -> None:
     with etcd(tmp_path) as server:
-        node = make(tmp_path, "a", Access(endpoints=server.endpoints), outage_seconds=0.5)
+        node = make(tmp_path, "a", ClientConfig(endpoints=server.endpoints), outage_seconds=0.5)
         async with running(node):
             await node.engine.propose(b"one")
             server.kill()
@@ -127,7 +127,7 @@ async def test_an_appender_frozen_past_its_lease_loses_nothing_and_repeats_nothi
 
 
 async def test_a_name_belongs_to_one_member(shared_etcd: Etcd, tmp_path: Path) -> None:
-    access = Access(endpoints=shared_etcd.endpoints)
+    access = ClientConfig(endpoints=shared_etcd.endpoints)
     node = make(tmp_path, "a", access)
     async with running(node):
         prefix = f"/test/{tmp_path}"

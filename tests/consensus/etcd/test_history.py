@@ -8,12 +8,12 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.etcd.harness import Node, Work, check, make, running
-from tests.support.deaf_proxy import deaf_proxy
+from tests.support.deaf_proxy import response_dropping_proxy
 from tests.support.etcd import Etcd, etcd
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 
 def compact(server: Etcd) -> None:
@@ -25,7 +25,7 @@ def compact(server: Etcd) -> None:
 
 async def test_compaction_and_defragmentation_disturb_nobody(tmp_path: Path) -> None:
     with etcd(tmp_path) as server:
-        nodes = [make(tmp_path, name, Access(endpoints=server.endpoints)) for name in ("a", "b")]
+        nodes = [make(tmp_path, name, ClientConfig(endpoints=server.endpoints)) for name in ("a", "b")]
         async with running(*nodes):
             work = Work(nodes)
             for node in nodes:
@@ -43,20 +43,20 @@ async def test_who_was_away_for_longer_than_etcd_remembers_gets_the_snapshot(
     with etcd(tmp_path) as server:
         port = urlsplit(server.endpoints[0]).port
         assert port is not None
-        async with deaf_proxy(port) as proxy:
-            a = make(tmp_path, "a", Access(endpoints=server.endpoints), lease_seconds=60)
-            b = make(tmp_path, "b", Access(endpoints=(f"http://127.0.0.1:{proxy.port}",)))
+        async with response_dropping_proxy(port) as proxy:
+            a = make(tmp_path, "a", ClientConfig(endpoints=server.endpoints), lease_seconds=60)
+            b = make(tmp_path, "b", ClientConfig(endpoints=(f"http://127.0.0.1:{proxy.port}",)))
             async with running(a, b):
                 await b.engine.propose(b"0")
-                proxy.lose_answers()
-                unheard = begin(b.engine.propose(b"1"))
+                proxy.drop_responses()
+                unheard = start_task(b.engine.propose(b"1"))
                 await a.engine.wait_applied(2)  # it arrived, and only b does not know
                 for number in range(2, 10):
                     await a.engine.propose(b"%d" % number)
                 await a.engine.snapshot()
                 await a.engine.propose(b"10")
                 await asyncio.to_thread(compact, server)
-                proxy.mend()
+                proxy.heal()
                 await b.engine.wait_applied(11)
                 assert b.machine.restored == [10]
                 with pytest.raises(BlixardError, match="the command is in the log") as caught:
@@ -70,7 +70,7 @@ async def test_an_etcd_without_room_refuses_in_words_and_goes_on_when_it_has_som
     tmp_path: Path,
 ) -> None:
     with etcd(tmp_path, flags=("--quota-backend-bytes", str(8 << 20))) as server:
-        node = make(tmp_path, "a", Access(endpoints=server.endpoints))
+        node = make(tmp_path, "a", ClientConfig(endpoints=server.endpoints))
         async with running(node):
             acknowledged = []
             with pytest.raises(BlixardError, match="etcdctl compact, defrag") as caught:
@@ -106,7 +106,7 @@ async def test_an_etcd_that_was_put_back_to_an_earlier_state_halts_who_knows_bet
     tmp_path: Path,
 ) -> None:
     with etcd(tmp_path) as server:
-        node = make(tmp_path, "a", Access(endpoints=server.endpoints))
+        node = make(tmp_path, "a", ClientConfig(endpoints=server.endpoints))
         async with running(node):
             await node.engine.propose(b"old")
             backup = tmp_path / "backup"
@@ -120,7 +120,7 @@ async def test_an_etcd_that_was_put_back_to_an_earlier_state_halts_who_knows_bet
                 await node.engine.wait_applied(99)
             assert caught.value.code is Code.INTERNAL
             assert "put back to an earlier state" in node.fatal[0]
-        again = make(tmp_path, "a", Access(endpoints=server.endpoints))
+        again = make(tmp_path, "a", ClientConfig(endpoints=server.endpoints))
         async with running(again):
             assert again.machine.entries == [b"old"]
             assert await again.engine.propose(b"new") == (2, b"new")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from blixard.consensus.core.messages import ConfChange, ConfState
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.etcd.harness import Node, make, running
@@ -17,44 +17,44 @@ A, B = ord("a"), ord("b")
 
 
 @pytest.fixture
-def access(shared_etcd: Etcd) -> Access:
-    return Access(endpoints=shared_etcd.endpoints)
+def access(shared_etcd: Etcd) -> ClientConfig:
+    return ClientConfig(endpoints=shared_etcd.endpoints)
 
 
 async def leads(seen_by: Node, number: int) -> None:
     """Wait until a node sees that member lead."""
-    async for standing in seen_by.engine.standings():
+    async for standing in seen_by.engine.watch_status():
         if standing.leader == number:
             return
     pytest.fail("the engine ended")
 
 
-async def test_who_has_no_vote_any_more_hands_over(access: Access, tmp_path: Path) -> None:
+async def test_who_has_no_vote_any_more_hands_over(access: ClientConfig, tmp_path: Path) -> None:
     voters = [A]
     members = {"configuration": lambda _: ConfState(voters=tuple(voters))}
     a, b = (make(tmp_path, name, access, **members) for name in ("a", "b"))
     async with running(b, a):  # b is there first, and does not stand for election
         await leads(b, A)
         await leads(a, A)
-        assert a.engine.standing().leads
-        assert a.engine.following()[A].active
-        assert b.engine.following() == {}
+        assert a.engine.status().is_leader
+        assert a.engine.member_progress()[A].active
+        assert b.engine.member_progress() == {}
         voters[:] = [B]
         await a.engine.propose(b"a is demoted")
         await leads(a, B)
         assert await a.engine.propose(b"by way of b") == (2, b"by way of b")
 
 
-async def test_members_of_etcd_are_not_ours_to_change(access: Access, tmp_path: Path) -> None:
+async def test_members_of_etcd_are_not_ours_to_change(access: ClientConfig, tmp_path: Path) -> None:
     node = make(tmp_path, "a", access)
     async with running(node):
-        for call in (node.engine.change(ConfChange()), node.engine.transfer(B)):
+        for call in (node.engine.change_configuration(ConfChange()), node.engine.transfer_leadership(B)):
             with pytest.raises(BlixardError, match="managed by who runs it") as caught:
                 await call
             assert caught.value.code is Code.UNSUPPORTED
 
 
-async def test_a_log_that_was_there_is_never_begun_anew(access: Access, tmp_path: Path) -> None:
+async def test_a_log_that_was_there_is_never_begun_anew(access: ClientConfig, tmp_path: Path) -> None:
     def refuse() -> Identity:
         raise BlixardError(Code.FAILED_PRECONDITION, "this node had a log")
 
@@ -68,7 +68,7 @@ async def test_a_log_that_was_there_is_never_begun_anew(access: Access, tmp_path
 
 
 async def test_snapshots_are_made_as_the_log_grows(
-    access: Access, shared_etcd: Etcd, tmp_path: Path
+    access: ClientConfig, shared_etcd: Etcd, tmp_path: Path
 ) -> None:
     a, b = (make(tmp_path, name, access, snapshot_entries=10) for name in ("a", "b"))
     async with running(a, b):
@@ -83,7 +83,7 @@ async def test_snapshots_are_made_as_the_log_grows(
 
 
 async def test_a_command_that_nobody_can_apply_stops_the_start_too(
-    access: Access, tmp_path: Path
+    access: ClientConfig, tmp_path: Path
 ) -> None:
     node = make(tmp_path, "a", access)
     async with running(node):

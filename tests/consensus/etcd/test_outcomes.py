@@ -9,19 +9,19 @@ from typing import Any
 
 import pytest
 
-from blixard.consensus.etcd.access import Access
+from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.etcd.client import EtcdClient
-from blixard.consensus.etcd.errors import Full
+from blixard.consensus.etcd.errors import DatabaseFull
 from tests.consensus.etcd.harness import Node, Work, check, lose_some_answers, make, running
 from tests.support.etcd import Etcd
 
 
 @pytest.fixture
-def access(shared_etcd: Etcd) -> Access:
-    return Access(endpoints=shared_etcd.endpoints)
+def access(shared_etcd: Etcd) -> ClientConfig:
+    return ClientConfig(endpoints=shared_etcd.endpoints)
 
 
-async def lose_and_check(access: Access, directory: Path, seed: int, count: int) -> None:
+async def lose_and_check(access: ClientConfig, directory: Path, seed: int, count: int) -> None:
     rng = random.Random(seed)
     nodes = [make(directory, name, access) for name in ("a", "b", "c")]
     async with running(*nodes):
@@ -34,7 +34,7 @@ async def lose_and_check(access: Access, directory: Path, seed: int, count: int)
 
 
 async def test_commands_whose_answers_are_lost_are_in_the_log_once(
-    access: Access, tmp_path: Path
+    access: ClientConfig, tmp_path: Path
 ) -> None:
     await lose_and_check(access, tmp_path, seed=1, count=150)
 
@@ -42,13 +42,13 @@ async def test_commands_whose_answers_are_lost_are_in_the_log_once(
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2, 8))
 async def test_commands_whose_answers_are_lost_are_in_the_log_once_however_it_falls(
-    access: Access, tmp_path: Path, seed: int
+    access: ClientConfig, tmp_path: Path, seed: int
 ) -> None:
     await lose_and_check(access, tmp_path, seed=seed, count=400)
 
 
 async def test_a_command_that_a_full_etcd_carried_out_is_not_called_refused(
-    access: Access, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    access: ClientConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When etcd does so depends on when it last wrote its file, so the answer is changed here."""
     commit = EtcdClient.commit
@@ -56,7 +56,7 @@ async def test_a_command_that_a_full_etcd_carried_out_is_not_called_refused(
     async def filling(client: EtcdClient, *transaction: Any) -> None:
         monkeypatch.undo()
         await commit(client, *transaction)
-        raise Full("database space exceeded")
+        raise DatabaseFull("database space exceeded")
 
     nodes = [make(tmp_path, name, access) for name in ("appends", "offers")]
     async with running(*nodes):
@@ -70,12 +70,12 @@ async def test_a_command_that_a_full_etcd_carried_out_is_not_called_refused(
 
 def appenders_lease(nodes: list[Node]) -> str:
     members = [node.engine._member for node in nodes]
-    present = [member._attendance for member in members if member is not None]
-    return next(f"{one._lease:x}" for one in present if one.office is not None)
+    present = [member._session for member in members if member is not None]
+    return next(f"{one._lease:x}" for one in present if one.term is not None)
 
 
 async def test_an_appender_that_lost_its_lease_appends_nothing_more(
-    access: Access, shared_etcd: Etcd, tmp_path: Path
+    access: ClientConfig, shared_etcd: Etcd, tmp_path: Path
 ) -> None:
     nodes = [make(tmp_path, name, access) for name in ("a", "b")]
     async with running(*nodes):

@@ -13,7 +13,7 @@ from blixard.consensus.core.messages import ConfState
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.options import Options
-from blixard.consensus.storage.raft.creating import create_founder, create_joiner
+from blixard.consensus.storage.raft.creating import create_for_bootstrap, create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.store import RaftStore
@@ -24,7 +24,7 @@ from tests.consensus.raft.network import Wire, Wires
 SECONDS = 120
 """How long anything may take on a busy machine."""
 
-QUICK = Options(tick_seconds=0.02, patience_seconds=60)
+QUICK = Options(tick_seconds=0.02, leader_wait_seconds=60)
 SMALL = StoreOptions(segment_bytes=20_000)
 
 
@@ -45,13 +45,13 @@ class Cluster:
     def found(self, *numbers: int) -> None:
         """Make the files of the founders."""
         for number in numbers:
-            create_founder(
+            create_for_bootstrap(
                 self._root / str(number), _identity(number), ConfState(voters=numbers), ()
             )
 
     async def join(self, number: int) -> None:
         """Make the files of a member that joins, and start it."""
-        create_joiner(self._root / str(number), _identity(number))
+        create_for_join(self._root / str(number), _identity(number))
         await self.start(number)
 
     async def start(self, *numbers: int) -> None:
@@ -86,7 +86,7 @@ class Cluster:
         """Who leads, once a majority agrees on it."""
         async with asyncio.timeout(SECONDS):
             while True:
-                seen = [engine.standing() for engine in self.engines.values()]
+                seen = [engine.status() for engine in self.engines.values()]
                 newest = max(standing.term for standing in seen)
                 leaders = [one.leader for one in seen if one.term == newest and one.leader]
                 if leaders and len(leaders) > len(seen) // 2 and leaders[0] in self.engines:

@@ -15,11 +15,11 @@ import pytest
 
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.fatal import exit_process
-from blixard.consensus.raft.alone import Alone
+from blixard.consensus.raft.alone import NoNetwork
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.options import Options
 from blixard.consensus.storage.log import SEGMENT_BYTES
-from blixard.consensus.storage.raft.creating import create_founder
+from blixard.consensus.storage.raft.creating import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.options import StoreOptions
@@ -32,7 +32,7 @@ IDENTITY = Identity(cluster_id="c", node_id=1, incarnation=1)
 def open_store(directory: Path, **options: int) -> RaftStore:
     """Found a cluster of one in an empty directory; open it."""
     if state_of(directory) is DirectoryState.EMPTY:
-        create_founder(directory, IDENTITY, ConfState(voters=(1,)), ())
+        create_for_bootstrap(directory, IDENTITY, ConfState(voters=(1,)), ())
     return RaftStore.open(directory, options=StoreOptions(**options))
 
 
@@ -47,7 +47,7 @@ def make(
     """An engine that has not started."""
     return RaftEngine(
         machine,
-        Alone(),
+        NoNetwork(),
         open_store=partial(open_store, directory, segment_bytes=segment_bytes),
         random=random.Random(1).randrange,
         name_of=lambda number: f"node-{number}",

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from msgspec.msgpack import decode
 
 from blixard.consensus.core.messages import Message
-from blixard.consensus.raft.ports import Inbox, Placed
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.raft.ports import Inbox, LogPosition
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, SnapshotRef
 from blixard.model.errors import BlixardError, Code
 
@@ -65,16 +65,16 @@ class Wire:
         if self._wires.reachable(self._node, to):
             self._wires.inboxes[to].receive(self._node, messages)
         elif self._node in self._wires.inboxes:
-            self._wires.inboxes[self._node].unreachable(to)
+            self._wires.inboxes[self._node].report_unreachable(to)
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
         assert message.snapshot is not None
         assert decode(message.snapshot.data, type=SnapshotRef) == snapshot.ref
         self._check(to)
-        offer = Offer(meta=snapshot.meta, ref=snapshot.ref)
+        offer = SnapshotOffer(meta=snapshot.meta, ref=snapshot.ref)
         inbound = await self._wires.inboxes[to].open_snapshot(self._node, message, offer)
         try:
-            for piece in snapshot.raw(inbound.offset):
+            for piece in snapshot.read_raw(inbound.offset):
                 self._check(to)
                 await inbound.write(inbound.offset, piece)
             if self._wires.on_the_way is not None:
@@ -84,16 +84,16 @@ class Wire:
             await inbound.close()
         self._wires.snapshots += 1
 
-    async def propose(self, to: int, payloads: Sequence[bytes]) -> Placed:
+    async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         self._check(to)
-        placed = await self._wires.inboxes[to].place(payloads)
+        placed = await self._wires.inboxes[to].append_forwarded(payloads)
         if self._wires.silent_proposals:
             raise BlixardError(Code.UNAVAILABLE, "the answer did not come")
         return placed
 
     async def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
         self._check(to)
-        async with aclosing(self._wires.inboxes[to].feed(self._node, after)) as frames:
+        async with aclosing(self._wires.inboxes[to].stream_updates(self._node, after)) as frames:
             async for frame in frames:
                 self._check(to)
                 yield frame

@@ -25,7 +25,7 @@ from blixard.consensus.raft.ports import Inbox
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.raft.cluster import QUICK, SECONDS, Cluster, running
 from tests.consensus.raft.machine import Ledger, event_loop_goes_on
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 
 def change(op: ConfChangeOp, node: int) -> ConfChange:
@@ -63,7 +63,7 @@ async def isolate_the_leader(cluster: Cluster) -> None:
     cluster.wires.isolate(leader)
     others = [engine for number, engine in cluster.engines.items() if number != leader]
     async with asyncio.timeout(SECONDS):
-        async for standing in others[0].standings():
+        async for standing in others[0].watch_status():
             if standing.leader not in (0, leader):
                 break
     cluster.wires.heal()
@@ -72,7 +72,7 @@ async def isolate_the_leader(cluster: Cluster) -> None:
 async def hand_over(cluster: Cluster) -> None:
     heir = (await cluster.followers())[0]
     with suppress(BlixardError):
-        await cluster.engines[await cluster.leader()].transfer(heir)
+        await cluster.engines[await cluster.leader()].transfer_leadership(heir)
 
 
 async def restart_a_follower(cluster: Cluster) -> None:
@@ -120,7 +120,7 @@ async def test_requests_are_carried_out_once_whatever_happens(
                 )
                 count += 1
 
-        clients = [begin(client(number)) for number in range(8)]
+        clients = [start_task(client(number)) for number in range(8)]
         for _ in range(3):
             await fault(cluster)
             seen = len(acknowledged)
@@ -137,11 +137,11 @@ async def test_requests_are_carried_out_once_whatever_happens(
 async def test_a_leader_that_is_cut_off_answers_no_read_and_loses_what_it_took(
     tmp_path: Path,
 ) -> None:
-    async with running(tmp_path, options=replace(QUICK, patience_seconds=1)) as cluster:
+    async with running(tmp_path, options=replace(QUICK, leader_wait_seconds=1)) as cluster:
         old = await cluster.leader()
         cluster.wires.isolate(old)
-        write = begin(cluster.engines[old].propose(b"lost=lost"))
-        read = begin(cluster.engines[old].read_index())
+        write = start_task(cluster.engines[old].propose(b"lost=lost"))
+        read = start_task(cluster.engines[old].read_index())
         other = next(number for number in cluster.engines if number != old)
         await cluster.request("kept", "kept", at=other)
         with pytest.raises(BlixardError) as refused:
@@ -159,21 +159,21 @@ async def test_members_come_and_go(tmp_path: Path) -> None:
         for number in (2, 3):
             await cluster.join(number)
             leader = cluster.engines[1]
-            await leader.change(change(ConfChangeOp.ADD_LEARNER, number))
+            await leader.change_configuration(change(ConfChangeOp.ADD_LEARNER, number))
             target = await leader.read_index()
             async with asyncio.timeout(SECONDS):
-                while leader.following()[number].matched < target:
+                while leader.member_progress()[number].matched < target:
                     await asyncio.sleep(QUICK.tick_seconds)
-            assert number in (await leader.change(change(ConfChangeOp.ADD_VOTER, number))).voters
+            assert number in (await leader.change_configuration(change(ConfChangeOp.ADD_VOTER, number))).voters
         await cluster.request("b", "b", at=3)
         assert (await cluster.agree()).texts == ["a", "b"]
         assert cluster.engines[3].members() == ("1", "2", "3")
-        await cluster.engines[1].transfer(2)
+        await cluster.engines[1].transfer_leadership(2)
         with pytest.raises(BlixardError, match="only the leader"):
-            await cluster.engines[1].change(change(ConfChangeOp.REMOVE, 1))
+            await cluster.engines[1].change_configuration(change(ConfChangeOp.REMOVE, 1))
         new = await cluster.leader()
         assert new == 2
-        now = await cluster.engines[new].change(change(ConfChangeOp.REMOVE, 1))
+        now = await cluster.engines[new].change_configuration(change(ConfChangeOp.REMOVE, 1))
         assert now == ConfState(voters=(2, 3))
         await cluster.crash(1)
         await cluster.request("c", "c", at=3)
@@ -183,7 +183,7 @@ async def test_members_come_and_go(tmp_path: Path) -> None:
 async def test_a_change_that_does_not_fit_is_a_conflict(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         leader = cluster.engines[await cluster.leader()]
-        two = [begin(leader.change(change(ConfChangeOp.ADD_LEARNER, number))) for number in (4, 5)]
+        two = [start_task(leader.change_configuration(change(ConfChangeOp.ADD_LEARNER, number))) for number in (4, 5)]
         first, second = await asyncio.gather(*two, return_exceptions=True)
         assert isinstance(first, ConfState)
         assert isinstance(second, BlixardError)
@@ -232,7 +232,7 @@ async def test_a_snapshot_is_acknowledged_once_the_state_is_restored(tmp_path: P
             return super().decode(data)
 
         def restore(self, data: bytes, index: int) -> None:
-            seen = [engine.following().get(behind) for engine in cluster.engines.values()]
+            seen = [engine.member_progress().get(behind) for engine in cluster.engines.values()]
             acknowledged[index] = max(one.matched for one in seen if one is not None)
             super().restore(data, index)
 
@@ -318,7 +318,7 @@ async def test_a_read_ends_where_the_leader_is_lost_before_the_entry_came(tmp_pa
             if any(one.kind is MessageKind.READ_INDEX_RESP for one in passed):
                 cluster.wires.isolate(behind)
 
-    async with running(tmp_path, options=replace(QUICK, patience_seconds=0.5)) as cluster:
+    async with running(tmp_path, options=replace(QUICK, leader_wait_seconds=0.5)) as cluster:
         behind = (await cluster.followers())[0]
         await cluster.agree()
         cluster.wires.inboxes[behind] = cast("Inbox", Silenced(cluster.engines[behind]))

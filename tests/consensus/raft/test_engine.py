@@ -13,7 +13,7 @@ from blixard.consensus.storage.record import PAYLOAD_BYTES_MAX
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.raft.harness import held_syncs, make, running, until
 from tests.consensus.raft.machine import Recorder
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 FIRST = 3
 """Index of the first command: before it are the cluster's founding and the leader's own entry."""
@@ -54,9 +54,9 @@ async def test_those_who_wait_share_one_sync(
 ) -> None:
     async with running(tmp_path) as engine:
         with held_syncs(monkeypatch) as (release, begun):
-            first = begin(engine.propose(b"first"))
+            first = start_task(engine.propose(b"first"))
             await until(lambda: len(begun) == 1)
-            waiting = [begin(engine.propose(b"%d" % n)) for n in range(64)]
+            waiting = [start_task(engine.propose(b"%d" % n)) for n in range(64)]
             await asyncio.sleep(0)
             release.set()
             await asyncio.gather(first, *waiting)
@@ -77,7 +77,7 @@ async def test_nothing_is_applied_or_answered_before_the_sync(
     machine = Recorder()
     async with running(tmp_path, machine) as engine:
         with held_syncs(monkeypatch) as (release, begun):
-            proposal = begin(engine.propose(b"one"))
+            proposal = start_task(engine.propose(b"one"))
             await until(lambda: len(begun) == 1)
             assert machine.entries == []
             assert not proposal.done()
@@ -92,9 +92,9 @@ async def test_a_cancelled_proposer_does_not_lose_the_entry(
     machine = Recorder()
     async with running(tmp_path, machine) as engine:
         with held_syncs(monkeypatch) as (release, begun):
-            first = begin(engine.propose(b"being written"))
+            first = start_task(engine.propose(b"being written"))
             await until(lambda: len(begun) == 1)
-            second = begin(engine.propose(b"queued"))
+            second = start_task(engine.propose(b"queued"))
             await asyncio.sleep(0)
             first.cancel()
             second.cancel()
@@ -111,9 +111,9 @@ async def test_a_full_queue_refuses_and_recovers(
     machine = Recorder()
     async with running(tmp_path, machine, **limit) as engine:
         with held_syncs(monkeypatch) as (release, begun):
-            tasks = [begin(engine.propose(b"x" * 10))]
+            tasks = [start_task(engine.propose(b"x" * 10))]
             await until(lambda: len(begun) == 1)
-            tasks += [begin(engine.propose(b"x" * 10)) for _ in range(3)]
+            tasks += [start_task(engine.propose(b"x" * 10)) for _ in range(3)]
             await asyncio.sleep(0)
             with pytest.raises(BlixardError) as caught:
                 await engine.propose(b"x" * 10)
@@ -139,11 +139,11 @@ async def test_stop_finishes_what_was_accepted_and_refuses_the_rest(
     machine = Recorder()
     async with running(tmp_path, machine) as engine:
         with held_syncs(monkeypatch) as (release, begun):
-            accepted = [begin(engine.propose(b"0"))]
+            accepted = [start_task(engine.propose(b"0"))]
             await until(lambda: len(begun) == 1)
-            accepted += [begin(engine.propose(b"%d" % n)) for n in (1, 2)]
+            accepted += [start_task(engine.propose(b"%d" % n)) for n in (1, 2)]
             await asyncio.sleep(0)
-            stopping = begin(engine.stop())
+            stopping = start_task(engine.stop())
             await asyncio.sleep(0)
             with pytest.raises(BlixardError) as caught:
                 await engine.propose(b"late")
@@ -183,7 +183,7 @@ async def test_a_failed_start_lets_the_directory_go(tmp_path: Path) -> None:
 
 async def test_a_cancelled_start_lets_the_directory_go(tmp_path: Path) -> None:
     engine = make(tmp_path, Recorder())
-    starting = begin(engine.start())
+    starting = start_task(engine.start())
     await asyncio.sleep(0)
     starting.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -202,13 +202,13 @@ async def test_a_directory_that_cannot_be_used_is_named(tmp_path: Path) -> None:
 
 async def test_waiting_for_an_index(tmp_path: Path) -> None:
     async with running(tmp_path) as engine:
-        waiting = begin(engine.wait_applied(FIRST + 1))
+        waiting = start_task(engine.wait_applied(FIRST + 1))
         await engine.propose(b"one")
         assert not waiting.done()
         await engine.propose(b"two")
         await waiting
         await engine.wait_applied(FIRST)
-        never = begin(engine.wait_applied(99))
+        never = start_task(engine.wait_applied(99))
         await asyncio.sleep(0)
     with pytest.raises(BlixardError, match="stop"):
         await never
@@ -221,7 +221,7 @@ async def test_a_watcher_sees_the_newest_index_and_the_end(tmp_path: Path) -> No
         for number in range(20):
             await engine.propose(b"%d" % number)
         assert await anext(watch) == FIRST + 19
-        waiting = begin(anext(watch))
+        waiting = start_task(anext(watch))
         await engine.propose(b"more")
         assert await waiting == FIRST + 20
     assert [index async for index in watch] == []

@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError
 from tests.consensus.raft.harness import make
 from tests.consensus.raft.machine import Recorder
 from tests.consensus.storage.raft.losses import lay_out, quick_directory
-from tests.support.log import replayed
+from tests.support.log import replay_log
 from tests.support.powerloss import Disk
 
 OPTIONS = {"segment_bytes": 1500, "snapshot_entries": 9}
@@ -65,11 +65,11 @@ async def violations(disk: Disk, proposed: list[bytes], *, seed: int) -> list[st
     rng = random.Random(seed)
     found: list[str] = []
     with quick_directory() as place:
-        for moment in [*disk.moments, *[disk.final()] * 20]:
+        for moment in [*disk.crash_points, *[disk.final()] * 20]:
             lay_out(moment.image(rng), place / "data")
             try:
                 entries = await recover(place / "data")
-                again = replayed(place / "data", Recorder()).entries
+                again = replay_log(place / "data", Recorder()).entries
             except BlixardError as error:
                 found.append(f"{moment.step}: does not open: {error}")
                 continue
@@ -86,7 +86,7 @@ async def violations(disk: Disk, proposed: list[bytes], *, seed: int) -> list[st
 @pytest.mark.slow
 async def test_every_acknowledged_entry_survives(tmp_path: Path, seed: int) -> None:
     disk, proposed = await run(tmp_path / "data", seed=seed)
-    steps = " ".join(moment.step for moment in disk.moments)
+    steps = " ".join(moment.step for moment in disk.crash_points)
     # Rotation, trimming and snapshots all took place, or this would prove little.
     assert "unlink entries/" in steps
     assert "unlink states/" in steps

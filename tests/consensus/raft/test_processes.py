@@ -13,7 +13,7 @@ import pytest
 
 from tests.consensus.raft.machine import Recorder
 from tests.support.durability import check
-from tests.support.log import replayed
+from tests.support.log import replay_log
 from tests.support.strace import OPTIONS, require_strace
 
 ROOT = Path(__file__).parents[3]
@@ -60,7 +60,7 @@ def test_a_missing_sync_is_seen(strace: str, tmp_path: Path, clients: int) -> No
 
 
 def recover(directory: Path) -> list[bytes]:
-    return replayed(directory, Recorder()).entries
+    return replay_log(directory, Recorder()).entries
 
 
 def kill_after(directory: Path, seconds: float) -> list[str]:

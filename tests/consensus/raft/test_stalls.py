@@ -15,7 +15,7 @@ import pytest
 from blixard.consensus.storage.raft.store import RaftStore
 from tests.consensus.raft.cluster import QUICK, SECONDS, running
 from tests.consensus.raft.machine import Ledger
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 LONGEST = 2 * QUICK.election_ticks * QUICK.tick_seconds
 """Seconds after which any follower that hears nothing stands for election."""
@@ -50,16 +50,16 @@ async def test_a_leaders_slow_disk_costs_no_lead_and_no_read_elsewhere(
     async with running(tmp_path, options=replace(QUICK, stall_seconds=SECONDS)) as cluster:
         await cluster.request("before", "before", at=1)
         leader = await cluster.leader()
-        term = cluster.engines[leader].standing().term
+        term = cluster.engines[leader].status().term
         with held(monkeypatch, "save", leader) as release:
-            write = begin(cluster.request("during", "during", at=leader))
+            write = start_task(cluster.request("during", "during", at=leader))
             await outlast_an_election()
             for follower in await cluster.followers():
                 await cluster.engines[follower].read_index()
             assert not write.done()
             release.set()
             await write
-        assert cluster.engines[leader].standing().term == term
+        assert cluster.engines[leader].status().term == term
 
 
 async def test_a_disk_that_hangs_costs_the_lead(
@@ -70,9 +70,9 @@ async def test_a_disk_that_hangs_costs_the_lead(
         old = await cluster.leader()
         other = next(engine for number, engine in cluster.engines.items() if number != old)
         with held(monkeypatch, "save", old):
-            write = begin(cluster.request("during", "during", at=old))
+            write = start_task(cluster.request("during", "during", at=old))
             async with asyncio.timeout(SECONDS):
-                async for now in other.standings():
+                async for now in other.watch_status():
                     if now.leader not in (0, old):
                         break
         await write
@@ -89,9 +89,9 @@ async def test_a_state_that_takes_long_to_encode_costs_no_leader(tmp_path: Path)
 
     async with running(tmp_path, machine=Large) as cluster:
         leader = cluster.engines[await cluster.leader()]
-        term = leader.standing().term
+        term = leader.status().term
         await cluster.request("before", "before", at=1)
-        snapshot = begin(leader.snapshot())
+        snapshot = start_task(leader.snapshot())
         try:
             await outlast_an_election()
             await cluster.request("during", "during", at=1)
@@ -99,16 +99,16 @@ async def test_a_state_that_takes_long_to_encode_costs_no_leader(tmp_path: Path)
         finally:
             release.set()
         await snapshot
-        assert leader.standing().leads
-        assert leader.standing().term == term
+        assert leader.status().is_leader
+        assert leader.status().term == term
 
 
 async def test_an_event_loop_that_stood_still_costs_no_leader(tmp_path: Path) -> None:
     """The ticks that were missed do not come at once."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
-        term = cluster.engines[leader].standing().term
+        term = cluster.engines[leader].status().term
         for _ in range(5):
             time.sleep(2 * LONGEST)
             await cluster.request(f"{term}", "after", at=1)
-        assert cluster.engines[leader].standing().term == term
+        assert cluster.engines[leader].status().term == term

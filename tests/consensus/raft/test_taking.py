@@ -12,7 +12,7 @@ import pytest
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.raft.harness import open_store, plant, running, until
 from tests.consensus.raft.machine import Recorder
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 
 def snapshots(directory: Path) -> list[int]:
@@ -113,10 +113,10 @@ async def test_proposals_go_on_while_a_snapshot_is_saved(
 
         with monkeypatch.context() as planted:
             planted.setattr(os, "fsync", fsync)
-            snapshot = begin(engine.snapshot())
+            snapshot = start_task(engine.snapshot())
             await until(lambda: len(begun) == 1)
             assert await engine.propose(b"two") == (2, b"two")
-            second = begin(engine.snapshot())  # waits for its turn
+            second = start_task(engine.snapshot())  # waits for its turn
             assert await engine.propose(b"three") == (3, b"three")
             assert not snapshot.done()
             assert len(begun) == 1

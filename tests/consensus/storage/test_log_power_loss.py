@@ -12,10 +12,10 @@ import pytest
 
 from blixard.consensus.storage.log import Log
 from blixard.model.errors import BlixardError
-from tests.support.powerloss import Disk, Moment
+from tests.support.powerloss import Disk, CrashPoint
 
 
-def images(moments: list[Moment], workplace: Path, *, each: int) -> list[list[bytes]]:
+def images(moments: list[CrashPoint], workplace: Path, *, each: int) -> list[list[bytes]]:
     """What the log holds after a power loss at each of the moments, ``each`` times over."""
     rng = random.Random(1)
     found = []
@@ -82,9 +82,9 @@ def test_a_trim_of_many_segments_leaves_no_gap(tmp_path: Path) -> None:
         log = Log.open(root, segment_bytes=100)
         for entry in entries:
             log.append([entry])
-        before = len(disk.moments)
+        before = len(disk.crash_points)
         log.trim(through=5)
         log.close()
-    for found in images(disk.moments[before:], tmp_path / "image", each=10):
+    for found in images(disk.crash_points[before:], tmp_path / "image", each=10):
         assert found
         assert found == entries[-len(found) :]

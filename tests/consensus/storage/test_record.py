@@ -10,9 +10,9 @@ from blixard.consensus.storage.record import (
     RECORD_HEADER_BYTES,
     SEGMENT_HEADER_BYTES,
     Record,
-    Scan,
+    ScanResult,
     SegmentHeader,
-    Verdict,
+    ScanVerdict,
     decode_segment_header,
     encode_records,
     encode_segment_header,
@@ -55,7 +55,7 @@ def ends(records: list[Record]) -> list[int]:
 def test_what_was_written_is_read(header: SegmentHeader, written: list[list[bytes]]) -> None:
     data, records = build(header, written)
     assert decode_segment_header(data) == header
-    assert scan(data, header) == Scan(tuple(records), len(data), Verdict.CLEAN)
+    assert scan(data, header) == ScanResult(tuple(records), len(data), ScanVerdict.CLEAN)
 
 
 @given(headers, batches, st.data())
@@ -68,7 +68,7 @@ def test_a_cut_keeps_every_record_before_it(
     found = scan(content[:cut], header)
     assert found.records == tuple(records[:whole])
     at_boundary = cut in (SEGMENT_HEADER_BYTES, *ends(records))
-    assert found.verdict is (Verdict.CLEAN if at_boundary else Verdict.TORN)
+    assert found.verdict is (ScanVerdict.CLEAN if at_boundary else ScanVerdict.TORN)
 
 
 @settings(max_examples=400)
@@ -84,7 +84,7 @@ def test_a_flipped_byte_is_refused_unless_the_last_write_holds_it(
     found = scan(bytes(flipped), header)
     assert found.records == tuple(records[:hit])
     in_last_write = hit >= len(records) - len(written[-1])
-    assert found.verdict is (Verdict.TORN if in_last_write else Verdict.CORRUPT)
+    assert found.verdict is (ScanVerdict.TORN if in_last_write else ScanVerdict.CORRUPT)
 
 
 @given(headers, st.integers(0, SEGMENT_HEADER_BYTES - 1), st.integers(1, 255))
@@ -101,7 +101,7 @@ def test_pages_of_one_write_that_arrive_out_of_order_are_torn_not_corrupt() -> N
     data, records = build(header, [[b"synced"], [b"a" * 4096, b"b" * 4096, b"c"]])
     first, second = ends(records)[:2]
     holed = data[:first] + bytes(second - first) + data[second:]
-    assert scan(holed, header) == Scan((records[0],), first, Verdict.TORN, "no valid record header")
+    assert scan(holed, header) == ScanResult((records[0],), first, ScanVerdict.TORN, "no valid record header")
 
 
 def test_a_payload_that_looks_like_a_later_record_is_no_witness() -> None:
@@ -109,22 +109,22 @@ def test_a_payload_that_looks_like_a_later_record_is_no_witness() -> None:
     disguised = encode_record(Record(index=9, synced=8, payload=b"x"), salt=0)
     assert disguised.startswith(MARKER)
     data, records = build(header, [[b"synced"], [disguised]])
-    assert scan(data[:-1], header).verdict is Verdict.TORN
+    assert scan(data[:-1], header).verdict is ScanVerdict.TORN
     assert scan(data[:-1], header).records == (records[0],)
 
 
 def test_zeros_after_the_end_are_torn() -> None:
     header = SegmentHeader(salt=1, first_index=5)
     data, records = build(header, [[b"one"]])
-    assert scan(data + bytes(4096), header) == Scan(
-        tuple(records), len(data), Verdict.TORN, "no valid record header"
+    assert scan(data + bytes(4096), header) == ScanResult(
+        tuple(records), len(data), ScanVerdict.TORN, "no valid record header"
     )
 
 
 def test_a_record_out_of_order_is_corrupt() -> None:
     header = SegmentHeader(salt=1, first_index=1)
     data = encode_segment_header(header) + encode_record(Record(2, 0, b"two"), header.salt)
-    assert scan(data, header).verdict is Verdict.CORRUPT
+    assert scan(data, header).verdict is ScanVerdict.CORRUPT
 
 
 def test_another_format_version_is_named() -> None:

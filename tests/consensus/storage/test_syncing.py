@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from blixard.consensus.storage.files import StorageError, write_all
-from blixard.consensus.storage.syncing import publishing, sync_data, sync_names, translated
+from blixard.consensus.storage.syncing import atomic_write, sync_data, sync_directory_entries, translate_write_errors
 from blixard.model.errors import BlixardError, Code
 
 
@@ -21,7 +21,7 @@ def fail(number: int) -> object:
 
 
 def publish(path: Path, content: bytes) -> None:
-    with publishing(path) as fd:
+    with atomic_write(path) as fd:
         write_all(fd, content)
 
 
@@ -70,7 +70,7 @@ def test_a_sync_that_lacks_space_can_be_told_from_one_that_failed(
         sync_data(fd, tmp_path / "file")
     monkeypatch.setattr(os, "fsync", fail(errno.EIO))
     with pytest.raises(StorageError):
-        sync_names(tmp_path)
+        sync_directory_entries(tmp_path)
     os.close(fd)
 
 
@@ -78,12 +78,12 @@ def test_a_sync_that_lacks_space_can_be_told_from_one_that_failed(
     ("number", "said"), [(errno.EDQUOT, "no space"), (errno.EMFILE, "Too many")]
 )
 def test_what_can_be_tried_again_is_unavailable(tmp_path: Path, number: int, said: str) -> None:
-    with pytest.raises(BlixardError, match=said) as caught, translated(tmp_path):
+    with pytest.raises(BlixardError, match=said) as caught, translate_write_errors(tmp_path):
         raise OSError(number, os.strerror(number))
     assert caught.value.code is Code.UNAVAILABLE
     assert caught.value.retry_after is not None
 
 
 def test_a_storage_error_passes(tmp_path: Path) -> None:
-    with pytest.raises(StorageError), translated(tmp_path):
+    with pytest.raises(StorageError), translate_write_errors(tmp_path):
         raise StorageError("gone")

@@ -14,8 +14,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from blixard.dataplane.channel.link import SocketLink
-from blixard.dataplane.channel.opening import prepare
-from blixard.dataplane.channel.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, Link, LinkBroken
+from blixard.dataplane.channel.opening import set_tcp_options
+from blixard.dataplane.channel.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, Link, LinkBrokenError
 from blixard.model.transfer import Carrier
 from tests.support.certificates import certificates
 
@@ -72,7 +72,7 @@ def test_frames_arrive_whole_and_in_order(links: tuple[Link, Link]) -> None:
         sent = [senders.submit(send_all, link) for link in links]
         for link in links:
             for expected in frames:
-                frame = link.receive()
+                frame = link.receive_snapshot()
                 assert frame is not None
                 assert (frame[0], bytes(frame[1])) == expected
     for one in sent:
@@ -81,13 +81,13 @@ def test_frames_arrive_whole_and_in_order(links: tuple[Link, Link]) -> None:
 
 def test_what_the_wire_has_taken_is_known(links: tuple[Link, Link]) -> None:
     a, b = links
-    before = a.taken()
+    before = a.send_stats()
     for _ in range(3):
         a.send(b"", b"x" * 100_000)
-        b.receive()
+        b.receive_snapshot()
     b.send(b"thanks", b"")
-    a.receive()
-    after = a.taken()
+    a.receive_snapshot()
+    after = a.send_stats()
     assert 300_000 <= after.bytes - before.bytes < 310_000
     assert after.seconds >= before.seconds  # TCP's count goes by some milliseconds
 
@@ -96,10 +96,10 @@ def test_a_patient_link_outlasts_a_peer_that_reads_nothing() -> None:
     """The kernel ends others after a while (tcp(7)): a disk may stand still for longer."""
     one, other = tcp_pair()
     with other:
-        prepare(one)
+        set_tcp_options(one)
         assert one.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) > 0
         link = SocketLink(one, "b", Carrier.LANE)
-        link.be_patient()
+        link.disable_send_timeout()
         assert one.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 0
         link.close()
 
@@ -108,10 +108,10 @@ def test_what_was_sent_arrives_before_the_end(links: tuple[Link, Link]) -> None:
     a, b = links
     a.send(b"last words", b"x" * 1000)
     a.close()
-    frame = b.receive()
+    frame = b.receive_snapshot()
     assert frame is not None
     assert frame[0] == b"last words"
-    assert b.receive() is None
+    assert b.receive_snapshot() is None
 
 
 @pytest.mark.parametrize("left", [b"", b"\0\0", struct.pack(">II", 5, 0) + b"abc"])
@@ -119,8 +119,8 @@ def test_a_peer_that_is_gone_is_no_end_in_order(pair: Pair, left: bytes) -> None
     link = SocketLink(pair[0], "b", Carrier.LANE)
     pair[1].sendall(left)
     pair[1].close()
-    with pytest.raises(LinkBroken, match="b broke"):
-        link.receive()
+    with pytest.raises(LinkBrokenError, match="b broke"):
+        link.receive_snapshot()
     link.close()
 
 
@@ -130,8 +130,8 @@ def test_a_peer_that_is_gone_is_no_end_in_order(pair: Pair, left: bytes) -> None
 def test_a_frame_that_is_too_large_is_refused(pair: Pair, lengths: tuple[int, int]) -> None:
     link = SocketLink(pair[0], "b", Carrier.LANE)
     pair[1].sendall(struct.pack(">II", *lengths))
-    with pytest.raises(LinkBroken, match="b sent what is no frame"):
-        link.receive()
+    with pytest.raises(LinkBrokenError, match="b sent what is no frame"):
+        link.receive_snapshot()
     for header, body in [(MAX_HEADER_BYTES + 1, 0), (0, MAX_BODY_BYTES + 1)]:
         with pytest.raises(ValueError, match="a frame has"):
             link.send(bytes(header), bytes(body))
@@ -150,7 +150,7 @@ def test_closing_wakes_who_waits(links: tuple[Link, Link]) -> None:
 
     with ThreadPoolExecutor(2) as threads:
         waiting: list[Future[object]] = [
-            threads.submit(a.receive),
+            threads.submit(a.receive_snapshot),
             threads.submit(send_without_end),
         ]
         while sent.acquire(timeout=0.2):
@@ -158,13 +158,13 @@ def test_closing_wakes_who_waits(links: tuple[Link, Link]) -> None:
         started = time.monotonic()
         a.close()
         for one in waiting:
-            with pytest.raises(LinkBroken, match="was closed"):
+            with pytest.raises(LinkBrokenError, match="was closed"):
                 one.result()
     assert time.monotonic() - started < 60, "it waited for the peer"
     a.close()
-    with pytest.raises(LinkBroken, match="was closed"):
-        a.receive()
-    with pytest.raises(LinkBroken, match="was closed"):
+    with pytest.raises(LinkBrokenError, match="was closed"):
+        a.receive_snapshot()
+    with pytest.raises(LinkBrokenError, match="was closed"):
         a.send(b"")
 
 
@@ -190,7 +190,7 @@ def test_a_frame_arrives_that_comes_in_parts_of_records() -> None:
         )
         body = random.Random(1).randbytes(60_000)
         links[0].send(b"whole", body)
-        received = pool.submit(links[1].receive)
+        received = pool.submit(links[1].receive_snapshot)
         try:
             assert received.result(10) == (b"whole", body)
         finally:

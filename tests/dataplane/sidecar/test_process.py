@@ -16,5 +16,5 @@ async def test_a_sidecar_that_makes_no_sense_is_killed() -> None:
     process = Sidecar(MOVER, ours, await asyncio.create_subprocess_exec("sleep", "60"))
     with theirs:
         theirs.send(b"nonsense")
-        assert await process.hear() is None
-    assert await process.ended() == -signal.SIGKILL
+        assert await process.receive() is None
+    assert await process.wait_exit() == -signal.SIGKILL

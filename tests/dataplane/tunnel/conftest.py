@@ -9,13 +9,13 @@ import pytest
 
 from blixard.model.member import MemberRecord
 from tests.support.tunnels import NAMES, Guest, TunnelHost
-from tests.support.unix import short_folder
+from tests.support.unix import short_directory
 
 
 @pytest.fixture
 async def hosts() -> AsyncIterator[list[TunnelHost]]:
     """Nodes n1, n2 and n3."""
-    with short_folder() as root:
+    with short_directory() as root:
         members: dict[str, MemberRecord] = {}
         made = [TunnelHost(root, number, members) for number in (1, 2, 3)]
         yield made

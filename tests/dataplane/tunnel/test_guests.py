@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from blixard.daemon.migration import tunnels
 from blixard.hypervisor.contract.backend import Domain, DomainState
-from blixard.hypervisor.contract.migration import Berth, Pace, Sent, Sockets, Stage
+from blixard.hypervisor.contract.migration import TargetLayout, MigrationLimits, MigrationProgress, MigrationSockets, MigrationStage
 from blixard.hypervisor.contract.tunnels import Tunnel
-from blixard.hypervisor.libvirt.connection.daemon_socket import socket_of
+from blixard.hypervisor.libvirt.connection.daemon_socket import socket_path
 from blixard.model.errors import BlixardError
 from tests.faults.host import libvirt_host
 from tests.faults.place import Unable
@@ -35,7 +35,7 @@ class TunnelRoad(LibvirtRoad):
 
     async def receive(
         self, there: Domain, *, live: bool = True, **volumes: int
-    ) -> tuple[Berth, Sockets]:
+    ) -> tuple[TargetLayout, MigrationSockets]:
         berth, sockets = await Road.receive(self, there, live=live, **volumes)
         n1, n2, _ = self.hosts
         offer = await n2.tunnels.admit("n1", OPERATION, self.at_target(sockets))
@@ -51,7 +51,7 @@ async def road(hosts: list[TunnelHost]) -> AsyncIterator[TunnelRoad]:
         with libvirt_host() as source, libvirt_host() as target:
             made = TunnelRoad(source, target, "road")
             made.hosts = hosts
-            Path(hosts[1].libvirt).symlink_to(socket_of(target.uri))
+            Path(hosts[1].libvirt).symlink_to(socket_path(target.uri))
             async with opened(made):
                 yield made
     except Unable as error:
@@ -84,20 +84,20 @@ async def test_a_domain_that_is_off_moves(road: TunnelRoad) -> None:
 async def test_it_stays_where_the_target_is_silent(
     road: TunnelRoad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tunnels, "SILENT_SECONDS", 2.0)
+    monkeypatch.setattr(tunnels, "PEER_TIMEOUT_SECONDS", 2.0)
     domain = await running(road.source)
     moving = asyncio.Event()
 
-    def told(sent: Sent) -> None:
-        if sent.stage in {Stage.DISKS, Stage.MEMORY} and not moving.is_set():
+    def told(sent: MigrationProgress) -> None:
+        if sent.stage in {MigrationStage.DISKS, MigrationStage.MEMORY} and not moving.is_set():
             os.kill(road.hosts[1].pid, signal.SIGSTOP)
             moving.set()
 
     try:
         with pytest.raises(BlixardError):
-            await road.send(road.there(domain), pace=Pace(mib_per_second=1), told=told)
-        assert await road.tunnel.ended() == "n2 has been silent for 2 seconds"
+            await road.send(road.there(domain), pace=MigrationLimits(mib_per_second=1), told=told)
+        assert await road.tunnel.wait_ended() == "n2 has been silent for 2 seconds"
     finally:
         os.kill(road.hosts[1].pid, signal.SIGCONT)
-    assert await road.source.backend.recall(domain.uuid)
+    assert await road.source.backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.RUNNING

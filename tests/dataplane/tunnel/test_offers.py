@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
 from tests.support.members import Authority, authority, member
-from tests.support.tunnels import Guest, TunnelHost, connected, elsewhere, opened
+from tests.support.tunnels import Guest, TunnelHost, open_stream, second_guest_sockets, open_tunnel
 
 
 async def test_an_offer_is_for_one_node_one_operation_and_once(
@@ -31,8 +31,8 @@ async def test_an_offer_is_for_one_node_one_operation_and_once(
         assert not host.vm.exists()
     tunnel = await n1.tunnels.open(offer, n1.sockets)
     with pytest.raises(BlixardError, match="n2 refuses the lane: used"):
-        await n1.tunnels.open(offer, elsewhere(n1))
-    here, there = await connected(hosts, guest, "control")  # the first one goes on
+        await n1.tunnels.open(offer, second_guest_sockets(n1))
+    here, there = await open_stream(hosts, guest, "control")  # the first one goes on
     here[1].write(b"on")
     assert await there[0].readexactly(2) == b"on"
     await tunnel.close()
@@ -62,13 +62,13 @@ async def test_a_port_that_another_program_has_is_named(hosts: list[TunnelHost])
 async def test_a_new_certificate_is_shown_and_the_process_can_do_little(
     hosts: list[TunnelHost], guest: Guest
 ) -> None:
-    await (await opened(hosts)).close()
+    await (await open_tunnel(hosts)).close()
     stranger = Authority().issue(member(2))
-    await hosts[1].tunnels.adopt(stranger)
+    await hosts[1].tunnels.update_credentials(stranger)
     with pytest.raises(BlixardError, match="no lane to n2"):
-        await opened(hosts)
-    await hosts[1].tunnels.adopt(authority().issue(member(2)))
-    await (await opened(hosts)).close()
+        await open_tunnel(hosts)
+    await hosts[1].tunnels.update_credentials(authority().issue(member(2)))
+    await (await open_tunnel(hosts)).close()
     status = Path(f"/proc/{hosts[0].pid}/status").read_text()
     assert int(status.split("CapEff:")[1].split()[0], 16) == 0
 
@@ -92,12 +92,12 @@ async def test_who_gives_up_opening_leaves_nothing(hosts: list[TunnelHost], gues
 
 
 async def test_another_attempt_ends_the_one_before(hosts: list[TunnelHost], guest: Guest) -> None:
-    first = await opened(hosts)
+    first = await open_tunnel(hosts)
     await hosts[1].tunnels.admit("n1", "move-1", hosts[1].sockets)
-    assert await first.ended() == "n2: another attempt has begun"
+    assert await first.wait_ended() == "n2: another attempt has begun"
 
 
 async def test_a_removed_member_is_cut_off(hosts: list[TunnelHost], guest: Guest) -> None:
-    tunnel = await opened(hosts)
-    await hosts[0].tunnels.forget(2)
-    assert await tunnel.ended() == "n2 was removed from the cluster"
+    tunnel = await open_tunnel(hosts)
+    await hosts[0].tunnels.disconnect_member(2)
+    assert await tunnel.wait_ended() == "n2 was removed from the cluster"

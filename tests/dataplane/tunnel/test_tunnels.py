@@ -16,13 +16,13 @@ import pytest
 
 from blixard.daemon.migration import tunnels
 from tests.support.daemon import ROOT
-from tests.support.tunnels import NAMES, Guest, TunnelHost, connected, elsewhere, opened
+from tests.support.tunnels import NAMES, Guest, TunnelHost, open_stream, second_guest_sockets, open_tunnel
 
 
 async def test_a_process_that_was_made_ready_carries(hosts: list[TunnelHost]) -> None:
-    await asyncio.gather(*(host.tunnels.make_ready() for host in hosts[:2]))
+    await asyncio.gather(*(host.tunnels.prestart() for host in hosts[:2]))
     ready = [host.pid for host in hosts[:2]]
-    await opened(hosts)
+    await open_tunnel(hosts)
     assert [host.pid for host in hosts[:2]] == ready
 
 
@@ -31,7 +31,7 @@ async def test_three_streams_carry_both_ways_at_once(
     hosts: list[TunnelHost], guest: Guest, scale: int
 ) -> None:
     """20 MiB, and 200."""
-    tunnel = await opened(hosts)
+    tunnel = await open_tunnel(hosts)
     total = 0
 
     async def send(writer: asyncio.StreamWriter, count: int) -> bytes:
@@ -53,7 +53,7 @@ async def test_three_streams_carry_both_ways_at_once(
         return digest.digest()
 
     async def exchange(name: str, out: int, back: int) -> None:
-        here, there = await connected(hosts, guest, name)
+        here, there = await open_stream(hosts, guest, name)
         sent, got, answered, heard = await asyncio.gather(
             send(here[1], out), receive(there[0]), send(there[1], back), receive(here[0])
         )
@@ -69,16 +69,16 @@ async def test_three_streams_carry_both_ways_at_once(
     out, back = 17 * scale << 20, 3 * scale << 20
     assert total == out + back
     await tunnel.close()
-    assert await tunnel.ended() == "it was closed"
-    assert hosts[0].counted == {"sent": out, "received": back}
-    while hosts[1].counted != {"sent": back, "received": out}:
+    assert await tunnel.wait_ended() == "it was closed"
+    assert hosts[0].bytes_forwarded == {"sent": out, "received": back}
+    while hosts[1].bytes_forwarded != {"sent": back, "received": out}:
         await asyncio.sleep(0.01)  # the target hears of the end a moment later
 
 
 async def test_only_root_connects_and_nothing_is_left(
     hosts: list[TunnelHost], guest: Guest
 ) -> None:
-    tunnel = await opened(hosts)
+    tunnel = await open_tunnel(hosts)
     directory = hosts[0].vm
     assert stat.S_IMODE(directory.stat().st_mode) == 0o711
     assert {path.name: stat.S_IMODE(path.stat().st_mode) for path in directory.iterdir()} == (
@@ -90,11 +90,11 @@ async def test_only_root_connects_and_nothing_is_left(
 
 async def test_a_guest_that_listens_late_is_reached(hosts: list[TunnelHost]) -> None:
     guest = Guest(hosts[1])
-    tunnel = await opened(hosts)
+    tunnel = await open_tunnel(hosts)
     here = await asyncio.open_unix_connection(hosts[0].sockets.disks)
     here[1].write(b"early")
     await guest.listen("disks")
-    there = await guest.came["disks"].get()
+    there = await guest.accepted["disks"].get()
     assert await there[0].readexactly(5) == b"early"
     await tunnel.close()
     await guest.close()
@@ -103,17 +103,17 @@ async def test_a_guest_that_listens_late_is_reached(hosts: list[TunnelHost]) -> 
 async def test_a_guest_that_does_not_listen_ends_the_tunnel(
     hosts: list[TunnelHost], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tunnels.tunnel_sockets, "REACH_SECONDS", 0.1)
-    tunnel = await opened(hosts)
+    monkeypatch.setattr(tunnels.tunnel_sockets, "CONNECT_TIMEOUT_SECONDS", 0.1)
+    tunnel = await open_tunnel(hosts)
     here = await asyncio.open_unix_connection(hosts[0].sockets.memory)
     assert await here[0].read() == b""
-    assert "n2: memory leads nowhere: cannot connect to" in await tunnel.ended()
+    assert "n2: memory leads nowhere: cannot connect to" in await tunnel.wait_ended()
 
 
 async def test_a_reader_that_stops_holds_up_no_other(hosts: list[TunnelHost], guest: Guest) -> None:
-    tunnel = await opened(hosts)
-    (_, stuck), _ = await connected(hosts, guest, "memory")
-    here, there = await connected(hosts, guest, "control")
+    tunnel = await open_tunnel(hosts)
+    (_, stuck), _ = await open_stream(hosts, guest, "memory")
+    here, there = await open_stream(hosts, guest, "control")
     stuck.transport.set_write_buffer_limits(0)
     with pytest.raises(TimeoutError):  # until nothing more fits on the way
         while True:
@@ -129,12 +129,12 @@ async def test_a_reader_that_stops_holds_up_no_other(hosts: list[TunnelHost], gu
 async def test_a_frozen_peer_is_noticed_and_all_is_cut_at_both_ends(
     hosts: list[TunnelHost], guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tunnels, "SILENT_SECONDS", 2.0)
-    tunnel = await opened(hosts)
-    ends = [await connected(hosts, guest, name) for name in NAMES]
+    monkeypatch.setattr(tunnels, "PEER_TIMEOUT_SECONDS", 2.0)
+    tunnel = await open_tunnel(hosts)
+    ends = [await open_stream(hosts, guest, name) for name in NAMES]
     os.kill(hosts[1].pid, signal.SIGSTOP)
     try:
-        assert await tunnel.ended() == "n2 has been silent for 2 seconds"
+        assert await tunnel.wait_ended() == "n2 has been silent for 2 seconds"
         for here, _ in ends:
             assert await here[0].read() == b""
         assert not Path(hosts[0].sockets.control).exists()
@@ -148,14 +148,14 @@ async def test_a_frozen_peer_is_noticed_and_all_is_cut_at_both_ends(
 async def test_a_killed_process_cuts_all_at_both_ends(
     hosts: list[TunnelHost], guest: Guest, killed: int
 ) -> None:
-    tunnel = await opened(hosts)
-    ends = [await connected(hosts, guest, name) for name in NAMES]
+    tunnel = await open_tunnel(hosts)
+    ends = [await open_stream(hosts, guest, name) for name in NAMES]
     os.kill(hosts[killed].pid, signal.SIGKILL)
     for here, there in ends:
         assert await here[0].read() == await there[0].read() == b""
     expected = ("the process that carries migrations ended", "the connection with n2 broke")
-    assert expected[killed] in await tunnel.ended()
-    await (await opened(hosts)).close()  # with another process
+    assert expected[killed] in await tunnel.wait_ended()
+    await (await open_tunnel(hosts)).close()  # with another process
 
 
 async def test_a_killed_daemon_cuts_all_at_both_ends(hosts: list[TunnelHost], guest: Guest) -> None:
@@ -175,7 +175,7 @@ async def test_a_killed_daemon_cuts_all_at_both_ends(hosts: list[TunnelHost], gu
     daemon.stdin.write_eof()
     try:
         assert await daemon.stdout.readline() == b"open\n"
-        ends = [await connected(hosts, guest, name) for name in NAMES]
+        ends = [await open_stream(hosts, guest, name) for name in NAMES]
     finally:
         daemon.kill()
     for here, there in ends:
@@ -184,29 +184,29 @@ async def test_a_killed_daemon_cuts_all_at_both_ends(hosts: list[TunnelHost], gu
 
 
 async def test_the_daemons_end_cuts_all(hosts: list[TunnelHost], guest: Guest) -> None:
-    tunnel = await opened(hosts)
-    ends = [await connected(hosts, guest, name) for name in NAMES]
+    tunnel = await open_tunnel(hosts)
+    ends = [await open_stream(hosts, guest, name) for name in NAMES]
     await hosts[1].tunnels.close()
-    assert await tunnel.ended() == "n2: the node is stopping"
+    assert await tunnel.wait_ended() == "n2: the node is stopping"
     for here, there in ends:
         assert await here[0].read() == await there[0].read() == b""
 
 
 async def test_moves_to_and_fro_do_not_mix(hosts: list[TunnelHost], guest: Guest) -> None:
     n1, n2, _ = hosts
-    out = await opened(hosts)
+    out = await open_tunnel(hosts)
     other = Guest(n1)
-    back_from, back_to = elsewhere(n2), elsewhere(n1)
+    back_from, back_to = second_guest_sockets(n2), second_guest_sockets(n1)
     Path(back_to.memory).parent.mkdir()
     offer = await n1.tunnels.admit("n2", "move-2", back_to)
     back = await n2.tunnels.open(offer, back_from)
-    server = await asyncio.start_unix_server(other.taking("memory"), back_to.memory)
-    here, there = await connected(hosts, guest, "memory")
+    server = await asyncio.start_unix_server(other.accept_callback("memory"), back_to.memory)
+    here, there = await open_stream(hosts, guest, "memory")
     returning = await asyncio.open_unix_connection(back_from.memory)
     here[1].write(b"out")
     returning[1].write(b"back")
     assert await there[0].readexactly(3) == b"out"
-    arrived = await other.came["memory"].get()
+    arrived = await other.accepted["memory"].get()
     assert await arrived[0].readexactly(4) == b"back"
     await out.close()
     returning[1].write(b"on")

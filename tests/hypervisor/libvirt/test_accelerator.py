@@ -7,7 +7,7 @@ import pytest
 import uvloop
 
 from blixard.hypervisor.contract.backend import Accelerator
-from blixard.hypervisor.libvirt.host.accelerator import QEMU, probe, runs_guest
+from blixard.hypervisor.libvirt.host.accelerator import QEMU, probe, can_run_guest
 from blixard.model.errors import BlixardError, Code
 
 
@@ -28,14 +28,14 @@ def program(tmp_path: Path, body: str) -> str:
 
 @pytest.mark.skipif(shutil.which(QEMU) is None, reason=f"{QEMU} is not installed")
 async def test_a_real_guest_runs_through_its_boot_sector():
-    assert await runs_guest(Accelerator.TCG, timeout_seconds=120)
+    assert await can_run_guest(Accelerator.TCG, timeout_seconds=120)
 
 
 @pytest.mark.skipif(shutil.which(QEMU) is None, reason=f"{QEMU} is not installed")
 async def test_a_guest_that_never_leaves_the_bios_did_not_run(monkeypatch: pytest.MonkeyPatch):
     module = "blixard.hypervisor.libvirt.host.accelerator.BOOT_DISK"
     monkeypatch.setattr(module, bytes(1 << 20))  # nothing to boot
-    assert not await runs_guest(Accelerator.TCG, timeout_seconds=2)
+    assert not await can_run_guest(Accelerator.TCG, timeout_seconds=2)
 
 
 async def test_kvm_is_believed_only_when_a_guest_ended_by_itself(
@@ -79,4 +79,4 @@ async def test_only_a_virtual_host_compares_kvm_with_emulation(
 
 
 def test_the_probe_works_on_uvloop(tmp_path: Path):
-    assert uvloop.run(runs_guest(Accelerator.KVM, program=program(tmp_path, "exit 85")))
+    assert uvloop.run(can_run_guest(Accelerator.KVM, program=program(tmp_path, "exit 85")))

@@ -22,7 +22,7 @@ class Network:
         self.code = Code.UNAVAILABLE
         self.told: asyncio.Queue[str] = asyncio.Queue()
         self.watch = AddressWatch(
-            leases=self.read, changed=self.told.put_nowait, directory=directory
+            read_leases=self.read, on_change=self.told.put_nowait, directory=directory
         )
 
     async def read(self) -> Leases:
@@ -46,11 +46,11 @@ def network(tmp_path: Path) -> Network:
 
 
 async def test_each_change_of_a_lease_is_told_of_its_owner_alone(network: Network) -> None:
-    network.watch.owns("u1", ("a", "b"))
-    network.watch.owns("u2", ("c",))
+    network.watch.register_macs("u1", ("a", "b"))
+    network.watch.register_macs("u2", ("c",))
     network.lease(a=("10.0.0.1",), x=("10.0.0.9",))
-    network.watch.follow_leases()
-    network.watch.follow_leases()
+    network.watch.watch_leases()
+    network.watch.watch_leases()
     assert await network.next() == "u1"
     network.lease(a=("10.0.0.1",), c=("10.0.0.2",))
     assert await network.next() == "u2"
@@ -68,9 +68,9 @@ async def test_a_look_that_fails_is_made_again(
 ) -> None:
     monkeypatch.setattr(address_watch, "RETRY_SECONDS_MIN", 0.01)
     network.failures = 3
-    network.watch.owns("u1", ("a",))
+    network.watch.register_macs("u1", ("a",))
     network.lease(a=("10.0.0.1",))
-    network.watch.follow_leases()
+    network.watch.watch_leases()
     assert await network.next() == "u1"
     assert network.failures == 0
     await network.watch.close()
@@ -78,9 +78,9 @@ async def test_a_look_that_fails_is_made_again(
 
 async def test_a_libvirt_without_networks_is_not_asked_again(network: Network) -> None:
     network.failures, network.code = 5, Code.UNSUPPORTED
-    network.watch.owns("u1", ("a",))
+    network.watch.register_macs("u1", ("a",))
     network.lease(a=("10.0.0.1",))
-    network.watch.follow_leases()
+    network.watch.watch_leases()
     while network.failures == 5:
         await asyncio.sleep(0)
     await network.watch.close()
@@ -90,27 +90,27 @@ async def test_a_libvirt_without_networks_is_not_asked_again(network: Network) -
 
 async def test_without_the_directory_it_ends_and_can_begin_later(tmp_path: Path) -> None:
     network = Network(tmp_path / "later")
-    network.watch.owns("u1", ("a",))
+    network.watch.register_macs("u1", ("a",))
     network.leases = {"a": ("10.0.0.1",)}
-    network.watch.follow_leases()
+    network.watch.watch_leases()
     await asyncio.sleep(0)
     await asyncio.sleep(0)
     assert network.told.empty()
     network.directory.mkdir()
-    network.watch.follow_leases()
+    network.watch.watch_leases()
     assert await network.next() == "u1"
     await network.watch.close()
     await network.watch.close()
 
 
 async def test_lost_changes_of_neighbours_concern_everybody(network: Network) -> None:
-    network.watch.owns("u1", ("52:54:00:00:00:01",))
-    network.watch.owns("u2", ("52:54:00:00:00:02",))
+    network.watch.register_macs("u1", ("52:54:00:00:00:01",))
+    network.watch.register_macs("u2", ("52:54:00:00:00:02",))
     network.watch.open()
-    network.watch._seen("52:54:00:00:00:02")
+    network.watch._on_address_change("52:54:00:00:00:02")
     assert await network.next() == "u2"
-    network.watch._seen("52:54:00:00:00:03")
-    network.watch._seen("")
+    network.watch._on_address_change("52:54:00:00:00:03")
+    network.watch._on_address_change("")
     assert [await network.next(), await network.next()] == ["u1", "u2"]
     assert network.told.empty()
     await network.watch.close()

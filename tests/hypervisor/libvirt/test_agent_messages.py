@@ -8,7 +8,7 @@ import pytest
 
 libvirt = pytest.importorskip("libvirt")
 
-from blixard.hypervisor.libvirt.guest.agent import AGENT_COMMAND_FAILED, AWAY, message, refusal  # noqa: E402
+from blixard.hypervisor.libvirt.guest.agent import AGENT_COMMAND_FAILED, UNRESPONSIVE_CODES, encode_command, rejection_message  # noqa: E402
 from blixard.hypervisor.qga.link import MESSAGE_BYTES_MAX  # noqa: E402
 from blixard.model.errors import BlixardError, Code  # noqa: E402
 
@@ -24,17 +24,17 @@ def failure(code: int, text: str) -> Exception:
 
 def test_a_message_is_ascii_and_says_the_same():
     arguments = {"path": "echo", "arg": ["grün", "日本", "a\nb"]}
-    text = message("guest-exec", arguments)
+    text = encode_command("guest-exec", arguments)
     assert text.isascii()
     assert json.loads(text) == {"execute": "guest-exec", "arguments": arguments}
-    assert json.loads(message("guest-info", {})) == {"execute": "guest-info"}
+    assert json.loads(encode_command("guest-info", {})) == {"execute": "guest-info"}
 
 
 def test_what_fits_in_any_form_is_no_longer_refused_than_before():
-    text = message("guest-exec", {"path": "ü" * (MESSAGE_BYTES_MAX // 2 - 100)})
+    text = encode_command("guest-exec", {"path": "ü" * (MESSAGE_BYTES_MAX // 2 - 100)})
     assert len(text.encode()) <= MESSAGE_BYTES_MAX
     with pytest.raises(BlixardError, match="too long") as caught:
-        message("guest-exec", {"path": "ü" * (MESSAGE_BYTES_MAX // 2)})
+        encode_command("guest-exec", {"path": "ü" * (MESSAGE_BYTES_MAX // 2)})
     assert caught.value.code is Code.INVALID_ARGUMENT
 
 
@@ -60,15 +60,15 @@ def test_what_fits_in_any_form_is_no_longer_refused_than_before():
     ],
 )
 def test_a_refusal_is_told_in_the_agents_words(code: int, text: str):
-    assert refusal(failure(code, text + FILE), "guest-file-open") == FILE
+    assert rejection_message(failure(code, text + FILE), "guest-file-open") == FILE
 
 
 def test_other_failures_are_no_refusals():
-    for code in (*AWAY, libvirt.VIR_ERR_OPERATION_INVALID, libvirt.VIR_ERR_RPC):
-        assert refusal(failure(code, "about 'guest-exec': x"), "guest-exec") is None
+    for code in (*UNRESPONSIVE_CODES, libvirt.VIR_ERR_OPERATION_INVALID, libvirt.VIR_ERR_RPC):
+        assert rejection_message(failure(code, "about 'guest-exec': x"), "guest-exec") is None
     lost = failure(libvirt.VIR_ERR_INTERNAL_ERROR, "internal error: client socket is closed")
-    assert refusal(lost, "guest-exec") is None
+    assert rejection_message(lost, "guest-exec") is None
 
 
 def test_an_agent_that_went_away_is_known_by_the_codes_of_old_and_new_versions():
-    assert {86, 112} <= AWAY
+    assert {86, 112} <= UNRESPONSIVE_CODES

@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError, Code
 pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
 
 from blixard.hypervisor.libvirt.guest import agent_watch
-from blixard.hypervisor.libvirt.guest.agent_watch import NOTHING, AgentWatch, Known
+from blixard.hypervisor.libvirt.guest.agent_watch import NO_AGENT, AgentWatch, AgentState
 
 UUID = "11111111-1111-4111-8111-111111111111"
 SECONDS = 60
@@ -51,9 +51,9 @@ def guest() -> Guest:
 
 @pytest.fixture
 async def watch(guest: Guest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[AgentWatch]:
-    monkeypatch.setattr(agent_watch, "SETTLE_SECONDS", 0.01)
+    monkeypatch.setattr(agent_watch, "POLL_SECONDS_MIN", 0.01)
     monkeypatch.setattr(agent_watch, "REFRESH_SECONDS", 0.05)
-    monkeypatch.setattr(agent_watch, "EAGER_SECONDS", (0.01,))
+    monkeypatch.setattr(agent_watch, "INITIAL_POLL_SECONDS", (0.01,))
     watch = AgentWatch(
         connected=guest.is_connected, addresses=guest.tell, on_change=guest.changes.put_nowait
     )
@@ -67,62 +67,62 @@ async def changed(guest: Guest) -> None:
 
 
 async def test_an_agent_that_comes_is_told_of(guest: Guest, watch: AgentWatch) -> None:
-    assert watch.known(UUID, on=True) == NOTHING
+    assert watch.state(UUID, active=True) == NO_AGENT
     guest.connected, guest.addresses = True, ("192.0.2.1",)
-    watch.ring(UUID)
+    watch.wake(UUID)
     await changed(guest)
-    assert watch.known(UUID, on=True) == Known(True, ("192.0.2.1",))
+    assert watch.state(UUID, active=True) == AgentState(True, ("192.0.2.1",))
     guest.connected = False
-    watch.ring(UUID)
+    watch.wake(UUID)
     await changed(guest)
-    assert watch.known(UUID, on=True) == NOTHING
+    assert watch.state(UUID, active=True) == NO_AGENT
 
 
 async def test_a_new_address_is_found_without_an_event(guest: Guest, watch: AgentWatch) -> None:
     guest.connected = True
-    watch.known(UUID, on=True)
+    watch.state(UUID, active=True)
     await changed(guest)
     for address in ("192.0.2.1", "192.0.2.2"):
         guest.addresses = (address,)
         await changed(guest)
-        assert watch.known(UUID, on=True).addresses == (address,)
+        assert watch.state(UUID, active=True).addresses == (address,)
 
 
 async def test_an_agent_that_hangs_holds_nobody_up(guest: Guest, watch: AgentWatch) -> None:
     guest.connected, guest.hold = True, asyncio.Event()
-    watch.known(UUID, on=True)
+    watch.state(UUID, active=True)
     async with asyncio.timeout(SECONDS):
         await guest.asked.wait()
-    assert watch.known(UUID, on=True) == NOTHING
+    assert watch.state(UUID, active=True) == NO_AGENT
     guest.addresses = SILENT
     guest.hold.set()
     await changed(guest)
-    assert watch.known(UUID, on=True) == Known(True, ())
+    assert watch.state(UUID, active=True) == AgentState(True, ())
 
 
 async def test_what_an_agent_said_last_outlasts_its_silence(
     guest: Guest, watch: AgentWatch
 ) -> None:
     guest.connected, guest.addresses = True, ("192.0.2.1",)
-    watch.known(UUID, on=True)
+    watch.state(UUID, active=True)
     await changed(guest)
     guest.addresses = SILENT
     looks = guest.looks
     async with asyncio.timeout(SECONDS):
         while guest.looks < looks + 3:
             await asyncio.sleep(0.01)
-    assert watch.known(UUID, on=True) == Known(True, ("192.0.2.1",))
+    assert watch.state(UUID, active=True) == AgentState(True, ("192.0.2.1",))
     assert guest.changes.empty()
 
 
 async def test_a_guest_that_is_off_is_not_watched(guest: Guest, watch: AgentWatch) -> None:
     guest.connected = True
-    watch.known(UUID, on=True)
+    watch.state(UUID, active=True)
     await changed(guest)
-    assert watch.known(UUID, on=False) == NOTHING
+    assert watch.state(UUID, active=False) == NO_AGENT
     looks = guest.looks
-    watch.ring(UUID)
-    watch.ring_all()
+    watch.wake(UUID)
+    watch.wake_all()
     await asyncio.sleep(0.1)
     assert guest.looks == looks
 
@@ -133,10 +133,10 @@ async def test_a_guest_that_comes_and_goes_without_end_is_looked_at_ever_less(
     monkeypatch.setattr(agent_watch, "REFRESH_SECONDS", 60.0)
     loop = asyncio.get_running_loop()
     began = loop.time()
-    watch.known(UUID, on=True)
+    watch.state(UUID, active=True)
     for _ in range(60):
         guest.connected = not guest.connected
-        watch.ring(UUID)
+        watch.wake(UUID)
         await asyncio.sleep(0.01)
     # Each change doubles the pause: 0.6 s have room for 0.02 + 0.04 + ... + 0.32 s of them.
     pauses = math.log2(1 + (loop.time() - began) / 0.02)

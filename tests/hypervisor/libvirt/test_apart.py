@@ -12,7 +12,7 @@ import pytest
 
 libvirt = pytest.importorskip("libvirt")
 
-from blixard.hypervisor.libvirt.connection.dedicated import Apart  # noqa: E402
+from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool  # noqa: E402
 from blixard.model.errors import BlixardError, Code  # noqa: E402
 from tests.hypervisor.libvirt.proxy import LIBVIRT_SOCKET, Proxy  # noqa: E402
 
@@ -32,8 +32,8 @@ async def proxy(tmp_path: Path) -> AsyncIterator[Proxy]:
 
 
 @pytest.fixture
-def apart(proxy: Proxy) -> Apart:
-    apart = Apart(proxy.uri, "libvirt-test", 3, timeout_seconds=60)
+def apart(proxy: Proxy) -> DedicatedPool:
+    apart = DedicatedPool(proxy.uri, "libvirt-test", 3, timeout_seconds=60)
     apart.open()
     return apart
 
@@ -43,7 +43,7 @@ def ask(connect: Any) -> bool:
 
 
 async def test_each_call_has_a_connection_and_they_are_as_many_as_allowed(
-    apart: Apart, proxy: Proxy
+    apart: DedicatedPool, proxy: Proxy
 ):
     together = threading.Barrier(3)
     now, most, lock = 0, 0, threading.Lock()
@@ -65,7 +65,7 @@ async def test_each_call_has_a_connection_and_they_are_as_many_as_allowed(
     apart.close()
 
 
-async def test_a_call_that_is_not_answered_is_unavailable(apart: Apart, proxy: Proxy):
+async def test_a_call_that_is_not_answered_is_unavailable(apart: DedicatedPool, proxy: Proxy):
     proxy.flowing.clear()
     with pytest.raises(BlixardError, match=r"did not ask it within 0\.5 s") as caught:
         await apart.call("ask it", ask, timeout_seconds=0.5)
@@ -75,7 +75,7 @@ async def test_a_call_that_is_not_answered_is_unavailable(apart: Apart, proxy: P
     apart.close()
 
 
-async def test_a_libvirtd_that_is_away_is_asked_again_by_the_next_call(apart: Apart, proxy: Proxy):
+async def test_a_libvirtd_that_is_away_is_asked_again_by_the_next_call(apart: DedicatedPool, proxy: Proxy):
     await proxy.stop()
     with pytest.raises(BlixardError) as caught:
         await apart.call("ask", ask)
@@ -85,7 +85,7 @@ async def test_a_libvirtd_that_is_away_is_asked_again_by_the_next_call(apart: Ap
     apart.close()
 
 
-async def test_errors_are_translated_and_nothing_is_asked_after_close(apart: Apart):
+async def test_errors_are_translated_and_nothing_is_asked_after_close(apart: DedicatedPool):
     with pytest.raises(BlixardError) as caught:
         await apart.call("find it", lambda connect: connect.lookupByName("bxtest-none"))
     assert caught.value.code is Code.NOT_FOUND

@@ -391,13 +391,13 @@ async def test_our_own_events_cost_no_lookup(
     from blixard.hypervisor.libvirt.domain import lookup
 
     asked: list[str] = []
-    real = lookup.is_ours
+    real = lookup.is_managed
 
     def counting(connect: object, *, uuid: str, owner: str) -> bool:
         asked.append(uuid)
         return real(connect, uuid=uuid, owner=owner)
 
-    monkeypatch.setattr(lookup, "is_ours", counting)
+    monkeypatch.setattr(lookup, "is_managed", counting)
     domain = await running(host)
     await asyncio.to_thread(virsh, "suspend", domain.uuid)
     found = await watcher.until(domain.uuid, lambda one: one.state is DomainState.PAUSED)

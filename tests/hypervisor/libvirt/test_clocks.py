@@ -11,8 +11,8 @@ import pytest
 pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
 
 from blixard.hypervisor.libvirt.guest import time_sync
-from blixard.hypervisor.libvirt.guest.time_sync import Clocks
-from blixard.hypervisor.qga.link import Refused
+from blixard.hypervisor.libvirt.guest.time_sync import GuestClockSync
+from blixard.hypervisor.qga.link import AgentRefusedError
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.agent_places import Place, RealGuest
 from tests.hypervisor.hosts import virsh
@@ -29,7 +29,7 @@ class Guest:
         self.answers = list(answers)
         self.asked = asyncio.Queue[None]()
         self.host_clock_is_right = True
-        self.clocks = Clocks(self.catch_up, lambda: self.host_clock_is_right)
+        self.clocks = GuestClockSync(self.catch_up, lambda: self.host_clock_is_right)
 
     async def catch_up(self, uuid: str) -> float:
         self.asked.put_nowait(None)
@@ -45,26 +45,26 @@ class Guest:
 
 async def test_an_agent_that_is_not_back_yet_is_asked_when_it_comes():
     guest = Guest(AWAY, AWAY, 60.0)
-    guest.clocks.ring(UUID)  # nobody waits for it
-    guest.clocks.went_on(UUID, restored=True)
+    guest.clocks.wake(UUID)  # nobody waits for it
+    guest.clocks.on_running(UUID, restored=True)
     await guest.was_asked()
     for _ in range(2):
-        guest.clocks.ring(UUID)
+        guest.clocks.wake(UUID)
         await guest.was_asked()
-    guest.clocks.ring(UUID)
+    guest.clocks.wake(UUID)
     guest.answers.append(0.0)
-    guest.clocks.went_on(UUID, restored=True)
+    guest.clocks.on_running(UUID, restored=True)
     await guest.was_asked()
     await guest.clocks.close()
     assert guest.asked.empty()
 
 
 async def test_a_refusal_is_final_and_silence_has_an_end(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(time_sync, "PATIENCE_SECONDS", 0.01)
-    guest = Guest(Refused("web1", "guest-set-time", "no"), AWAY, AWAY)
-    guest.clocks.went_on(UUID, restored=True)
+    monkeypatch.setattr(time_sync, "AGENT_TIMEOUT_SECONDS", 0.01)
+    guest = Guest(AgentRefusedError("web1", "guest-set-time", "no"), AWAY, AWAY)
+    guest.clocks.on_running(UUID, restored=True)
     await guest.was_asked()
-    guest.clocks.went_on(UUID, restored=True)
+    guest.clocks.on_running(UUID, restored=True)
     await guest.was_asked()
     async with asyncio.timeout(SECONDS):
         while guest.clocks._tasks:
@@ -74,11 +74,11 @@ async def test_a_refusal_is_final_and_silence_has_an_end(monkeypatch: pytest.Mon
 
 async def test_a_guest_that_boots_is_left_alone_and_one_that_was_halted_is_not():
     guest = Guest(0.0)
-    guest.clocks.went_on(UUID, restored=False)
-    guest.clocks.stands_still(UUID)
-    guest.clocks.went_on(UUID, restored=False)
+    guest.clocks.on_running(UUID, restored=False)
+    guest.clocks.on_paused(UUID)
+    guest.clocks.on_running(UUID, restored=False)
     await guest.was_asked()
-    guest.clocks.went_on(UUID, restored=False)
+    guest.clocks.on_running(UUID, restored=False)
     await guest.clocks.close()
     assert guest.asked.empty()
 
@@ -86,7 +86,7 @@ async def test_a_guest_that_boots_is_left_alone_and_one_that_was_halted_is_not()
 async def test_a_host_with_a_wrong_clock_sets_no_guest_clock():
     guest = Guest(21_600.0)
     guest.host_clock_is_right = False
-    guest.clocks.went_on(UUID, restored=True)
+    guest.clocks.on_running(UUID, restored=True)
     await asyncio.gather(*guest.clocks._tasks.values())
     assert guest.asked.empty()
 

@@ -9,9 +9,9 @@ import pytest
 from blixard.hypervisor.host.console_boot import boot_inode, mark_boot
 from blixard.hypervisor.libvirt.migration.console_history import (
     FILE_BYTES_MAX,
-    join,
-    packed,
-    place_of,
+    compact,
+    files_to_send,
+    target_path,
 )
 from blixard.model.errors import BlixardError, Code
 from blixard.services.guest.console_log import log_files
@@ -23,8 +23,8 @@ def test_the_newest_file_becomes_the_first_of_the_older_ones(tmp_path: Path):
     (tmp_path / "console.log.0").write_text("older")
     log.write_text("new")
     offset = mark_boot(log)
-    files = packed(log)
-    places = {place_of(name, there).name: path.read_text() for name, path in files.items()}
+    files = files_to_send(log)
+    places = {target_path(name, there).name: path.read_text() for name, path in files.items()}
     assert places == {
         "console.log.0": "new",
         "console.log.1": "older",
@@ -40,9 +40,9 @@ def test_a_mark_of_what_is_gone_stays(tmp_path: Path):
     log.unlink()
     log.write_text("new")
     assert boot_inode(log, offset)
-    assert list(packed(log)) == ["log/0"]
+    assert list(files_to_send(log)) == ["log/0"]
     log.unlink()
-    assert packed(log) == {}
+    assert files_to_send(log) == {}
 
 
 def test_a_guest_that_moves_often_keeps_few_files(tmp_path: Path):
@@ -57,9 +57,9 @@ def test_a_guest_that_moves_often_keeps_few_files(tmp_path: Path):
                 log.write("boot\n")
         there = tmp_path / str(move) / "console.log"
         there.parent.mkdir()
-        for name, path in packed(here).items():
-            place_of(name, there).hardlink_to(path)
-        join(there)
+        for name, path in files_to_send(here).items():
+            target_path(name, there).hardlink_to(path)
+        compact(there)
         there.write_text(f"at {move}\n")
         here = there
     text = [path.read_text() for path in log_files(here).values()]
@@ -74,12 +74,12 @@ def test_large_files_stay_apart_and_the_oldest_go(tmp_path: Path):
         log.with_name(f"console.log.{number}").write_bytes(
             b"%d" % number * (FILE_BYTES_MAX // 2 + 1)
         )
-    join(log)
+    compact(log)
     assert [path.read_bytes()[:1] for path in log_files(log).values()] == [b"2", b"1", b"0"]
 
 
 @pytest.mark.parametrize("name", ["log/", "log/x", "log/../0", "log/0/1", "own/x", "log-boot-", ""])
 def test_nothing_else_has_a_place(tmp_path: Path, name: str):
     with pytest.raises(BlixardError) as caught:
-        place_of(name, tmp_path / "console.log")
+        target_path(name, tmp_path / "console.log")
     assert caught.value.code is Code.INVALID_ARGUMENT

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.hypervisor.contract.backend import ON
+from blixard.hypervisor.contract.backend import ACTIVE_STATES
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
 from blixard.model.errors import BlixardError
 from tests.hypervisor.hosts import Host
@@ -29,7 +29,7 @@ async def test_a_crash_is_no_damage_but_a_truncated_volume_is(libvirt_host: Host
     assert volume.stat().st_uid == owner
     await host.crash(uuid)
     async for _ in backend.events():
-        if (seen := await backend.observe(uuid)) is not None and seen.state not in ON:
+        if (seen := await backend.observe(uuid)) is not None and seen.state not in ACTIVE_STATES:
             break
     for path in (domain.overlay.path, str(volume)):
         assert not await backend.check_disk(path, uuid=uuid)

@@ -10,7 +10,7 @@ import pytest
 
 pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
 
-from blixard.hypervisor.libvirt.guest.display import Handover, LibvirtDisplay
+from blixard.hypervisor.libvirt.guest.display import DescriptorHandoff, LibvirtDisplay
 
 
 @pytest.fixture
@@ -29,25 +29,25 @@ def is_open(descriptor: int) -> bool:
 
 
 def test_what_comes_too_late_is_closed(ends: tuple[int, socket.socket]) -> None:
-    handover = Handover()
-    handover.give_up()
+    handover = DescriptorHandoff()
+    handover.abandon()
     handover.put(ends[0])
     assert not is_open(ends[0])
 
 
 def test_what_nobody_takes_is_closed(ends: tuple[int, socket.socket]) -> None:
-    handover = Handover()
+    handover = DescriptorHandoff()
     handover.put(ends[0])
-    handover.give_up()
-    handover.give_up()
+    handover.abandon()
+    handover.abandon()
     assert not is_open(ends[0])
 
 
 async def test_what_was_taken_is_the_takers(ends: tuple[int, socket.socket]) -> None:
-    handover = Handover()
+    handover = DescriptorHandoff()
     handover.put(ends[0])
-    display = await LibvirtDisplay.over(handover.take())
-    handover.give_up()
+    display = await LibvirtDisplay.from_descriptor(handover.take())
+    handover.abandon()
     ends[1].sendall(b"RFB")
     assert await display.read() == b"RFB"
     await display.write(b"yes")
@@ -62,5 +62,5 @@ async def test_what_is_no_socket_is_refused_and_closed() -> None:
     read, write = os.pipe()
     os.close(write)
     with pytest.raises(OSError):
-        await LibvirtDisplay.over(read)
+        await LibvirtDisplay.from_descriptor(read)
     assert not is_open(read)

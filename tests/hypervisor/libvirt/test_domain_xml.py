@@ -10,14 +10,14 @@ from hypothesis import given, settings
 
 from blixard.hypervisor.contract.backend import Accelerator, Cdrom, Disk, Domain, Nic
 from blixard.hypervisor.libvirt.xml.domain import (
-    Cache,
+    CacheMode,
     Definition,
     domain_xml,
     mark_xml,
     read_definition,
 )
-from blixard.hypervisor.libvirt.xml.nics import card
-from blixard.hypervisor.networks.table import BUILT_IN_ALONE
+from blixard.hypervisor.libvirt.xml.nics import resolve_nic
+from blixard.hypervisor.networks.table import BUILT_IN_ONLY
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Firmware, Graphics
 from tests.hypervisor.values import PLATFORM, domains, example_domain
@@ -26,22 +26,22 @@ GOLDEN = Path(__file__).parent.parent / "golden"
 SCHEMA = Path("/usr/share/libvirt/schemas/domain.rng")
 
 CASES = {
-    "tcg": (example_domain(), Accelerator.TCG, Cache.NONE),
+    "tcg": (example_domain(), Accelerator.TCG, CacheMode.NONE),
     "uefi-vnc-limits": (
         example_domain(
             firmware=Firmware.UEFI, graphics=Graphics.VNC, max_vcpus=4, max_memory_mib=2048
         ),
         Accelerator.KVM,
-        Cache.NONE,
+        CacheMode.NONE,
     ),
     "kvm-without-seed": (
         example_domain(
             seed=None, nics=(Nic(mac="52:54:00:00:00:01"), Nic(mac="52:54:00:00:00:02"))
         ),
         Accelerator.KVM,
-        Cache.WRITEBACK,
+        CacheMode.WRITEBACK,
     ),
-    "platform": (example_domain(platform=PLATFORM), Accelerator.KVM, Cache.NONE),
+    "platform": (example_domain(platform=PLATFORM), Accelerator.KVM, CacheMode.NONE),
     "disks": (
         example_domain(
             disks=(
@@ -51,7 +51,7 @@ CASES = {
             cdrom=Cdrom(path="/var/lib/blixard/images/netinst.iso"),
         ),
         Accelerator.KVM,
-        Cache.NONE,
+        CacheMode.NONE,
     ),
 }
 
@@ -88,12 +88,12 @@ def test_the_schema_check_can_fail(schema):
 @settings(max_examples=100, deadline=None)
 @given(domain=domains())
 def test_any_accepted_domain_fits_the_schema(schema, domain: Domain):
-    assert is_valid(schema, domain_xml(domain, Accelerator.TCG, Cache.NONE)), schema.error_log
+    assert is_valid(schema, domain_xml(domain, Accelerator.TCG, CacheMode.NONE)), schema.error_log
 
 
 @given(domain=domains())
 def test_what_is_written_is_read_back(domain: Domain):
-    xml = domain_xml(domain, Accelerator.KVM, Cache.NONE, "node-7")
+    xml = domain_xml(domain, Accelerator.KVM, CacheMode.NONE, "node-7")
     assert read_definition(xml) == Definition(
         uuid=domain.uuid,
         name=domain.name,
@@ -101,7 +101,7 @@ def test_what_is_written_is_read_back(domain: Domain):
         directory=domain.directory,
         owner="node-7",
         accelerator=Accelerator.KVM,
-        cards=tuple(card(nic, BUILT_IN_ALONE) for nic in domain.nics),
+        cards=tuple(resolve_nic(nic, BUILT_IN_ONLY) for nic in domain.nics),
         addresses={nic.mac: nic.address for nic in domain.nics if nic.address},
         disk_path=domain.overlay.path,
         boot_revision=domain.revision,
@@ -117,7 +117,7 @@ def test_what_is_written_is_read_back(domain: Domain):
 
 @given(domain=domains())
 def test_paths_arrive_unchanged_and_add_no_elements(domain: Domain):
-    root = ElementTree.fromstring(domain_xml(domain, Accelerator.TCG, Cache.NONE))
+    root = ElementTree.fromstring(domain_xml(domain, Accelerator.TCG, CacheMode.NONE))
     disk = root.find("devices/disk")
     assert disk.find("source").get("file") == domain.overlay.path
     assert disk.find("backingStore/source").get("file") == domain.overlay.base_path
@@ -129,7 +129,7 @@ def test_paths_arrive_unchanged_and_add_no_elements(domain: Domain):
 
 def test_a_cpu_for_another_accelerator_is_left_to_the_host():
     """KVM may have come or gone with a boot of the host."""
-    xml = domain_xml(example_domain(platform=PLATFORM), Accelerator.TCG, Cache.NONE)
+    xml = domain_xml(example_domain(platform=PLATFORM), Accelerator.TCG, CacheMode.NONE)
     root = ElementTree.fromstring(xml)
     assert root.find("cpu").get("mode") == "maximum"
     assert root.find("os/type").get("machine") == PLATFORM.machine
@@ -166,7 +166,7 @@ def test_the_seed_is_read_only_and_raw():
 
 def test_an_owner_that_is_no_name_is_refused():
     with pytest.raises(BlixardError) as caught:
-        domain_xml(example_domain(), Accelerator.TCG, Cache.NONE, 'x"y')
+        domain_xml(example_domain(), Accelerator.TCG, CacheMode.NONE, 'x"y')
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "owner")
 
 
@@ -194,5 +194,5 @@ def test_an_edited_revision_reads_as_the_oldest(edited: str):
 
 def test_values_no_backend_accepts_are_refused():
     with pytest.raises(BlixardError) as caught:
-        domain_xml(example_domain(name="a\x00b"), Accelerator.TCG, Cache.NONE)
+        domain_xml(example_domain(name="a\x00b"), Accelerator.TCG, CacheMode.NONE)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "name")

@@ -12,8 +12,8 @@ pytest.importorskip("libvirt", reason="the Python binding of libvirt is not inst
 from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.libvirt.connection.main import Connection
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
-from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml
-from blixard.hypervisor.networks.table import BUILT_IN_ALONE
+from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
+from blixard.hypervisor.networks.table import BUILT_IN_ONLY
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Firmware
 from tests.hypervisor.hosts import LIBVIRT_URI, LibvirtHost, virsh
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.libvirt
 async def test_a_host_without_it_is_told_what_to_install(libvirt_host: LibvirtHost) -> None:
     """No host has UEFI with secure boot for this old a machine."""
     domain = libvirt_host.domain(seed=False, firmware=Firmware.UEFI)
-    xml = domain_xml(domain, Accelerator.TCG, Cache.NONE, libvirt_host.owner)
+    xml = domain_xml(domain, Accelerator.TCG, CacheMode.NONE, libvirt_host.owner)
     xml = re.sub(r"<controller type=\"pci\"[^>]*>", "", xml)  # of PCI Express, which it lacks
     xml = xml.replace('bus="sata"', 'bus="ide"')
     impossible = xml.replace('machine="q35"', 'machine="pc"').replace(
@@ -35,7 +35,7 @@ async def test_a_host_without_it_is_told_what_to_install(libvirt_host: LibvirtHo
     await connection.open()
     try:
         start = partial(
-            domains.start, uuid=domain.uuid, owner=libvirt_host.owner, networks=BUILT_IN_ALONE
+            domains.start, uuid=domain.uuid, owner=libvirt_host.owner, networks=BUILT_IN_ONLY
         )
         define = partial(
             domains.define, domain=domain, xml=impossible, owner=libvirt_host.owner, network="none"

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from blixard.hypervisor.contract import freeze_backoff
-from blixard.hypervisor.contract.checkpoints import Reading
+from blixard.hypervisor.contract.checkpoints import CheckpointExport
 from tests.hypervisor.hosts import Host
 from tests.hypervisor.test_checkpoint_contract import defined
 
@@ -29,13 +29,13 @@ async def test_a_guest_is_frozen_on_request_and_not_again_after_trouble(
             raise libvirt.libvirtError("the guest agent is not responding")
         return '{"return": "thawed"}'
 
-    monkeypatch.setattr("blixard.hypervisor.libvirt.checkpoints.backup_job._ask", agent)
+    monkeypatch.setattr("blixard.hypervisor.libvirt.checkpoints.backup_job._agent_command", agent)
     monkeypatch.setattr(
         "blixard.hypervisor.libvirt.checkpoints.backup_job.agent_state", lambda xml: "connected"
     )
     uuid = (await defined(libvirt_host, on=True, disks=())).uuid
 
-    async def taken(chain: str, *, quiesce: bool = True) -> Reading:
+    async def taken(chain: str, *, quiesce: bool = True) -> CheckpointExport:
         asked.clear()
         async with libvirt_host.backend.checkpoint(uuid, chain=chain, quiesce=quiesce) as reading:
             return reading

@@ -120,7 +120,7 @@ async def test_a_node_that_starts_sees_it_and_all_others(
 
 async def test_a_foreign_one_is_listed(libvirt_host: LibvirtHost, foreign: str):
     with hanging(foreign):
-        listed = {each.name: each for each in await libvirt_host.backend.foreign()}
+        listed = {each.name: each for each in await libvirt_host.backend.list_foreign()}
     found = listed[foreign]
     assert (found.vcpus, found.memory_mib) == (2, 32)
     assert "does not answer" in found.problem

@@ -131,8 +131,8 @@ async def test_the_keys_in_a_tpm_move_with_their_vm(road: LibvirtRoad, live: boo
     shutil.copy(IMAGE, target.root)
     await source.backend.define(domain)
     await source.backend.start(domain.uuid)
-    await shell(source, domain, tpm.keeping(b"open now"))
-    assert await source.backend.why_not_live(domain.uuid) == ""
+    await shell(source, domain, tpm.store_shell_line(b"open now"))
+    assert await source.backend.live_migration_blocker(domain.uuid) == ""
     if not live:
         await source.backend.destroy(domain.uuid)
     there = road.there(domain, drivers=Cdrom(path=str(target.bases[True])))
@@ -144,6 +144,6 @@ async def test_the_keys_in_a_tpm_move_with_their_vm(road: LibvirtRoad, live: boo
     await target.backend.destroy(domain.uuid)  # the worst: its process ends before it went on
     await target.backend.rename(domain.uuid, "bxtest-renamed")
     await target.backend.start(domain.uuid)
-    assert b"open now" in await shell(target, there, tpm.READING)
+    assert b"open now" in await shell(target, there, tpm.READ_SHELL_LINE)
     await target.backend.undefine(there.uuid, there.directory)
     assert not (target.tpm_states / domain.uuid).exists()

@@ -44,14 +44,14 @@ def test_a_cpu_is_its_model_and_what_differs_from_that() -> None:
         missing=("monitor",),
         models=("EPYC",),
     )
-    of_host = cpu_xml.of_processor(found, CAPABILITIES)
+    of_host = cpu_xml.with_processor_details(found, CAPABILITIES)
     assert (of_host.signature, of_host.address_bits) == ("25/1/1", 48)
-    silent = cpu_xml.of_processor(found, "<capabilities/>")
+    silent = cpu_xml.with_processor_details(found, "<capabilities/>")
     assert (silent.signature, silent.address_bits) == ("", 0)
 
 
 def test_machine_types_without_a_version_or_of_another_kind_do_not_count() -> None:
-    assert cpu_xml.machines(CAPABILITIES) == ("pc-q35-6.2", "pc-q35-7.2")
+    assert cpu_xml.machine_types(CAPABILITIES) == ("pc-q35-6.2", "pc-q35-7.2")
 
 
 def test_a_host_without_a_model_of_its_own_has_none() -> None:

@@ -14,8 +14,8 @@ import pytest
 pytest.importorskip("libvirt")
 
 from blixard.hypervisor.contract.backend import Domain, DomainState
-from blixard.hypervisor.contract.migration import UNRESPONSIVE, Berth, Pace, Sent, Stage
-from blixard.hypervisor.host.migration_sockets import sockets_of
+from blixard.hypervisor.contract.migration import UNRESPONSIVE_FIELD, TargetLayout, MigrationLimits, MigrationProgress, MigrationStage
+from blixard.hypervisor.host.migration_sockets import socket_paths
 from blixard.hypervisor.libvirt.domain import unresponsive
 from blixard.model.errors import BlixardError
 from tests.faults.host import LibvirtHost as Namespaces
@@ -56,8 +56,8 @@ async def copying_memory(road: LibvirtRoad, domain: Domain) -> asyncio.Task[bool
     """A migration that has reached the guest's memory and does not converge."""
     reached = asyncio.Event()
 
-    def told(sent: Sent) -> None:
-        if sent.stage is Stage.MEMORY:
+    def told(sent: MigrationProgress) -> None:
+        if sent.stage is MigrationStage.MEMORY:
             reached.set()
 
     send = road.send(road.there(domain), pace=ENDLESS, told=told)
@@ -73,19 +73,19 @@ async def test_a_stopped_guest_is_refused_and_does_not_block_a_recall(libvirt_ho
     seen = await backend.observe(domain.uuid)
     assert seen is not None
     assert seen.pid is not None
-    berth = Berth(name=domain.name, directory="", base_path="", owner="")
-    sockets = sockets_of(domain.name, "op-1")
+    berth = TargetLayout(name=domain.name, directory="", base_path="", owner="")
+    sockets = socket_paths(domain.name, "op-1")
     with stopped(seen.pid):
         with pytest.raises(BlixardError, match=r"stopped \(SIGSTOP\)") as caught:
-            await backend.why_not_live(domain.uuid)
-        assert caught.value.field == UNRESPONSIVE
+            await backend.live_migration_blocker(domain.uuid)
+        assert caught.value.field == UNRESPONSIVE_FIELD
         with pytest.raises(BlixardError, match=r"stopped \(SIGSTOP\)"):
-            await backend.send(domain.uuid, berth, sockets, pace=Pace(), told=unheard)
-        assert await backend.recall(domain.uuid)
-    assert await backend.why_not_live(domain.uuid) == ""
+            await backend.send(domain.uuid, berth, sockets, limits=MigrationLimits(), on_progress=unheard)
+        assert await backend.reclaim_guest(domain.uuid)
+    assert await backend.live_migration_blocker(domain.uuid) == ""
     await backend.pause(domain.uuid)
     with stopped(seen.pid), pytest.raises(BlixardError, match="stop the VM with --force"):
-        await backend.recall(domain.uuid)  # a paused guest may be at its switchover
+        await backend.reclaim_guest(domain.uuid)  # a paused guest may be at its switchover
 
 
 @pytest.mark.slow
@@ -101,12 +101,12 @@ async def test_a_source_that_hangs_while_it_sends_can_be_given_up(
         await road.close()
         sending.cancel()
         await asyncio.wait({sending})
-        assert await road.source.backend.recall(domain.uuid)
+        assert await road.source.backend.reclaim_guest(domain.uuid)
         with pytest.raises(BlixardError, match="its QEMU process does not respond"):
-            await road.source.backend.why_not_live(domain.uuid)
+            await road.source.backend.live_migration_blocker(domain.uuid)
     finally:
         await send_signal(road.source, domain, "CONT")
-    assert await road.source.backend.recall(domain.uuid)
+    assert await road.source.backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.RUNNING
 
 
@@ -116,10 +116,10 @@ async def test_closing_the_tunnel_frees_the_source_from_a_target_that_hangs(road
     sending = await copying_memory(road, domain)
     await send_signal(road.target, domain, "STOP")
     try:
-        abort = road.source.backend.stop_sending(domain.uuid)
+        abort = road.source.backend.abort_migration(domain.uuid)
         sent, *_ = await asyncio.gather(sending, abort, road.close(), return_exceptions=True)
         assert sent is not True
-        assert await road.source.backend.recall(domain.uuid)
+        assert await road.source.backend.reclaim_guest(domain.uuid)
         assert await state(road.source, domain) is DomainState.RUNNING
     finally:
         await send_signal(road.target, domain, "CONT")

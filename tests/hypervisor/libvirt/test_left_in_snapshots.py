@@ -11,7 +11,7 @@ pytest.importorskip("libvirt", reason="the Python binding of libvirt is not inst
 
 import libvirt
 
-from blixard.hypervisor.libvirt.domain.lifecycle import clear_volumes
+from blixard.hypervisor.libvirt.domain.lifecycle import delete_volume_snapshots
 
 ALIAS = '<alias name="ua-volume-data"/>'
 
@@ -37,12 +37,12 @@ def domain_with(connect: Any, alias: str) -> Any:
 
 def test_a_volume_keeps_no_snapshot_of_a_domain_that_goes(connect: Any) -> None:
     domain = domain_with(connect, ALIAS)
-    clear_volumes(domain)
+    delete_volume_snapshots(domain)
     assert domain.listAllSnapshots() == []
-    clear_volumes(domain)
+    delete_volume_snapshots(domain)
 
 
 def test_what_goes_with_the_domain_is_not_cleared_first(connect: Any) -> None:
     domain = domain_with(connect, "")
-    clear_volumes(domain)
+    delete_volume_snapshots(domain)
     assert len(domain.listAllSnapshots()) == 2

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 pytest.importorskip("libvirt")
 
 from blixard.hypervisor.contract.backend import Disk, Domain, DomainState
-from blixard.hypervisor.contract.migration import Pace, Sent, Stage
+from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.libvirt.domain import managed_save
 from blixard.model.errors import BlixardError, Code
@@ -25,7 +25,7 @@ from tests.hypervisor.roads import LibvirtRoad, PrivateHost, opened
 
 pytestmark = pytest.mark.libvirt
 
-ENDLESS = Pace(mib_per_second=1, downtime_ms=100, longest_ms=100)
+ENDLESS = MigrationLimits(mib_per_second=1, downtime_ms=100, longest_ms=100)
 """A busy guest does not get away in that."""
 _LOOK_SECONDS = 0.02
 
@@ -196,14 +196,14 @@ async def test_a_target_that_fails_on_the_way_leaves_the_guest_here(
             else:
                 await road.target.crash(domain.uuid)
 
-        def told(sent: Sent) -> None:
-            if sent.stage is Stage.MEMORY and not dying:
+        def told(sent: MigrationProgress) -> None:
+            if sent.stage is MigrationStage.MEMORY and not dying:
                 dying.append(group.create_task(die()))
 
         with pytest.raises(BlixardError) as caught:
             await road.send(road.there(domain), pace=ENDLESS, told=told)
     assert caught.value.code is Code.UNAVAILABLE
-    assert await road.source.backend.recall(domain.uuid)
+    assert await road.source.backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.RUNNING
     assert await road.send(road.there(domain))
 
@@ -211,14 +211,14 @@ async def test_a_target_that_fails_on_the_way_leaves_the_guest_here(
 async def test_a_way_that_is_cut_leaves_the_guest_here(road: LibvirtRoad):
     domain = await running(road.source, image="busy.img")
 
-    def told(sent: Sent) -> None:
-        if sent.stage is Stage.MEMORY:
+    def told(sent: MigrationProgress) -> None:
+        if sent.stage is MigrationStage.MEMORY:
             road.cut()
 
     with pytest.raises(BlixardError) as caught:
         await road.send(road.there(domain), pace=ENDLESS, told=told)
     assert caught.value.code is Code.UNAVAILABLE
-    assert await road.source.backend.recall(domain.uuid)
+    assert await road.source.backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.RUNNING
 
 
@@ -231,7 +231,7 @@ async def test_a_source_whose_libvirtd_dies_at_the_switch_has_the_guest(road: Li
     assert caught.value.code is Code.UNAVAILABLE
     await asyncio.to_thread(road.source.namespaces.start)
     await until(road.source.answers)
-    assert await road.source.backend.recall(domain.uuid)
+    assert await road.source.backend.reclaim_guest(domain.uuid)
     assert await state(road.source, domain) is DomainState.RUNNING
     assert await state(road.target, domain) is DomainState.PAUSED
     assert await count(road.source, domain) == 1
@@ -243,10 +243,10 @@ async def _is(host: PrivateHost, domain: Domain, wanted: DomainState) -> bool:
 
 async def test_a_busy_guest_may_stand_still_longer_by_steps(road: LibvirtRoad):
     domain = await running(road.source, image="busy.img")
-    told: list[Sent] = []
-    pace = Pace(mib_per_second=1, downtime_ms=100)
+    told: list[MigrationProgress] = []
+    pace = MigrationLimits(mib_per_second=1, downtime_ms=100)
     assert await road.send(road.there(domain), pace=pace, told=told.append)
-    rounds = [sent for sent in told if sent.stage is Stage.MEMORY]
+    rounds = [sent for sent in told if sent.stage is MigrationStage.MEMORY]
     assert max(sent.downtime_ms for sent in rounds) > pace.downtime_ms
 
 
@@ -258,7 +258,7 @@ async def test_a_paused_guest_can_be_sent_again(road: LibvirtRoad):
         with pytest.raises(BlixardError) as caught:
             await road.send(road.there(domain))
         assert caught.value.code is Code.UNAVAILABLE
-        assert await road.source.backend.recall(domain.uuid)
+        assert await road.source.backend.reclaim_guest(domain.uuid)
         assert await state(road.source, domain) is DomainState.PAUSED
     assert await road.send(road.there(domain))
 
@@ -270,7 +270,7 @@ async def test_a_volume_that_is_only_read_comes_along(road: LibvirtRoad):
     domain = await running(road.source, disks=(volume,))
     other = replace(volume, path=str(road.target.root / "data.qcow2"))
     there = replace(road.there(domain), disks=(other,))
-    assert not await road.source.backend.why_not_live(domain.uuid)
+    assert not await road.source.backend.live_migration_blocker(domain.uuid)
     assert await road.send(there, data=MIB)
     await road.target.backend.start(domain.uuid)
     assert await road.target.live_disks(there) == [other.path]
@@ -286,7 +286,7 @@ async def test_a_saved_memory_comes_along(road: LibvirtRoad, monkeypatch: pytest
     there = road.there(domain)
     assert await road.send(there, live=False)
     assert not road.ways_at_target()
-    monkeypatch.setattr(managed_save, "SAVES", road.target.saves)
+    monkeypatch.setattr(managed_save, "SAVE_DIRECTORY", road.target.saves)
     seen = await road.target.backend.observe(domain.uuid)
     assert seen is not None
     assert (seen.state, seen.saved) == (DomainState.STOPPED, True)
@@ -340,7 +340,7 @@ async def test_a_terabyte_disk_with_checkpoints_migrates_and_stays_incremental(r
         async with road.source.backend.checkpoint(domain.uuid, chain=chain) as reading:
             since[chain] = reading.checkpoint
     await scribble(road.source, domain, 2**39, 7, path=domain.disks[0].path)
-    assert await road.send(there, pace=Pace(downtime_ms=50), data=2**40)
+    assert await road.send(there, pace=MigrationLimits(downtime_ms=50), data=2**40)
     await road.target.backend.start(domain.uuid)
     for chain, name in since.items():
         async with road.target.backend.checkpoint(domain.uuid, chain=chain, since=name) as reading:
@@ -364,15 +364,15 @@ async def test_the_rate_limit_holds_for_all_disks_together(road: LibvirtRoad):
     sizes = dict.fromkeys(("a", "b", "empty"), 1024 * MIB)
     copying = asyncio.Event()
 
-    def told(sent: Sent) -> None:
-        if sent.stage is Stage.DISKS:
+    def told(sent: MigrationProgress) -> None:
+        if sent.stage is MigrationStage.DISKS:
             copying.set()
 
     async with asyncio.TaskGroup() as group:
         sending = group.create_task(
-            road.send(there, pace=Pace(mib_per_second=4), told=told, **sizes)
+            road.send(there, pace=MigrationLimits(mib_per_second=4), told=told, **sizes)
         )
         await copying.wait()
         await until(two_disks_share_the_limit)
-        assert await road.source.backend.stop_sending(domain.uuid)
+        assert await road.source.backend.abort_migration(domain.uuid)
     assert not sending.result()

@@ -10,10 +10,10 @@ from hypothesis import given, settings
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Accelerator, Cdrom, Disk, Domain, Nic
-from blixard.hypervisor.contract.migration import Berth
-from blixard.hypervisor.libvirt.migration.xml import at_berth, snapshot_at_berth, what_stays
-from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml
-from blixard.hypervisor.libvirt.xml.nics import card
+from blixard.hypervisor.contract.migration import TargetLayout
+from blixard.hypervisor.libvirt.migration.xml import relocate_domain, relocate_snapshot, host_dependency
+from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
+from blixard.hypervisor.libvirt.xml.nics import resolve_nic
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Firmware, Graphics
@@ -54,9 +54,9 @@ def moved(domain: Domain) -> Domain:
     )
 
 
-def berth_of(there: Domain) -> Berth:
-    cards = {nic.mac: card(nic, THERE) for nic in there.nics}
-    return Berth(
+def berth_of(there: Domain) -> TargetLayout:
+    cards = {nic.mac: resolve_nic(nic, THERE) for nic in there.nics}
+    return TargetLayout(
         name=there.name,
         directory=there.directory,
         base_path=there.overlay.base_path,
@@ -69,13 +69,13 @@ def berth_of(there: Domain) -> Berth:
 
 
 def written(domain: Domain) -> str:
-    return domain_xml(domain, Accelerator.TCG, Cache.NONE, "n1", HERE)
+    return domain_xml(domain, Accelerator.TCG, CacheMode.NONE, "n1", HERE)
 
 
 def check(domain: Domain) -> None:
     there = moved(domain)
-    expected = domain_xml(there, Accelerator.TCG, Cache.WRITEBACK, "n2", THERE)
-    result = at_berth(written(domain), berth_of(there))
+    expected = domain_xml(there, Accelerator.TCG, CacheMode.WRITEBACK, "n2", THERE)
+    result = relocate_domain(written(domain), berth_of(there))
     assert canonicalize(result, strip_text=True) == canonicalize(expected, strip_text=True)
 
 
@@ -93,7 +93,7 @@ def test_a_snapshot_tells_an_older_libvirt_nothing_that_it_does_not_know():
     """libvirt 11 adds this to each definition with a q35 machine, and 9.0 refuses the model."""
     here = everything()
     watched = written(here).replace("</devices>", "<watchdog model='itco'/></devices>")
-    found = snapshot_at_berth(f"<domainsnapshot>{watched}</domainsnapshot>", berth_of(moved(here)))
+    found = relocate_snapshot(f"<domainsnapshot>{watched}</domainsnapshot>", berth_of(moved(here)))
     assert "watchdog" in watched and "watchdog" not in found
     assert f"{DIRECTORY}/root.qcow2" in found
 
@@ -110,7 +110,7 @@ def test_a_snapshot_tells_an_older_libvirt_nothing_that_it_does_not_know():
 def test_what_has_no_place_there_keeps_the_guest_here(changes: dict[str, object], named: str):
     berth = replace(berth_of(moved(everything())), **changes)
     with pytest.raises(BlixardError, match=named) as caught:
-        at_berth(written(everything()), berth)
+        relocate_domain(written(everything()), berth)
     assert caught.value.code is Code.FAILED_PRECONDITION
 
 
@@ -124,8 +124,8 @@ def test_what_has_no_place_there_keeps_the_guest_here(changes: dict[str, object]
 )
 def test_what_belongs_to_the_host_stays(device: str, named: str):
     xml = written(everything())
-    assert not what_stays(xml)
-    assert named in what_stays(xml.replace("</devices>", f"{device}</devices>"))
+    assert not host_dependency(xml)
+    assert named in host_dependency(xml.replace("</devices>", f"{device}</devices>"))
 
 
 @pytest.mark.parametrize("model", ["apparmor", "selinux", "dac"])
@@ -135,5 +135,5 @@ def test_the_security_labels_of_the_source_stay_behind(model: str):
     label = f"<seclabel type='dynamic' model='{model}' relabel='yes'/>"
     labelled = written(domain).replace("</domain>", f"{label}</domain>")
     berth = berth_of(moved(domain))
-    assert at_berth(labelled, berth) == at_berth(written(domain), berth)
-    assert '<seclabel model="dac" relabel="no"' in at_berth(labelled, berth), "the image keeps its"
+    assert relocate_domain(labelled, berth) == relocate_domain(written(domain), berth)
+    assert '<seclabel model="dac" relabel="no"' in relocate_domain(labelled, berth), "the image keeps its"

@@ -86,7 +86,7 @@ async def test_a_guest_keeps_what_was_plugged_in_and_lets_go_of_it_there(road: L
     await brought(road.source, domain)
     boot = await said(road.source, domain, "cat", "/proc/sys/kernel/random/boot_id")
     await said(road.source, domain, "sh", "-c", "echo kept >/dev/vdc; sync")
-    assert not await road.source.backend.why_not_live(domain.uuid)
+    assert not await road.source.backend.live_migration_blocker(domain.uuid)
 
     other = replace(volume, path=str(road.target.root / "volumes/data.qcow2"))
     there = replace(road.there(domain), disks=(other,))

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from blixard.hypervisor.contract.backend import Domain, Nic
-from blixard.hypervisor.libvirt.networks.address_watch import LEASES
+from blixard.hypervisor.libvirt.networks.address_watch import LEASE_DIRECTORY
 from blixard.hypervisor.libvirt.xml.network import nat_xml, read_network
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
@@ -195,7 +195,7 @@ async def test_a_lease_is_an_event_and_an_address(host: LibvirtHost, watcher: Wa
     assert found.addresses == ()
     address = host.networks.nat_subnet.replace(".0/24", ".77")
     lease = {"ip-address": address, "mac-address": A, "expiry-time": 4_000_000_000}
-    status = LEASES / f"{host.networks.nat_name}.status"
+    status = LEASE_DIRECTORY / f"{host.networks.nat_name}.status"
     watcher.seen.clear()
     staging = status.with_suffix(".bxtest")
     staging.write_text(json.dumps([lease]))

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain, Nic
-from blixard.hypervisor.libvirt.pci_addresses import place
+from blixard.hypervisor.libvirt.pci_addresses import copy_addresses
 from blixard.model.vm import Graphics
 from tests.hypervisor.hosts import LibvirtHost, virsh
 
@@ -39,7 +39,7 @@ def buses(root: Element) -> dict[str, int]:
 
 def test_known_places_are_kept_and_new_devices_are_left_to_libvirt() -> None:
     new = domain(c1=0, c2=0, c3=0)
-    assert place(new, domain(c2=9), domain(c1=9, c2=2, c3=3))
+    assert copy_addresses(new, domain(c2=9), domain(c1=9, c2=2, c3=3))
     assert buses(new) == {"c1": 0, "c2": 9, "c3": 3}, "the running guest's come first"
     ports = [int(port.get("index", "")) for port in new.iterfind("devices/controller")]
     assert ports == list(range(1, 10)), "as many as the places need"
@@ -47,9 +47,9 @@ def test_known_places_are_kept_and_new_devices_are_left_to_libvirt() -> None:
 
 def test_who_is_in_the_way_of_a_known_place_gets_another() -> None:
     new = domain(c1=7, c2=2)
-    assert place(new, domain(c2=7))
+    assert copy_addresses(new, domain(c2=7))
     assert buses(new) == {"c1": 0, "c2": 7}
-    assert not place(new, domain(c2=7)), "and then nothing is left to do"
+    assert not copy_addresses(new, domain(c2=7)), "and then nothing is left to do"
 
 
 async def on_bus(domain: Domain, *flags: str) -> dict[str, str]:

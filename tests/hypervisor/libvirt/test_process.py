@@ -4,19 +4,19 @@ import os
 import signal
 import subprocess
 
-from blixard.hypervisor.libvirt.domain.process import is_halted
+from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 
 
 def test_a_process_is_halted_by_a_signal_and_goes_on(tmp_path):
     odd = tmp_path / "a) T (b"  # a name that looks like the state
     odd.symlink_to("/bin/sleep")
     with subprocess.Popen([odd, "60"]) as process:
-        assert not is_halted(process.pid)
+        assert not is_stopped_by_signal(process.pid)
         os.kill(process.pid, signal.SIGSTOP)
         os.waitpid(process.pid, os.WUNTRACED)
-        assert is_halted(process.pid)
+        assert is_stopped_by_signal(process.pid)
         os.kill(process.pid, signal.SIGCONT)
         os.waitpid(process.pid, os.WCONTINUED)
-        assert not is_halted(process.pid)
+        assert not is_stopped_by_signal(process.pid)
         process.kill()
-    assert not is_halted(process.pid)
+    assert not is_stopped_by_signal(process.pid)

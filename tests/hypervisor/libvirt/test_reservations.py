@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 
 from blixard.hypervisor.libvirt.networks import dhcp
-from blixard.hypervisor.libvirt.networks.dhcp import begin, hosts_file, keep
+from blixard.hypervisor.libvirt.networks.dhcp import create_hosts_file, hosts_file, update_reservations
 from blixard.hypervisor.libvirt.xml.network import nat_xml, read_hosts, read_network
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.subnet import in_turn
 from tests.hypervisor.hosts import LIBVIRT_URI, PATIENCE_SECONDS
-from tests.support.dhcp import cable, lease
+from tests.support.dhcp import veth_pair, lease
 
 pytestmark = pytest.mark.libvirt
 
@@ -58,7 +58,7 @@ def interface(connect: Any, request: pytest.FixtureRequest) -> Iterator[str]:
     except Exception as error:
         pytest.skip(f"no network can be made here: {error}")
     try:
-        with cable(TABLE.nat_name, "bxkeepc") as name:
+        with veth_pair(TABLE.nat_name, "bxkeepc") as name:
             yield name
     except subprocess.CalledProcessError as error:
         pytest.skip(f"no cable can be made here: {error.stderr}")
@@ -69,7 +69,7 @@ def interface(connect: Any, request: pytest.FixtureRequest) -> Iterator[str]:
 
 def kept(connect: Any) -> dict[str, str]:
     found = read_network(connect.networkLookupByName(TABLE.nat_name).XMLDesc())
-    return read_hosts(Path(found.hosts_file).read_text()) if found.hosts_file else dict(found.kept)
+    return read_hosts(Path(found.hosts_file).read_text()) if found.hosts_file else dict(found.reservations)
 
 
 def leased(ask: Any, interface: str, mac: str, wanted: str) -> None:
@@ -84,13 +84,13 @@ def test_a_host_that_never_had_a_network_keeps_addresses_too(
 ) -> None:
     """libvirt makes the directory with the first one, and this comes before it."""
     monkeypatch.setattr(dhcp, "DIRECTORY", tmp_path / "dnsmasq")
-    file = begin(connect, TABLE.nat_name, OWNER)
+    file = create_hosts_file(connect, TABLE.nat_name, OWNER)
     assert (file.read_text(), file.parent.stat().st_mode & 0o777) == ("", 0o755)
 
 
 @pytest.mark.parametrize("interface", [NOW, BEFORE], indirect=True)
 def test_clones_with_one_machine_id_have_their_own_addresses(connect: Any, interface: str) -> None:
-    keep(connect, TABLE.nat_name, OWNER, {A: X, B: Y})
+    update_reservations(connect, TABLE.nat_name, OWNER, {A: X, B: Y})
     leased(CLONES, interface, A, X)
     for _ in range(2):
         assert CLONES(interface, B) == Y
@@ -101,22 +101,22 @@ def test_clones_with_one_machine_id_have_their_own_addresses(connect: Any, inter
 def test_an_address_is_kept_for_one_guest_until_it_is_given_up(
     connect: Any, interface: str
 ) -> None:
-    keep(connect, TABLE.nat_name, OWNER, {A: FIRST})
+    update_reservations(connect, TABLE.nat_name, OWNER, {A: FIRST})
     leased(lease, interface, A, FIRST)
     assert lease(interface, C) == SECOND, "the order that new addresses are drawn in"
-    keep(connect, TABLE.nat_name, OWNER, {B: FIRST})
+    update_reservations(connect, TABLE.nat_name, OWNER, {B: FIRST})
     assert kept(connect) == {B: FIRST}, "who had it is kept nothing else"
-    keep(connect, TABLE.nat_name, OWNER, {A: X}, gone=(B, C))
+    update_reservations(connect, TABLE.nat_name, OWNER, {A: X}, released_macs=(B, C))
     assert kept(connect) == {A: X}
     hosts_file(TABLE.nat_name).unlink()
-    keep(connect, TABLE.nat_name, OWNER, {B: Y})
+    update_reservations(connect, TABLE.nat_name, OWNER, {B: Y})
     assert kept(connect) == {B: Y}, "no domain has another"
 
 
 def test_what_is_no_guests_or_no_network_of_ours_is_left_alone(
     connect: Any, interface: str
 ) -> None:
-    keep(connect, TABLE.nat_name, OWNER, {A: "10.217.250.5", B: "10.217.251.1"})
-    keep(connect, TABLE.nat_name, "another", {A: X})
-    keep(connect, "bxnone", OWNER, {A: X})
+    update_reservations(connect, TABLE.nat_name, OWNER, {A: "10.217.250.5", B: "10.217.251.1"})
+    update_reservations(connect, TABLE.nat_name, "another", {A: X})
+    update_reservations(connect, "bxnone", OWNER, {A: X})
     assert kept(connect) == {}

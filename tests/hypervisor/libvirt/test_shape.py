@@ -5,11 +5,11 @@ from xml.etree.ElementTree import fromstring
 import pytest
 
 from blixard.hypervisor.contract.backend import Accelerator
-from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml, mark_xml, read_definition
-from blixard.hypervisor.libvirt.xml.shape import changed, shape
+from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml, mark_xml, read_definition
+from blixard.hypervisor.libvirt.xml.shape import drifted_parts, hardware_summary
 from tests.hypervisor.values import example_domain
 
-OURS = domain_xml(example_domain(), Accelerator.TCG, Cache.NONE)
+OURS = domain_xml(example_domain(), Accelerator.TCG, CacheMode.NONE)
 # libvirt's own form of a definition: other units, and the current memory beside the largest.
 THEIRS = """
 <domain>
@@ -29,7 +29,7 @@ THEIRS = """
     [("KiB", 1048576), ("MiB", 1024), ("GiB", 1), ("b", 1 << 30), ("bytes", 1 << 30)],
 )
 def test_the_same_guest_in_other_words(unit: str, memory: int):
-    assert shape(fromstring(THEIRS.format(unit=unit, memory=memory))) == shape(fromstring(OURS))
+    assert hardware_summary(fromstring(THEIRS.format(unit=unit, memory=memory))) == hardware_summary(fromstring(OURS))
 
 
 @pytest.mark.parametrize(
@@ -52,12 +52,12 @@ def test_what_nobody_changed_is_not():
 
 
 def test_a_mark_of_an_older_version_says_nothing():
-    assert changed({"revision": "3"}, fromstring(THEIRS.format(unit="MiB", memory=7))) == ()
+    assert drifted_parts({"revision": "3"}, fromstring(THEIRS.format(unit="MiB", memory=7))) == ()
 
 
 @pytest.mark.parametrize("text", ["<domain/>", "<domain><memory>x</memory><vcpu/></domain>"])
 def test_a_definition_of_anything(text: str):
-    assert changed(shape(fromstring(OURS)), fromstring(text)) == (
+    assert drifted_parts(hardware_summary(fromstring(OURS)), fromstring(text)) == (
         "memory",
         "vcpus",
         "disks",

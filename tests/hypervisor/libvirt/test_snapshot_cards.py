@@ -8,8 +8,8 @@ pytest.importorskip("libvirt", reason="the Python binding of libvirt is not inst
 
 import libvirt
 
-from blixard.hypervisor.libvirt.snapshots.operations import cards_in_memory, read
-from blixard.hypervisor.libvirt.xml.nics import NETWORK, Card
+from blixard.hypervisor.libvirt.snapshots.operations import saved_nics, parse_snapshots
+from blixard.hypervisor.libvirt.xml.nics import NETWORK, NicDefinition
 
 MAC = "52:54:00:00:00:07"
 
@@ -22,11 +22,11 @@ def test_a_guest_in_memory_goes_on_with_the_cards_that_it_had() -> None:
     connect = libvirt.open("test:///default")
     domain = connect.defineXML(DOMAIN)
     off = domain.snapshotCreateXML("<domainsnapshot><name>s1</name></domainsnapshot>")
-    assert cards_in_memory(off.getXMLDesc()) == ()
+    assert saved_nics(off.getXMLDesc()) == ()
     domain.create()
     on = domain.snapshotCreateXML("<domainsnapshot><name>s2</name></domainsnapshot>")
-    card = Card(mac=MAC, kind=NETWORK, source="default")
-    assert cards_in_memory(on.getXMLDesc()) == (card,)
+    card = NicDefinition(mac=MAC, kind=NETWORK, source="default")
+    assert saved_nics(on.getXMLDesc()) == (card,)
     connect.close()
 
 
@@ -37,5 +37,5 @@ def test_a_snapshot_that_goes_while_they_are_listed_is_not_there() -> None:
         domain.snapshotCreateXML(f"<domainsnapshot><name>{name}</name></domainsnapshot>")
     listed = domain.listAllSnapshots()
     domain.snapshotLookupByName("s1").delete()
-    assert [one.name for one in read(listed)] == ["s2"]
+    assert [one.name for one in parse_snapshots(listed)] == ["s2"]
     connect.close()

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from blixard.hypervisor.qga import scripts
-from blixard.hypervisor.qga.link import parsed
+from blixard.hypervisor.qga.link import parse_reply
 from blixard.model.errors import BlixardError
 
 T = TypeVar("T")
@@ -35,13 +35,13 @@ class ScriptedAgent:
         self._pid = 100
         self._ended: dict[int, Any] = {}
 
-    async def ask(self, command: str, arguments: Mapping[str, Any], answer: type[T]) -> T:
+    async def execute(self, command: str, arguments: Mapping[str, Any], reply_type: type[T]) -> T:
         await asyncio.sleep(0)
         said = self._said(command, arguments)
         if isinstance(said, BlixardError):
             raise said
         text = said if isinstance(said, str) else msgspec.json.encode({"return": said}).decode()
-        return parsed(self.name, command, text, answer)
+        return parse_reply(self.name, command, text, reply_type)
 
     def scripts(self) -> list[str]:
         """The scripts that were run, in order."""

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from blixard.hypervisor.qga.clock import SECOND_NS, catch_up
-from blixard.hypervisor.qga.link import Refused
+from blixard.hypervisor.qga.clock import SECOND_NS, sync_clock
+from blixard.hypervisor.qga.link import AgentRefusedError
 from tests.hypervisor.qga.scripted_agent import ScriptedAgent, ended
 
 NOW = 1_800_000_000 * SECOND_NS
-REFUSED = Refused("web1", "guest-set-time", "this feature or command is not currently supported")
+REFUSED = AgentRefusedError("web1", "guest-set-time", "this feature or command is not currently supported")
 
 
 async def behind(agent: ScriptedAgent) -> float:
-    return await catch_up(agent, lambda: NOW)
+    return await sync_clock(agent, lambda: NOW)
 
 
 async def test_a_clock_that_is_behind_is_set() -> None:
@@ -36,5 +36,5 @@ async def test_a_guest_without_hwclock_is_set_by_date() -> None:
     _, asked = next(one for one in agent.asked if one[0] == "SET_CLOCK")
     assert asked["arg"][-1] == "1800000000"
     denied = ScriptedAgent(**answers, SET_CLOCK=ended(1, err="date: Operation not permitted"))
-    with pytest.raises(Refused, match="Operation not permitted"):
+    with pytest.raises(AgentRefusedError, match="Operation not permitted"):
         await behind(denied)

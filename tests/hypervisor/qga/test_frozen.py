@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from blixard.hypervisor.qga import link
-from blixard.hypervisor.qga.link import Refused, once_thawed
+from blixard.hypervisor.qga.link import AgentRefusedError, retry_while_frozen
 
 FROZEN = "Command guest-exec-status has been disabled: the agent is in frozen state"
 
@@ -18,20 +18,20 @@ class Agent:
 
     async def ask(self) -> str:
         if self.reasons:
-            raise Refused("web1", "guest-exec-status", self.reasons.pop(0))
+            raise AgentRefusedError("web1", "guest-exec-status", self.reasons.pop(0))
         return "done"
 
 
 async def test_a_question_outlasts_a_freeze() -> None:
-    assert await once_thawed(Agent(FROZEN, FROZEN).ask) == "done"
+    assert await retry_while_frozen(Agent(FROZEN, FROZEN).ask) == "done"
 
 
 async def test_what_the_guest_forbids_is_not_asked_again() -> None:
-    with pytest.raises(Refused, match="block-rpcs"):
-        await once_thawed(Agent("Command guest-exec-status has been disabled").ask)
+    with pytest.raises(AgentRefusedError, match="block-rpcs"):
+        await retry_while_frozen(Agent("Command guest-exec-status has been disabled").ask)
 
 
 async def test_a_guest_that_stays_frozen_is_said_to_be(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(link, "THAW_SECONDS", 0.0)
-    with pytest.raises(Refused, match="has not thawed them"):
-        await once_thawed(Agent(FROZEN).ask)
+    with pytest.raises(AgentRefusedError, match="has not thawed them"):
+        await retry_while_frozen(Agent(FROZEN).ask)

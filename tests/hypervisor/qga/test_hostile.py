@@ -10,7 +10,7 @@ import pytest
 
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
 from blixard.hypervisor.qga import copying
-from blixard.hypervisor.qga.link import PIECE_BYTES, Refused, silent
+from blixard.hypervisor.qga.link import PIECE_BYTES, AgentRefusedError, timeout_error
 from blixard.hypervisor.qga.running import run_command
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.qga.scripted_agent import ScriptedAgent, ended
@@ -116,7 +116,7 @@ async def test_a_script_that_never_ends_is_not_waited_for(monkeypatch: pytest.Mo
 async def test_an_agent_that_dies_in_a_command_leaves_its_outcome_open() -> None:
     agent = ScriptedAgent(RUN={"exited": False})
     agent.answers["guest-exec-status"] = lambda asked: (
-        silent("web1", "guest-exec-status") if asked["pid"] == 102 else ended()
+        timeout_error("web1", "guest-exec-status") if asked["pid"] == 102 else ended()
     )
     error = await refusal(agent)
     assert (error.code, error.field) == (Code.UNAVAILABLE, "agent")
@@ -125,13 +125,13 @@ async def test_an_agent_that_dies_in_a_command_leaves_its_outcome_open() -> None
 
 async def test_a_guest_that_forbids_programs_says_where_that_is_set() -> None:
     reason = "Command guest-exec has been disabled"
-    error = await refusal(ScriptedAgent(**{"guest-exec": Refused("web1", "guest-exec", reason)}))
+    error = await refusal(ScriptedAgent(**{"guest-exec": AgentRefusedError("web1", "guest-exec", reason)}))
     assert error.code is Code.FAILED_PRECONDITION
     assert "/etc/qemu/qemu-ga.conf" in error.message
 
 
 def test_what_a_guest_says_cannot_disguise_a_message() -> None:
-    error = Refused("web1", "guest-exec", "a\x1b[2J\nb " + "x" * 10_000)
+    error = AgentRefusedError("web1", "guest-exec", "a\x1b[2J\nb " + "x" * 10_000)
     assert "\x1b" not in error.message
     assert "\n" not in error.message
     assert len(error.message) < 500
@@ -165,7 +165,7 @@ async def test_a_file_that_cannot_be_begun_is_not(word: str) -> None:
     "answers",
     [
         {"guest-file-write": {"count": 1, "eof": False}},
-        {"guest-file-flush": Refused("web1", "guest-file-flush", "no space left")},
+        {"guest-file-flush": AgentRefusedError("web1", "guest-file-flush", "no space left")},
         {"FINISH": ended(1, "mismatch\n")},
     ],
 )

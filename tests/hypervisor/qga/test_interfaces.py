@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from blixard.hypervisor.qga.interfaces import INTERFACES, Interface, of_cards
-from blixard.hypervisor.qga.link import parsed
+from blixard.hypervisor.qga.interfaces import INTERFACES_COMMAND, Interface, nic_addresses
+from blixard.hypervisor.qga.link import parse_reply
 
 # A host of containers, as qemu-ga 7.2 tells it.
 TOLD = """{"return": [
@@ -26,7 +26,7 @@ TOLD = """{"return": [
 
 
 def test_only_those_of_its_own_cards() -> None:
-    interfaces = parsed("web1", INTERFACES, TOLD, list[Interface])
+    interfaces = parse_reply("web1", INTERFACES_COMMAND, TOLD, list[Interface])
     macs = {f"52:54:00:aa:00:0{number}" for number in (1, 2, 3)}
-    assert list(of_cards(interfaces, macs)) == ["192.0.2.10", "192.0.2.11"]
-    assert list(of_cards(interfaces, set())) == []
+    assert list(nic_addresses(interfaces, macs)) == ["192.0.2.10", "192.0.2.11"]
+    assert list(nic_addresses(interfaces, set())) == []

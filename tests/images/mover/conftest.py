@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.movers import Host
+from tests.support.movers import MoverHost
 
 
 @pytest.fixture
-async def hosts(tmp_path: Path) -> AsyncIterator[list[Host]]:
+async def hosts(tmp_path: Path) -> AsyncIterator[list[MoverHost]]:
     """Nodes n1, n2 and n3."""
-    known: dict[str, Host] = {}
-    made = [Host(tmp_path, number, known) for number in (1, 2, 3)]
+    known: dict[str, MoverHost] = {}
+    made = [MoverHost(tmp_path, number, known) for number in (1, 2, 3)]
     for host in made:
         await host.store.open()
     yield made

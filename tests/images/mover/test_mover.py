@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.dataplane.channel.identity import Credentials, Peer
-from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.dataplane.channel.ports import Link, LinkBrokenError
 from blixard.dataplane.sidecar import keeper
 from blixard.images.mover import client
 from blixard.images.mover import messages as m
@@ -20,13 +20,13 @@ from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m_swarm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier, Priority, Transfer, TransferPhase
-from tests.support.bad_peers import BadPeer, Bend
+from tests.support.bad_peers import BadPeer, ServeFunction
 from tests.support.members import Authority, authority, member
-from tests.support.movers import Host
+from tests.support.movers import MoverHost
 
 
-async def test_an_image_comes_over_lanes(hosts: list[Host], content: bytes) -> None:
-    image = await hosts[0].take_in(content)
+async def test_an_image_comes_over_lanes(hosts: list[MoverHost], content: bytes) -> None:
+    image = await hosts[0].import_image(content)
     last = await hosts[1].fetch(image, "n1")
     assert last.phase is TransferPhase.DONE
     assert [(one.node, one.carrier) for one in last.sources] == [("n1", Carrier.LANE)]
@@ -34,9 +34,9 @@ async def test_an_image_comes_over_lanes(hosts: list[Host], content: bytes) -> N
     assert hosts[1].mover.transfers() == (last,)
 
 
-async def test_it_is_carried_where_there_is_no_lane(hosts: list[Host], content: bytes) -> None:
+async def test_it_is_carried_where_there_is_no_lane(hosts: list[MoverHost], content: bytes) -> None:
     n1, n2, n3 = hosts
-    image = await n1.take_in(content)
+    image = await n1.import_image(content)
     n1.hides_port = True
     last = await n2.fetch(image, "n1")
     assert [one.carrier for one in last.sources] == [Carrier.GRPC]
@@ -45,9 +45,9 @@ async def test_it_is_carried_where_there_is_no_lane(hosts: list[Host], content: 
     assert [one.carrier for one in last.sources] == [Carrier.GRPC]
 
 
-async def test_a_damaged_copy_is_mended_under_its_guests(hosts: list[Host], content: bytes) -> None:
+async def test_a_damaged_copy_is_mended_under_its_guests(hosts: list[MoverHost], content: bytes) -> None:
     """The mover has the right to do so, though it has no capabilities."""
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     await hosts[1].fetch(image, "n1")
     store = hosts[1].store
     path = store.path(image.sha256)
@@ -64,15 +64,15 @@ async def test_a_damaged_copy_is_mended_under_its_guests(hosts: list[Host], cont
         assert os.path.samestat(os.fstat(guest), path.stat())
     finally:
         os.close(guest)
-    assert await store.is_sound(image.sha256)
+    assert await store.is_intact(image.sha256)
 
 
 @pytest.mark.parametrize("killed", [0, 1])
 @pytest.mark.slow
 async def test_a_killed_mover_is_replaced_and_goes_on(
-    hosts: list[Host], content: bytes, killed: int
+    hosts: list[MoverHost], content: bytes, killed: int
 ) -> None:
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     order = FetchOrder(
         sha256=image.sha256,
         size_bytes=image.size_bytes,
@@ -90,9 +90,9 @@ async def test_a_killed_mover_is_replaced_and_goes_on(
 
 
 async def test_callers_join_a_transfer_and_anybody_ends_it(
-    hosts: list[Host], content: bytes
+    hosts: list[MoverHost], content: bytes
 ) -> None:
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     order = FetchOrder(
         sha256=image.sha256, size_bytes=image.size_bytes, holders=("n1",), max_bytes_per_second=1
     )
@@ -109,20 +109,20 @@ async def test_callers_join_a_transfer_and_anybody_ends_it(
     await hosts[1].mover.cancel(image.sha256)
 
 
-async def _last(host: Host, order: FetchOrder) -> list[Transfer]:
+async def _last(host: MoverHost, order: FetchOrder) -> list[Transfer]:
     return [step async for step in host.mover.fetch(order)]
 
 
 async def test_a_mover_with_nothing_to_do_ends(
-    hosts: list[Host], content: bytes, monkeypatch: pytest.MonkeyPatch
+    hosts: list[MoverHost], content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keeper, "REST_SECONDS", 0.0)
+    monkeypatch.setattr(keeper, "KEEP_ALIVE_SECONDS", 0.0)
     for host in hosts:
         host.begin = replace(host.begin, idle_seconds=0.2)
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     await hosts[1].fetch(image, "n1")
     async with asyncio.timeout(60):
-        while any(host.mover.keeper.running for host in hosts):
+        while any(host.mover.supervisor.running for host in hosts):
             await asyncio.sleep(0.05)
     before = [len(host.started) for host in hosts]
     await hosts[2].fetch(image, "n1")
@@ -131,8 +131,8 @@ async def test_a_mover_with_nothing_to_do_ends(
     assert (min(before[:2]) > 0, before[2], again) == (True, 0, [True, False, True])
 
 
-async def test_a_removed_node_loses_its_links(hosts: list[Host], content: bytes) -> None:
-    image = await hosts[0].take_in(content)
+async def test_a_removed_node_loses_its_links(hosts: list[MoverHost], content: bytes) -> None:
+    image = await hosts[0].import_image(content)
     order = FetchOrder(
         sha256=image.sha256,
         size_bytes=image.size_bytes,
@@ -144,33 +144,33 @@ async def test_a_removed_node_loses_its_links(hosts: list[Host], content: bytes)
             if step.wire_bytes:
                 break
         del hosts[1].others["n1"]  # as the others are told
-        await hosts[0].mover.keeper.tell(m.Forget(peer="n2"))
+        await hosts[0].mover.supervisor.notify(m.Forget(peer="n2"))
         async for step in steps:
             if step.sources[0].problem:
                 return
     raise AssertionError("it went on")
 
 
-async def test_new_lanes_show_a_new_certificate(hosts: list[Host], content: bytes) -> None:
-    image = await hosts[0].take_in(content)
+async def test_new_lanes_show_a_new_certificate(hosts: list[MoverHost], content: bytes) -> None:
+    image = await hosts[0].import_image(content)
     stranger = Authority().issue(member(1))
-    await hosts[0].mover.keeper.needed()
+    await hosts[0].mover.supervisor.ensure_running()
     other = Credentials(chain=stranger.chain_pem, key=stranger.key_pem, ca=stranger.ca_cert_pem)
-    await hosts[0].mover.keeper.tell(m.Present(credentials=other))
+    await hosts[0].mover.supervisor.notify(m.Present(credentials=other))
     last = await hosts[1].fetch(image, "n1")
     assert [one.carrier for one in last.sources] == [Carrier.GRPC], "n2 does not know that CA"
     held = authority().issue(member(1))
     own = Credentials(chain=held.chain_pem, key=held.key_pem, ca=held.ca_cert_pem)
-    await hosts[0].mover.keeper.tell(m.Present(credentials=own))
+    await hosts[0].mover.supervisor.notify(m.Present(credentials=own))
     last = await hosts[2].fetch(image, "n1")
     assert [one.carrier for one in last.sources] == [Carrier.LANE]
 
 
 async def test_an_image_over_which_movers_die_is_given_up(
-    hosts: list[Host], content: bytes, monkeypatch: pytest.MonkeyPatch
+    hosts: list[MoverHost], content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "FIRST_PAUSE_SECONDS", 0.001)
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     hosts[1].begin = replace(hosts[1].begin, root="/nonexistent")
     with pytest.raises(BlixardError, match="ended 6 times over it") as caught:
         await hosts[1].fetch(image, "n1")
@@ -178,14 +178,14 @@ async def test_an_image_over_which_movers_die_is_given_up(
     assert len(hosts[1].started) == 6
 
 
-async def test_a_mover_that_has_just_died_takes_no_message(hosts: list[Host]) -> None:
+async def test_a_mover_that_has_just_died_takes_no_message(hosts: list[MoverHost]) -> None:
     """Neither one that waits until there is room for it, nor a later one."""
-    process = await hosts[0].mover.keeper.needed()
+    process = await hosts[0].mover.supervisor.ensure_running()
     os.kill(process.pid, signal.SIGSTOP)
 
     async def fill() -> None:
         while True:
-            await process.say(m.Forget(peer="n" * 50_000))
+            await process.send(m.Forget(peer="n" * 50_000))
 
     waiting = asyncio.create_task(fill())  # noqa: TID251
     for _ in range(20):
@@ -193,19 +193,19 @@ async def test_a_mover_that_has_just_died_takes_no_message(hosts: list[Host]) ->
     os.kill(process.pid, signal.SIGKILL)
     with pytest.raises(ConnectionError):
         await waiting
-    while hosts[0].mover.keeper.running is process:
+    while hosts[0].mover.supervisor.running is process:
         await asyncio.sleep(0.01)
-    await process.ended()
+    await process.wait_exit()
     with pytest.raises(ConnectionError):
-        await process.say(m.Forget(peer="n2"))
-    assert await hosts[0].mover.keeper.needed() is not process
+        await process.send(m.Forget(peer="n2"))
+    assert await hosts[0].mover.supervisor.ensure_running() is not process
 
 
 async def test_a_mover_killed_as_it_stores_an_image_leaves_nothing_in_the_way(
-    hosts: list[Host], content: bytes
+    hosts: list[MoverHost], content: bytes
 ) -> None:
     """The file has an image's mode by then, and the next mover may change no such file."""
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     left = hosts[1].store.root / "arriving" / image.sha256
     left.write_bytes(content)
     left.chmod(0o444)
@@ -215,21 +215,21 @@ async def test_a_mover_killed_as_it_stores_an_image_leaves_nothing_in_the_way(
 
 
 def _endless_manifest(link: Link, sha256: str) -> None:
-    link.receive()
-    with suppress(LinkBroken):
+    link.receive_snapshot()
+    with suppress(LinkBrokenError):
         while True:
             link.send(m_swarm.encode(m_swarm.ManifestPart("0" * 64, 1 << 40)), bytes(1 << 20))
 
 
 def _impossible_reader(link: Link, sha256: str) -> None:
-    frame = link.receive()
+    frame = link.receive_snapshot()
     assert frame is not None
-    begin = m_swarm.from_fetching(frame[0])
+    begin = m_swarm.decode_from_fetcher(frame[0])
     assert isinstance(begin, m_swarm.Begin)
-    with suppress(LinkBroken):
+    with suppress(LinkBrokenError):
         if not begin.manifest:
             link.send(m_swarm.encode(m_swarm.Readers(("n" * 250_000,))))
-            link.receive()
+            link.receive_snapshot()
     link.close()
 
 
@@ -238,9 +238,9 @@ def _impossible_reader(link: Link, sha256: str) -> None:
     [(_endless_manifest, "wrong manifest"), (_impossible_reader, "makes no sense")],
 )
 async def test_a_peer_that_says_too_much_is_left(
-    hosts: list[Host], content: bytes, serve: Bend, problem: str
+    hosts: list[MoverHost], content: bytes, serve: ServeFunction, problem: str
 ) -> None:
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     hosts[1].others["bad"] = BadPeer("bad", serve)  # type: ignore[assignment]
     async with asyncio.timeout(60):
         order = FetchOrder(
@@ -255,18 +255,18 @@ async def test_a_peer_that_says_too_much_is_left(
 
 @pytest.mark.slow
 async def test_the_next_mover_gets_the_port_of_the_last(
-    hosts: list[Host], monkeypatch: pytest.MonkeyPatch
+    hosts: list[MoverHost], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keeper, "REST_SECONDS", 0.0)
+    monkeypatch.setattr(keeper, "KEEP_ALIVE_SECONDS", 0.0)
     host = hosts[0]
     host.begin = replace(host.begin, idle_seconds=0.01)
     with socket.create_server(("127.0.0.1", 0)) as free:
         host.port = free.getsockname()[1]
     for _ in range(5):
-        first = await host.mover.keeper.needed()
-        while host.mover.keeper.running is first:
+        first = await host.mover.supervisor.ensure_running()
+        while host.mover.supervisor.running is first:
             await asyncio.sleep(0)
-        assert (await host.mover.keeper.needed()).port == host.port
+        assert (await host.mover.supervisor.ensure_running()).port == host.port
 
 
 class Deaf(BadPeer):
@@ -279,9 +279,9 @@ class Deaf(BadPeer):
 
 @pytest.mark.parametrize("how", ["cancelled", "closed"])
 async def test_who_does_not_answer_delays_no_end(
-    hosts: list[Host], content: bytes, how: str
+    hosts: list[MoverHost], content: bytes, how: str
 ) -> None:
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     hosts[1].others["deaf"] = Deaf("deaf", _endless_manifest)  # type: ignore[assignment]
     order = FetchOrder(
         sha256=image.sha256,
@@ -301,17 +301,17 @@ async def test_who_does_not_answer_delays_no_end(
 
 
 def _refuses_at_length(link: Link, sha256: str) -> None:
-    link.receive()
-    with suppress(LinkBroken):
+    link.receive_snapshot()
+    with suppress(LinkBrokenError):
         link.send(m_swarm.encode(m_swarm.Refuse("\x1b[2Jno " * 30_000)))
     link.close()
 
 
 async def test_a_long_refusal_is_cut_short(
-    hosts: list[Host], content: bytes, monkeypatch: pytest.MonkeyPatch
+    hosts: list[MoverHost], content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The daemon would not hear of it else, nor of the end."""
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     hosts[1].others["bad"] = BadPeer("bad", _refuses_at_length)  # type: ignore[assignment]
     order = FetchOrder(sha256=image.sha256, size_bytes=image.size_bytes, holders=("bad",))
     async with asyncio.timeout(30):
@@ -323,10 +323,10 @@ async def test_a_long_refusal_is_cut_short(
 
 
 async def test_who_cannot_wait_joins_a_transfer_that_could(
-    hosts: list[Host], content: bytes
+    hosts: list[MoverHost], content: bytes
 ) -> None:
     """A VM that is to start needs what was only prefetched: givers send that last."""
-    image = await hosts[0].take_in(content)
+    image = await hosts[0].import_image(content)
     early = FetchOrder(
         sha256=image.sha256,
         size_bytes=image.size_bytes,

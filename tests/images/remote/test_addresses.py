@@ -58,6 +58,6 @@ async def test_a_host_is_judged_as_the_system_reads_it(host: str) -> None:
             80,
             allowed=parse_networks(("127.0.0.2/32",)),
             resolve=resolve_with_system,
-            seconds=600.0,
+            timeout_seconds=600.0,
         )
     assert (caught.value.code, caught.value.field) == (Code.PERMISSION_DENIED, "url")

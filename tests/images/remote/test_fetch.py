@@ -13,19 +13,19 @@ import pytest
 
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.remote.addresses import parse_networks
-from blixard.images.remote.fetch import Fetcher, Limits
+from blixard.images.remote.fetch import Downloader, DownloadLimits
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from tests.support.certificates import certificates
 from tests.support.clock import LoopClock
-from tests.support.web import Answer, Asked, WebServer, file, head, redirect, replies, web_server
+from tests.support.web import Responder, Request, WebServer, file, head, redirect, raw_response, web_server
 
 CONTENT = bytes(range(256)) * 4096  # 1 MiB
 OTHER = CONTENT[::-1]
 SHA = hashlib.sha256(CONTENT).hexdigest()
 CUT = 300_000
 TAG = 'ETag: "one"'
-LIMITS = Limits(
+LIMITS = DownloadLimits(
     connect_seconds=60.0,
     idle_seconds=60.0,
     total_seconds=10_000.0,
@@ -46,9 +46,9 @@ async def store(tmp_path: Path) -> AsyncIterator[ImageStore]:
         pass
 
 
-def fetcher(store: ImageStore, allowed: str = "127.0.0.1/32", **more: Any) -> Fetcher:
+def fetcher(store: ImageStore, allowed: str = "127.0.0.1/32", **more: Any) -> Downloader:
     more = {"limits": LIMITS} | more
-    return Fetcher(store, allowed=parse_networks(allowed.split(",")), **more)
+    return Downloader(store, allowed=parse_networks(allowed.split(",")), **more)
 
 
 async def refusal(work: Any) -> BlixardError:
@@ -57,14 +57,14 @@ async def refusal(work: Any) -> BlixardError:
     return caught.value
 
 
-async def take(one: Fetcher, server: WebServer, path: str = "/a", **more: str) -> StoredImage:
+async def take(one: Downloader, server: WebServer, path: str = "/a", **more: str) -> StoredImage:
     """Fetch from a server that hears what has arrived."""
     url = server.url(path, more.pop("host", ""))
     return await one.fetch(url, progress=server.progress, **more)
 
 
 def ranges(server: WebServer) -> list[str | None]:
-    return [asked.headers.get("range") for asked in server.asked]
+    return [asked.headers.get("range") for asked in server.requests]
 
 
 async def test_the_plain_case(store: ImageStore) -> None:
@@ -77,7 +77,7 @@ async def test_the_plain_case(store: ImageStore) -> None:
     assert store.path(SHA).read_bytes() == CONTENT
     assert told[0] == (0, len(CONTENT)) and told[-1] == (len(CONTENT), len(CONTENT))
     assert told == sorted(told)
-    asked = server.asked[0]
+    asked = server.requests[0]
     assert asked.target == "/a/disk.raw?sig=%2F"
     assert asked.headers["accept-encoding"] == "identity"
     assert not {"cookie", "authorization", "proxy-authorization", "referer"} & set(asked.headers)
@@ -94,7 +94,7 @@ async def test_https_is_checked_against_the_authorities(store: ImageStore) -> No
         elsewhere = fetcher(store, tls=trusted.client_context(), resolve=at("127.0.0.1"))
         error = await refusal(take(elsewhere, server, host="mirror.example"))
         assert "certificate" in error.message
-    assert len(server.asked) == 1
+    assert len(server.requests) == 1
 
 
 @pytest.mark.parametrize(
@@ -104,20 +104,20 @@ async def test_https_is_checked_against_the_authorities(store: ImageStore) -> No
         (file(CONTENT, upto=CUT), file(CONTENT), SHA, f"bytes={CUT}-"),
         (file(CONTENT, upto=CUT), file(CONTENT), "", None),
         (file(CONTENT, 'ETag: W/"one"', upto=CUT), file(CONTENT), "", None),
-        (replies(head("503 Busy", "Content-Length: 0")), file(CONTENT), "", None),
-        (replies(b""), file(CONTENT), "", None),
-        (replies(b"SSH-2.0-OpenSSH\r\n"), file(CONTENT), "", None),
+        (raw_response(head("503 Busy", "Content-Length: 0")), file(CONTENT), "", None),
+        (raw_response(b""), file(CONTENT), "", None),
+        (raw_response(b"SSH-2.0-OpenSSH\r\n"), file(CONTENT), "", None),
     ],
     ids=["etag", "hash", "neither", "weak", "busy", "closed", "no http"],
 )
 async def test_a_broken_connection_is_made_up_for(
-    store: ImageStore, first: Answer, second: Answer, expected: str, asked: str | None
+    store: ImageStore, first: Responder, second: Responder, expected: str, asked: str | None
 ) -> None:
     async with web_server(first, second) as server:
         stored = await take(fetcher(store), server, expected_sha256=expected)
     assert stored.sha256 == SHA
     assert ranges(server) == [None, asked]
-    assert server.asked[1].headers.get("if-range") == ('"one"' if asked and not expected else None)
+    assert server.requests[1].headers.get("if-range") == ('"one"' if asked and not expected else None)
 
 
 async def test_a_stalled_connection_is_given_up_and_resumed(
@@ -125,7 +125,7 @@ async def test_a_stalled_connection_is_given_up_and_resumed(
 ) -> None:
     clock = LoopClock(monkeypatch)
 
-    async def stall(asked: Asked, writer: asyncio.StreamWriter) -> None:
+    async def stall(asked: Request, writer: asyncio.StreamWriter) -> None:
         await file(CONTENT, TAG, upto=CUT)(asked, writer)
         clock.advance(2 * LIMITS.idle_seconds)
         await asyncio.Event().wait()
@@ -141,7 +141,7 @@ async def test_many_breaks_are_bearable_while_bytes_arrive(store: ImageStore) ->
     assert len(answers) > 3 * LIMITS.failures
     async with web_server(*answers, file(CONTENT, TAG)) as server:
         assert (await take(fetcher(store), server)).sha256 == SHA
-    assert len(server.asked) == len(answers) + 1
+    assert len(server.requests) == len(answers) + 1
 
 
 @pytest.mark.parametrize("tag", ['ETag: "two"', TAG], ids=["seen", "hidden"])
@@ -163,10 +163,10 @@ async def test_a_tail_of_other_content_fails_the_hash(store: ImageStore) -> None
 
 
 async def test_content_that_keeps_changing_is_given_up(store: ImageStore) -> None:
-    async def moving(asked: Asked, writer: asyncio.StreamWriter) -> None:
-        size = len(CONTENT) + len(server.asked)
+    async def moving(asked: Request, writer: asyncio.StreamWriter) -> None:
+        size = len(CONTENT) + len(server.requests)
         if not asked.offset:
-            await file(CONTENT + bytes(len(server.asked)), TAG, upto=CUT)(asked, writer)
+            await file(CONTENT + bytes(len(server.requests)), TAG, upto=CUT)(asked, writer)
         else:
             rest = f"Content-Range: bytes {asked.offset}-{size - 1}/{size}"
             writer.write(head("206 Partial Content", rest))
@@ -175,45 +175,45 @@ async def test_content_that_keeps_changing_is_given_up(store: ImageStore) -> Non
         error = await refusal(take(fetcher(store), server))
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "url")
     assert "changed" in error.message
-    assert len(server.asked) == 2 * (LIMITS.restarts + 1)
+    assert len(server.requests) == 2 * (LIMITS.restarts + 1)
 
 
 @pytest.mark.parametrize(
     ("answer", "code", "attempts"),
     [
         (file(CONTENT, upto=CUT), Code.FAILED_PRECONDITION, 4),
-        (replies(b""), Code.FAILED_PRECONDITION, 6),  # aiohttp asks twice by itself
-        (replies(head("500 Oops", "Content-Length: 6") + b"SECRET"), Code.FAILED_PRECONDITION, 3),
-        (replies(head("403 No", "Content-Length: 6") + b"SECRET"), Code.FAILED_PRECONDITION, 1),
-        (replies(head("404 SECRET", "Content-Length: 6") + b"SECRET"), Code.NOT_FOUND, 1),
-        (replies(b"HTTP/1.1 SECRET\r\n\r\n"), Code.FAILED_PRECONDITION, 3),
-        (replies(head("200 OK", f"Content-Length: {1 << 50}")), Code.RESOURCE_EXHAUSTED, 1),
-        (replies(head("200 OK") + CONTENT), Code.INVALID_ARGUMENT, 1),
+        (raw_response(b""), Code.FAILED_PRECONDITION, 6),  # aiohttp asks twice by itself
+        (raw_response(head("500 Oops", "Content-Length: 6") + b"SECRET"), Code.FAILED_PRECONDITION, 3),
+        (raw_response(head("403 No", "Content-Length: 6") + b"SECRET"), Code.FAILED_PRECONDITION, 1),
+        (raw_response(head("404 SECRET", "Content-Length: 6") + b"SECRET"), Code.NOT_FOUND, 1),
+        (raw_response(b"HTTP/1.1 SECRET\r\n\r\n"), Code.FAILED_PRECONDITION, 3),
+        (raw_response(head("200 OK", f"Content-Length: {1 << 50}")), Code.RESOURCE_EXHAUSTED, 1),
+        (raw_response(head("200 OK") + CONTENT), Code.INVALID_ARGUMENT, 1),
         (file(b""), Code.INVALID_ARGUMENT, 1),
         (file(b"KDMV" + CONTENT), Code.INVALID_ARGUMENT, 1),
     ],
     ids=["cut", "closed", "500", "403", "404", "garbage", "huge", "lengthless", "empty", "vmdk"],
 )
 async def test_what_cannot_be_had(
-    store: ImageStore, answer: Answer, code: Code, attempts: int
+    store: ImageStore, answer: Responder, code: Code, attempts: int
 ) -> None:
     """Retried as often as it makes sense, and nothing the server says reaches the caller."""
     async with web_server(answer) as server:
         error = await refusal(take(fetcher(store), server, "/disk.raw?sig=SECRET"))
     assert error.code is code
-    assert len(server.asked) == attempts
+    assert len(server.requests) == attempts
     assert "SECRET" not in str(error)
     assert await store.list() == ()
 
 
 async def test_more_than_announced_is_not_taken(store: ImageStore) -> None:
     raw = head("200 OK", f"Content-Length: {len(CONTENT)}") + CONTENT + b"beyond" * 1000
-    async with web_server(replies(raw)) as server:
+    async with web_server(raw_response(raw)) as server:
         assert (await take(fetcher(store), server)).sha256 == SHA
 
 
 async def test_a_body_without_end_stops_where_the_store_is_full(store: ImageStore) -> None:
-    async def endless(asked: Asked, writer: asyncio.StreamWriter) -> None:
+    async def endless(asked: Request, writer: asyncio.StreamWriter) -> None:
         writer.write(head("200 OK", "Transfer-Encoding: chunked"))
         chunk = f"{len(CONTENT):x}\r\n".encode() + CONTENT + b"\r\n"
         while True:
@@ -223,7 +223,7 @@ async def test_a_body_without_end_stops_where_the_store_is_full(store: ImageStor
     async with web_server(endless) as server:
         error = await refusal(take(fetcher(store), server, expected_sha256=SHA))
     assert error.code is Code.RESOURCE_EXHAUSTED
-    assert len(server.asked) == 1
+    assert len(server.requests) == 1
 
 
 async def test_a_slow_server_meets_the_limit_for_everything(
@@ -231,7 +231,7 @@ async def test_a_slow_server_meets_the_limit_for_everything(
 ) -> None:
     clock = LoopClock(monkeypatch)
 
-    async def drip(asked: Asked, writer: asyncio.StreamWriter) -> None:
+    async def drip(asked: Request, writer: asyncio.StreamWriter) -> None:
         writer.write(head("200 OK", f"Content-Length: {len(CONTENT)}"))
         for count in range(len(CONTENT)):
             writer.write(b"x")
@@ -242,24 +242,24 @@ async def test_a_slow_server_meets_the_limit_for_everything(
     async with web_server(drip) as server:
         error = await refusal(take(fetcher(store), server))
     assert (error.code, error.field) == (Code.DEADLINE_EXCEEDED, "url")
-    assert len(server.asked) == 1
+    assert len(server.requests) == 1
 
 
 async def test_a_file_of_unknown_length_with_its_hash(store: ImageStore) -> None:
     raw = head("200 OK", "Transfer-Encoding: chunked")
     chunked = raw + f"{len(CONTENT):x}\r\n".encode() + CONTENT + b"\r\n"
-    async with web_server(replies(chunked + b"0\r\n\r\n")) as server:
+    async with web_server(raw_response(chunked + b"0\r\n\r\n")) as server:
         assert (await take(fetcher(store), server, expected_sha256=SHA)).sha256 == SHA
-    async with web_server(replies(chunked[:-CUT]), file(CONTENT)) as server:
+    async with web_server(raw_response(chunked[:-CUT]), file(CONTENT)) as server:
         await store.delete(SHA)
         assert (await take(fetcher(store), server, expected_sha256=SHA)).sha256 == SHA
-    assert len(server.asked) == 2
+    assert len(server.requests) == 2
 
 
 async def test_cancelled_in_the_middle_nothing_stays(store: ImageStore) -> None:
     arrived = asyncio.Event()
 
-    async def stall(asked: Asked, writer: asyncio.StreamWriter) -> None:
+    async def stall(asked: Request, writer: asyncio.StreamWriter) -> None:
         await file(CONTENT, upto=CUT)(asked, writer)
         await asyncio.Event().wait()
 
@@ -268,7 +268,7 @@ async def test_cancelled_in_the_middle_nothing_stays(store: ImageStore) -> None:
         if done == CUT:
             arrived.set()
 
-    limits = Limits(idle_seconds=60.0)
+    limits = DownloadLimits(idle_seconds=60.0)
     async with web_server(stall) as server, asyncio.timeout(60):
         work = fetcher(store, limits=limits).fetch(server.url(), progress=progress)
         task = asyncio.get_running_loop().create_task(work)
@@ -300,7 +300,7 @@ async def test_so_many_at_a_time(store: ImageStore) -> None:
             await asyncio.sleep(0)
         assert started == 2
         go.set()
-    assert (started, len(server.asked)) == (5, 5)
+    assert (started, len(server.requests)) == (5, 5)
 
 
 # --- where a connection may lead. Each place named here is a server of the test's own, so that a
@@ -331,7 +331,7 @@ async def test_no_spelling_reaches_an_inner_address(
     async with web_server(file(CONTENT), host=listens) as server:
         error = await refusal(take(fetcher(store, allowed="127.0.0.2/32"), server, host=host))
     assert (error.code, error.field) == (Code.PERMISSION_DENIED, "url")
-    assert server.asked == []
+    assert server.requests == []
 
 
 @pytest.mark.parametrize(
@@ -357,7 +357,7 @@ async def test_no_redirect_reaches_an_inner_address(
         only_outer = fetcher(store, allowed="127.0.0.2/32", resolve=resolve)
         error = await refusal(take(only_outer, outer, expected_sha256=SHA))
     assert (error.code, error.field) == (Code.PERMISSION_DENIED, "url")
-    assert (len(outer.asked), inner.asked) == (1, [])
+    assert (len(outer.requests), inner.requests) == (1, [])
 
 
 async def test_the_address_that_was_judged_is_the_one_connected_to(store: ImageStore) -> None:
@@ -368,11 +368,11 @@ async def test_the_address_that_was_judged_is_the_one_connected_to(store: ImageS
         web_server(file(CONTENT), host="127.0.0.2", port=inner.port) as outer,
     ):
         assert (await take(turning, outer, host="rebind.example")).sha256 == SHA
-        assert outer.asked[0].headers["host"] == f"rebind.example:{outer.port}"
+        assert outer.requests[0].headers["host"] == f"rebind.example:{outer.port}"
         error = await refusal(take(turning, outer, host="rebind.example"))
     assert error.code is Code.PERMISSION_DENIED
     assert "127.0.0.1" not in str(error)
-    assert inner.asked == []
+    assert inner.requests == []
 
 
 async def test_a_resumed_transfer_is_judged_again(store: ImageStore) -> None:
@@ -383,7 +383,7 @@ async def test_a_resumed_transfer_is_judged_again(store: ImageStore) -> None:
     ):
         error = await refusal(take(turning, outer, host="rebind.example"))
     assert error.code is Code.PERMISSION_DENIED
-    assert (len(outer.asked), inner.asked) == (1, [])
+    assert (len(outer.requests), inner.requests) == (1, [])
 
 
 async def test_of_several_addresses_the_good_ones_are_used(store: ImageStore) -> None:
@@ -396,18 +396,18 @@ async def test_of_several_addresses_the_good_ones_are_used(store: ImageStore) ->
     ):
         picky = fetcher(store, allowed="127.0.0.2/32", resolve=resolve)
         assert (await take(picky, outer, host="both.example")).sha256 == SHA
-    assert inner.asked == []
+    assert inner.requests == []
 
 
 async def test_redirects_are_followed_and_carry_nothing_along(store: ImageStore) -> None:
     cookie = head("302 Found", "Set-Cookie: session=SECRET", "Location: /2", "Content-Length: 0")
     async with web_server(file(CONTENT)) as last:
-        answers = (replies(cookie), redirect("3"), redirect(last.url("/disk.raw")))
+        answers = (raw_response(cookie), redirect("3"), redirect(last.url("/disk.raw")))
         async with web_server(*answers) as first:
             stored = await fetcher(store).fetch(first.url("/1?sig=SECRET"))
     assert stored.sha256 == SHA
-    assert [asked.target for asked in first.asked] == ["/1?sig=SECRET", "/2", "/3"]
-    for asked in (*first.asked[1:], *last.asked):
+    assert [asked.target for asked in first.requests] == ["/1?sig=SECRET", "/2", "/3"]
+    for asked in (*first.requests[1:], *last.requests):
         assert "SECRET" not in f"{asked.target} {asked.headers}"
 
 
@@ -415,7 +415,7 @@ async def test_redirects_have_an_end(store: ImageStore) -> None:
     async with web_server(redirect("/again")) as server:
         error = await refusal(take(fetcher(store), server))
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "url")
-    assert len(server.asked) == 6
+    assert len(server.requests) == 6
 
 
 async def test_https_never_leads_to_http(store: ImageStore) -> None:
@@ -427,7 +427,7 @@ async def test_https_never_leads_to_http(store: ImageStore) -> None:
         there = fetcher(store, tls=trusted.client_context())
         error = await refusal(there.fetch(secure.url(), expected_sha256=SHA))
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "url")
-    assert plain.asked == []
+    assert plain.requests == []
 
 
 async def test_no_proxy_is_taken_from_the_environment(
@@ -437,7 +437,7 @@ async def test_no_proxy_is_taken_from_the_environment(
         for name in ("http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"):
             monkeypatch.setenv(name, proxy.url(""))
         assert (await take(fetcher(store), server)).sha256 == SHA
-    assert proxy.asked == []
+    assert proxy.requests == []
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.remote.known_hosts import fingerprint, known_keys, spelled
+from blixard.images.remote.known_hosts import fingerprint, known_keys, format_host
 
 ONE, TWO = (base64.b64encode(word).decode() for word in (b"key one", b"key two"))
 ED = "ssh-ed25519"
@@ -60,7 +60,7 @@ def test_as_ssh_keygen_hashes_and_shows_it(tmp_path: Path) -> None:
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     public = (tmp_path / "key.pub").read_text().split()
     listed = tmp_path / "known_hosts"
-    listed.write_text(f"{spelled('files.example', 2222)} {public[0]} {public[1]}\n")
+    listed.write_text(f"{format_host('files.example', 2222)} {public[0]} {public[1]}\n")
     subprocess.run(["ssh-keygen", "-q", "-H", "-f", listed], check=True, capture_output=True)
     text = listed.read_text()
     assert "files.example" not in text

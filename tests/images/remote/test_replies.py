@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from multidict import CIMultiDict
 
-from blixard.images.remote.replies import Again, Body, Moved, Position, judge
+from blixard.images.remote.replies import Retry, Body, Redirect, Position, classify_response
 from blixard.model.errors import BlixardError, Code
 
 START = Position()
@@ -14,9 +14,9 @@ HALF = Position(offset=50, total=100, etag='"a"')
 REST = "bytes 50-99/100"
 
 
-def seen(status: int, at: Position, **headers: str) -> Body | Moved | Again:
+def seen(status: int, at: Position, **headers: str) -> Body | Redirect | Retry:
     named = {name.replace("_", "-"): text for name, text in headers.items()}
-    return judge(status, CIMultiDict(named), at)
+    return classify_response(status, CIMultiDict(named), at)
 
 
 def test_what_is_asked_for() -> None:
@@ -70,16 +70,16 @@ def test_the_rest(length: str | None) -> None:
 )
 def test_a_wrong_rest_is_not_joined(headers: dict[str, str]) -> None:
     found = seen(206, HALF, **headers)
-    assert isinstance(found, Again) and found.restart
+    assert isinstance(found, Retry) and found.restart
 
 
 def test_redirects_and_what_may_pass() -> None:
-    assert seen(307, START, location="/b") == Moved("/b")
+    assert seen(307, START, location="/b") == Redirect("/b")
     for status in (429, 500, 503):
         found = seen(status, HALF)
-        assert isinstance(found, Again) and not found.restart
+        assert isinstance(found, Retry) and not found.restart
     gone = seen(416, HALF)
-    assert isinstance(gone, Again) and gone.restart
+    assert isinstance(gone, Retry) and gone.restart
 
 
 @pytest.mark.parametrize(

@@ -17,20 +17,20 @@ from msgspec.structs import replace
 
 import blixard.images.remote
 from blixard.images.remote.addresses import parse_networks
-from blixard.images.remote.fetch import Fetcher, Limits
+from blixard.images.remote.fetch import Downloader, DownloadLimits
 from blixard.images.remote.known_hosts import fingerprint
-from blixard.images.remote.ssh import SftpAccess
+from blixard.images.remote.ssh import SftpCredentials
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from tests.support.sftp_server import Behaviour, raw_server, sftp_server
-from tests.support.sshd import Sshd, make_key, program, proxy, sshd
+from tests.support.sshd import Sshd, make_key, find_sshd, proxy, sshd
 
-pytestmark = pytest.mark.skipif(program() is None, reason="sshd is not installed")
+pytestmark = pytest.mark.skipif(find_sshd() is None, reason="sshd is not installed")
 
 CONTENT = random.Random(7).randbytes(5 * 1024 * 1024 + 321)
 SHA = hashlib.sha256(CONTENT).hexdigest()
 CUT = 2_000_000
-LIMITS = Limits(
+LIMITS = DownloadLimits(
     connect_seconds=60.0,
     idle_seconds=60.0,
     total_seconds=240.0,
@@ -69,14 +69,14 @@ class Place:
 
     def __init__(self, root: Path, store: ImageStore, server: Sshd) -> None:
         self.known = root / "known_hosts"
-        self.known.write_text(server.known())
+        self.known.write_text(server.known_hosts_line())
         self.server = server
         self.store = store
-        self.access = SftpAccess(known_hosts_file=self.known, key_file=server.key_file)
+        self.access = SftpCredentials(known_hosts_file=self.known, key_file=server.key_file)
 
-    def fetcher(self, allowed: str = "127.0.0.1/32", **more: Any) -> Fetcher:
+    def fetcher(self, allowed: str = "127.0.0.1/32", **more: Any) -> Downloader:
         options = {"limits": LIMITS, "sftp": self.access} | more
-        return Fetcher(self.store, allowed=parse_networks(allowed.split(",")), **options)
+        return Downloader(self.store, allowed=parse_networks(allowed.split(",")), **options)
 
     def url(self, path: Path, port: int | None = None) -> str:
         quoted = "".join(
@@ -123,7 +123,7 @@ async def test_a_broken_connection_is_resumed_where_the_hash_is_known(
             between.cut()
 
     async with proxy(place.server.port) as between:
-        place.known.write_text(place.server.known(between.port))
+        place.known.write_text(place.server.known_hosts_line(between.port))
         stored = await place.fetcher().fetch(
             place.url(source, between.port), expected_sha256=sha256, progress=cut
         )
@@ -131,14 +131,14 @@ async def test_a_broken_connection_is_resumed_where_the_hash_is_known(
     assert between.connections == 2
     assert arrived >= 1 << 20
     if sha256:
-        assert between.handed[-1] < len(CONTENT) - arrived + 200_000
+        assert between.bytes_forwarded[-1] < len(CONTENT) - arrived + 200_000
     else:
-        assert between.handed[-1] > len(CONTENT)
+        assert between.bytes_forwarded[-1] > len(CONTENT)
 
 
 async def test_a_connection_that_keeps_breaking_is_given_up(place: Place, source: Path) -> None:
     async with proxy(place.server.port, *[100] * 9) as between:
-        place.known.write_text(place.server.known(between.port))
+        place.known.write_text(place.server.known_hosts_line(between.port))
         message = await place.refusal(place.url(source, between.port))
         assert "given up after 0 bytes" in message
         assert between.connections == LIMITS.failures + 1
@@ -164,7 +164,7 @@ async def test_a_file_that_changes_while_it_is_read_is_read_anew(
 
 async def test_no_inner_address_without_leave(place: Place, source: Path) -> None:
     async with proxy(place.server.port) as between:
-        place.known.write_text(place.server.known(between.port))
+        place.known.write_text(place.server.known_hosts_line(between.port))
         for host in ("127.0.0.1", "[::ffff:127.0.0.1]", "2130706433"):
             url = place.url(source, between.port).replace("127.0.0.1", host)
             message = await place.refusal(url, Code.PERMISSION_DENIED, allowed="10.0.0.0/8")
@@ -198,7 +198,7 @@ async def test_only_another_type_of_key_is_known(
 
 
 async def test_a_revoked_key(place: Place, source: Path) -> None:
-    place.known.write_text(place.server.known() + f"@revoked * {place.server.host_key}\n")
+    place.known.write_text(place.server.known_hosts_line() + f"@revoked * {place.server.host_key}\n")
     assert "revoked" in await place.refusal(place.url(source))
 
 
@@ -206,14 +206,14 @@ async def test_an_rsa_host_key(
     place: Place, source: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     with sshd(tmp_path_factory.mktemp("rsa"), key_kind="rsa") as server:
-        place.known.write_text(server.known())
-        place.access = SftpAccess(known_hosts_file=place.known, key_file=server.key_file)
+        place.known.write_text(server.known_hosts_line())
+        place.access = SftpCredentials(known_hosts_file=place.known, key_file=server.key_file)
         assert (await place.fetcher().fetch(place.url(source, server.port))).sha256 == SHA
 
 
 async def test_a_key_that_is_not_let_in(place: Place, source: Path, tmp_path: Path) -> None:
     key = make_key(tmp_path / "stranger")
-    place.access = SftpAccess(known_hosts_file=place.known, key_file=key)
+    place.access = SftpCredentials(known_hosts_file=place.known, key_file=key)
     message = await place.refusal(place.url(source))
     assert f"does not let {place.server.user} in" in message
 
@@ -221,14 +221,14 @@ async def test_a_key_that_is_not_let_in(place: Place, source: Path, tmp_path: Pa
 @pytest.mark.parametrize("missing", ["known_hosts_file", "key_file"])
 async def test_without_settings_there_is_no_sftp(place: Place, source: Path, missing: str) -> None:
     access = {"known_hosts_file": place.known, "key_file": place.server.key_file, missing: None}
-    message = await place.refusal(place.url(source), sftp=SftpAccess(**access))
+    message = await place.refusal(place.url(source), sftp=SftpCredentials(**access))
     assert "images.sftp_known_hosts_file" in message and "images.sftp_key_file" in message
 
 
 async def test_files_that_cannot_be_used(place: Place, source: Path, tmp_path: Path) -> None:
     async def said(**fields: Path) -> str:
         given = {"known_hosts_file": place.known, "key_file": place.server.key_file} | fields
-        return await place.refusal(place.url(source), sftp=SftpAccess(**given))
+        return await place.refusal(place.url(source), sftp=SftpCredentials(**given))
 
     assert "is not there" in await said(known_hosts_file=tmp_path / "none")
     assert "is not there" in await said(known_hosts_file=tmp_path)
@@ -390,7 +390,7 @@ async def test_a_file_of_unknown_length_needs_its_hash(place: Place, tmp_path: P
     ids=["silent", "http", "hello", "packet", "chatter", "old"],
 )
 async def test_what_is_no_ssh(place: Place, first: bytes) -> None:
-    limits = Limits(connect_seconds=0.5, failures=0)
+    limits = DownloadLimits(connect_seconds=0.5, failures=0)
     with raw_server(first) as port:
         message = await place.refusal(place.url(Path("/x"), port), limits=limits)
     assert "SECRET" not in message
@@ -399,7 +399,7 @@ async def test_what_is_no_ssh(place: Place, first: bytes) -> None:
 async def test_a_caller_that_leaves_ends_the_connection(place: Place, tmp_path: Path) -> None:
     arrived = asyncio.Event()
     how = Behaviour(CONTENT, stall_at=CUT)
-    patient = Limits(connect_seconds=60.0, idle_seconds=600.0)
+    patient = DownloadLimits(connect_seconds=60.0, idle_seconds=600.0)
     with sftp_server(how, make_key(tmp_path / "host")) as server:
         async with proxy(server.port) as between, asyncio.timeout(60):
             place.known.write_text(server.known.replace(str(server.port), str(between.port)))
@@ -412,19 +412,19 @@ async def test_a_caller_that_leaves_ends_the_connection(place: Place, tmp_path: 
             fetching.cancel()
             await asyncio.wait({fetching})
             assert fetching.cancelled()
-            await between.ended.wait()
+            await between.finished.wait()
     assert not [name for name in os.listdir("/proc/self/task") if _is_ours(name)]
 
 
 async def test_a_caller_that_leaves_during_the_handshake(place: Place) -> None:
-    patient = Limits(connect_seconds=600.0)
+    patient = DownloadLimits(connect_seconds=600.0)
     with raw_server(b"SSH-2.0-x\r\n") as port:
         async with proxy(port) as between, asyncio.timeout(60):
-            place.known.write_text(place.server.known(between.port))
+            place.known.write_text(place.server.known_hosts_line(between.port))
             fetching = asyncio.get_running_loop().create_task(
                 place.fetcher(limits=patient).fetch(place.url(Path("/x"), between.port))
             )
-            await between.begun.wait()
+            await between.started.wait()
             fetching.cancel()
             await asyncio.wait({fetching})
             assert fetching.cancelled()

@@ -36,13 +36,13 @@ def test_any_order_and_any_shortness_give_the_content(
     ahead = sftp.ReadAhead(offset, stop)
     asked: list[tuple[int, int, int]] = []
     got = b""
-    while not ahead.done:
-        asked += ahead.wanted()
-        assert len(asked) <= sftp.AHEAD
+    while not ahead.is_done:
+        asked += ahead.next_requests()
+        assert len(asked) <= sftp.READ_AHEAD_REQUESTS
         id_, at, length = asked.pop(draw.randrange(len(asked)))
         part = CONTENT[at : at + draw.choice([length, length, draw.randint(1, length)])]
-        ahead.take(data(id_, part) if part else status(id_, sftp.EOF))
-        got += b"".join(ahead.data())
+        ahead.on_reply(data(id_, part) if part else status(id_, sftp.EOF))
+        got += b"".join(ahead.take_data())
         if ahead.ended:
             break
     assert got == CONTENT[offset:]
@@ -50,12 +50,12 @@ def test_any_order_and_any_shortness_give_the_content(
 
 def test_an_early_end_is_an_end() -> None:
     ahead = sftp.ReadAhead(0, 10 * sftp.READ_BYTES)
-    first, second, *_ = ahead.wanted()
-    ahead.take(status(second[0], sftp.EOF))
-    assert list(ahead.data()) == []
-    ahead.take(data(first[0], b"x" * sftp.READ_BYTES))
-    assert b"".join(ahead.data()) == b"x" * sftp.READ_BYTES
-    assert ahead.done and list(ahead.wanted()) == []
+    first, second, *_ = ahead.next_requests()
+    ahead.on_reply(status(second[0], sftp.EOF))
+    assert list(ahead.take_data()) == []
+    ahead.on_reply(data(first[0], b"x" * sftp.READ_BYTES))
+    assert b"".join(ahead.take_data()) == b"x" * sftp.READ_BYTES
+    assert ahead.is_done and list(ahead.next_requests()) == []
 
 
 @pytest.mark.parametrize(
@@ -73,23 +73,23 @@ def test_an_early_end_is_an_end() -> None:
 )
 def test_what_is_no_answer(packet: sftp.Packet) -> None:
     ahead = sftp.ReadAhead(0, None)
-    assert next(iter(ahead.wanted()))[0] == 1001
+    assert next(iter(ahead.next_requests()))[0] == 1001
     with pytest.raises(sftp.ProtocolError):
-        ahead.take(packet)
+        ahead.on_reply(packet)
 
 
 def test_a_second_answer_is_refused() -> None:
     ahead = sftp.ReadAhead(0, None)
-    _, second, *_ = ahead.wanted()
-    ahead.take(data(second[0], b"x"))
+    _, second, *_ = ahead.next_requests()
+    ahead.on_reply(data(second[0], b"x"))
     with pytest.raises(sftp.ProtocolError):
-        ahead.take(data(second[0], b"y"))
+        ahead.on_reply(data(second[0], b"y"))
 
 
 def test_packets_come_in_any_pieces() -> None:
     stream = reply(sftp.DATA, 7, b"abc") + reply(sftp.STATUS, 8, b"\0\0\0\1")
     for size in (1, 3, len(stream)):
-        packets = sftp.Packets()
+        packets = sftp.PacketDecoder()
         got = [
             p for at in range(0, len(stream), size) for p in packets.feed(stream[at : at + size])
         ]
@@ -99,22 +99,22 @@ def test_packets_come_in_any_pieces() -> None:
 @pytest.mark.parametrize("length", [0, 4, sftp.PACKET_BYTES_MAX + 1, 0xFFFFFFFF])
 def test_an_impossible_length_is_refused_at_once(length: int) -> None:
     with pytest.raises(sftp.ProtocolError):
-        list(sftp.Packets().feed(struct.pack(">I", length)))
+        list(sftp.PacketDecoder().feed(struct.pack(">I", length)))
 
 
 def test_attributes() -> None:
     payload = struct.pack(">IQIIIII", 1 | 2 | 4 | 8, 1 << 40, 1, 2, 0o100644, 5, 6)
-    assert sftp.attributes(sftp.Packet(sftp.ATTRS, 1, payload)) == sftp.Attributes(
+    assert sftp.decode_attributes(sftp.Packet(sftp.ATTRS, 1, payload)) == sftp.Attributes(
         size=1 << 40, mode=0o100644, modified=6
     )
-    assert sftp.attributes(sftp.Packet(sftp.ATTRS, 1, b"\0\0\0\0")) == sftp.Attributes()
+    assert sftp.decode_attributes(sftp.Packet(sftp.ATTRS, 1, b"\0\0\0\0")) == sftp.Attributes()
 
 
 @given(st.binary(max_size=200))
 def test_any_bytes_are_packets_or_a_protocol_error(junk: bytes) -> None:
     try:
-        for packet in sftp.Packets().feed(junk):
-            for read in (sftp.attributes, lambda p: p.string, lambda p: p.status):
+        for packet in sftp.PacketDecoder().feed(junk):
+            for read in (sftp.decode_attributes, lambda p: p.string, lambda p: p.status):
                 try:
                     read(packet)
                 except sftp.ProtocolError:

@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 from yarl import URL
 
-from blixard.images.remote.urls import parse_url, redirected, shown
+from blixard.images.remote.urls import parse_url, redirect_target, redact_url
 from blixard.model.errors import BlixardError, Code
 
 SECRET = "hunter2"
@@ -60,7 +60,7 @@ def test_the_scheme_may_be_in_capitals_and_a_fragment_is_dropped() -> None:
 
 
 def test_the_query_is_shown_to_nobody() -> None:
-    assert shown(parse_url(f"https://host/a?token={SECRET}")) == "https://host/a"
+    assert redact_url(parse_url(f"https://host/a?token={SECRET}")) == "https://host/a"
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_the_query_is_shown_to_nobody() -> None:
     ],
 )
 def test_redirects(location: str, target: str) -> None:
-    assert str(redirected(URL("https://host/a/b"), location)) == target
+    assert str(redirect_target(URL("https://host/a/b"), location)) == target
 
 
 @pytest.mark.parametrize(
@@ -88,6 +88,6 @@ def test_redirects(location: str, target: str) -> None:
 )
 def test_redirects_not_followed(location: str) -> None:
     with pytest.raises(BlixardError) as caught:
-        redirected(URL(f"https://host/a?token={SECRET}"), location)
+        redirect_target(URL(f"https://host/a?token={SECRET}"), location)
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "url")
     assert SECRET not in str(caught.value)

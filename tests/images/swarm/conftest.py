@@ -10,20 +10,20 @@ from pathlib import Path
 import pytest
 
 from blixard.images.blobs.layout import Layout
-from blixard.images.download.incoming import arrive
+from blixard.images.download.incoming import open_incoming
 from blixard.images.formats.chunking import Chunker
-from blixard.images.formats.manifest import CHUNK_BYTES, Kind, Manifest
+from blixard.images.formats.manifest import CHUNK_BYTES, HashKind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm.engine import Swarm
-from tests.support.links import Switchboard
+from tests.support.links import SwarmNetwork
 
 
 class Lab:
     """Swarms by name, an image, and what joins them."""
 
-    def __init__(self, path: Path, kind: Kind = Kind.BLAKE3) -> None:
+    def __init__(self, path: Path, kind: HashKind = HashKind.BLAKE3) -> None:
         self.path = path
-        self.board = Switchboard()
+        self.board = SwarmNetwork()
         random_bytes = random.Random(7).randbytes
         self.content = b"".join(
             [
@@ -39,14 +39,14 @@ class Lab:
     def add(self, node: str) -> Swarm:
         """A node with an empty store."""
         root = self.path / node
-        Layout(root).make()
+        Layout(root).create_directories()
         swarm = self.board.swarms[node] = Swarm(root, node, self.board.dial_from(node))
         return swarm
 
     def add_holder(self, node: str) -> Swarm:
         """A node that has the image."""
         swarm = self.add(node)
-        arriving = arrive(self.path / node, self.manifest)
+        arriving = open_incoming(self.path / node, self.manifest)
         for index in arriving.missing():
             arriving.put(index, self.content[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])
         arriving.finish()
@@ -71,6 +71,6 @@ class Lab:
 @pytest.fixture
 def lab(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Lab]:
     """Its parameter, if any, is the kind of manifest."""
-    lab = Lab(tmp_path, getattr(request, "param", Kind.BLAKE3))
+    lab = Lab(tmp_path, getattr(request, "param", HashKind.BLAKE3))
     yield lab
     lab.board.close()

@@ -15,10 +15,10 @@ from dataclasses import dataclass, field
 
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm.contacts import Contacts
-from blixard.images.swarm.offers import Offers
-from blixard.images.swarm.pieces import own_share, set_of
-from blixard.images.swarm.planner import Planner
-from blixard.images.swarm.shared import MOST_READERS
+from blixard.images.swarm.offers import SuperSeeder
+from blixard.images.swarm.pieces import own_share, piece_set
+from blixard.images.swarm.planner import RequestPlanner
+from blixard.images.swarm.shared import READERS_MAX
 
 DELAY_SECONDS = 0.001
 NEWS_SECONDS = 0.2
@@ -80,8 +80,8 @@ class Node:
         self.sent = 0
         self.received = 0
         self.arrived: list[int] = []
-        self.offers = Offers(world.count) if whole else None
-        self.planner = Planner(0 if whole else (1 << world.count) - 1, salt=hash_of(name))
+        self.offers = SuperSeeder(world.count) if whole else None
+        self.planner = RequestPlanner(0 if whole else (1 << world.count) - 1, salt=hash_of(name))
         self.contacts = Contacts((), ())
         self.serves: dict[str, Lane] = {}
         self.takes: dict[str, Lane] = {}
@@ -151,7 +151,7 @@ class World:
                 near=tuple(near),
             )
             own = own_share(name, order, self.count)
-            node.planner = Planner((1 << self.count) - 1, salt=hash_of(name), own=own)
+            node.planner = RequestPlanner((1 << self.count) - 1, salt=hash_of(name), own_share=own)
             self.at(node.traits.joins_at, self._tick, node)
         self.left = len([one for one in others if self.nodes[one].traits.ends_well])
         while self._events and self.left and self.now < until:
@@ -168,7 +168,7 @@ class World:
         self._number += 1
         heapq.heappush(self._events, (when, self._number, action, arguments))
 
-    # The fetching side, as `fetching.Fetching` carries it out.
+    # The fetching side, as `fetching.ImageFetch` carries it out.
 
     def _tick(self, node: Node) -> None:
         if not node.planner.missing or not node.is_up:
@@ -176,10 +176,10 @@ class World:
         if rest := node.frozen_for:
             self.at(self.now + rest, self._tick, node)
             return
-        for name in node.contacts.due(self.now):
+        for name in node.contacts.take_due(self.now):
             self.at(self.now + DELAY_SECONDS, self._meet, node, self.nodes[name])
         for lane in list(node.takes.values()):
-            since = node.planner.silent_since(lane.server.name)
+            since = node.planner.stalled_since(lane.server.name)
             if since is not None and self.now - since > STALL_SECONDS:
                 self._part(lane, "it stalls")
             else:
@@ -188,15 +188,15 @@ class World:
 
     def _meet(self, node: Node, server: Node) -> None:
         if not server.is_up:
-            node.contacts.lost(server.name, "it is not there", self.now)
+            node.contacts.record_failure(server.name, "it is not there", self.now)
             return
-        if len(server.serves) >= MOST_READERS:
-            node.contacts.lost(server.name, "it serves enough others", self.now)
+        if len(server.serves) >= READERS_MAX:
+            node.contacts.record_failure(server.name, "it serves enough others", self.now)
             return
         lane = node.takes[server.name] = server.serves[node.name] = Lane(server, node)
-        node.planner.join(server.name, self.now, is_far=not self.is_near(node, server))
+        node.planner.join(server.name, self.now, is_distant=not self.is_near(node, server))
         if server.offers is not None:
-            node.planner.chooses(server.name)
+            node.planner.mark_super_seeding(server.name)
             server.offers.join(node.name, self.now)
         elif not node.whole:
             server.contacts.add(node.name)
@@ -209,15 +209,15 @@ class World:
         lane.queue.clear()
         del lane.reader.takes[lane.server.name], lane.server.serves[lane.reader.name]
         lane.reader.planner.leave(lane.server.name)
-        lane.reader.contacts.lost(lane.server.name, problem, self.now)
+        lane.reader.contacts.record_failure(lane.server.name, problem, self.now)
         if lane.server.offers is not None:
             lane.server.offers.leave(lane.reader.name)
 
     def _steer(self, lane: Lane, *, again: bool = False) -> None:
         reader, server = lane.reader, lane.server
-        if not again and reader.planner.is_supplied(server.name):
+        if not again and reader.planner.has_enough_requests(server.name):
             return
-        asked = reader.planner.ask(server.name, self.now, again=again)
+        asked = reader.planner.next_requests(server.name, self.now, retry_overdue=again)
         got = reader.arrived[lane.got_told :] if server.offers is not None else []
         lane.got_told += len(got)
         if asked or got:
@@ -237,9 +237,9 @@ class World:
             reader.contacts.ban(server.name, "it sent wrong bytes")
             self._part(lane, "it sent wrong bytes")
             return
-        reader.contacts.gave(server.name)
+        reader.contacts.record_success(server.name)
         is_new = reader.planner.missing >> piece & 1
-        for name in reader.planner.arrived(server.name, piece, self.now):
+        for name in reader.planner.record_arrival(server.name, piece, self.now):
             if piece in (queue := reader.takes[name].queue):
                 queue.remove(piece)
         if is_new:
@@ -256,7 +256,7 @@ class World:
         self._steer(lane)
         self._send(server)
 
-    # The serving side, as `serving.Serving` does.
+    # The serving side, as `serving.ReaderSession` does.
 
     def _asked(self, lane: Lane, asked: list[int], got: list[int]) -> None:
         if rest := lane.server.frozen_for:
@@ -266,7 +266,7 @@ class World:
             return
         lane.queue.extend(asked)
         if lane.server.offers is not None:
-            lane.server.offers.got(lane.reader.name, set_of(got, self.count), self.now)
+            lane.server.offers.record_received(lane.reader.name, piece_set(got, self.count), self.now)
             self._plan_news(lane)
         self._send(lane.server)
 
@@ -290,7 +290,7 @@ class World:
         if server.traits.lies:
             news = [] if lane.told else list(range(self.count))
         elif server.offers is not None:
-            return server.offers.show(lane.reader.name, self.now)
+            return server.offers.next_offers(lane.reader.name, self.now)
         else:
             news = server.arrived[lane.told :]
         lane.told += len(news)
@@ -301,7 +301,7 @@ class World:
             self.at(self.now + rest, self._told, lane, news)
             return
         if lane.is_open:
-            lane.reader.planner.offered(lane.server.name, set_of(news, self.count))
+            lane.reader.planner.record_offer(lane.server.name, piece_set(news, self.count))
             self._steer(lane)
 
     def _send(self, server: Node) -> None:

@@ -9,5 +9,5 @@ def test_a_node_that_is_down_for_days_is_still_retried() -> None:
     contacts = Contacts(["n1"], [])
     for attempt in range(2000):
         now = attempt * LONGEST_PAUSE_SECONDS
-        assert contacts.due(now) == ["n1"]
-        contacts.lost("n1", "no route to host", now)
+        assert contacts.take_due(now) == ["n1"]
+        contacts.record_failure("n1", "no route to host", now)

@@ -19,7 +19,7 @@ from blixard.dataplane.channel.ports import Link
 from blixard.images.blobs import manifests
 from blixard.images.blobs.errors import free_bytes
 from blixard.images.blobs.layout import Layout
-from blixard.images.formats.manifest import CHUNK_BYTES, Kind, Manifest
+from blixard.images.formats.manifest import CHUNK_BYTES, HashKind, Manifest
 from blixard.images.swarm import fetching, intake, shared
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
@@ -58,7 +58,7 @@ def test_nodes_that_fetch_give_to_each_other(lab: Lab, knows_others: bool) -> No
 def test_who_finds_no_place_fetches_from_those_who_did(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(shared, "MOST_READERS", 1)
+    monkeypatch.setattr(shared, "READERS_MAX", 1)
     lab.add_holder("a")
     names = ("b", "c", "d")
     swarms = [lab.add(name) for name in names]
@@ -82,12 +82,12 @@ class Corrupting:
         self.peer = link.peer
         self.carrier = link.carrier
         self.send = link.send
-        self.taken = link.taken
+        self.send_stats = link.send_stats
         self.close = link.close
 
-    def receive(self) -> tuple[bytes, memoryview] | None:
+    def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
         """The next frame, bent."""
-        frame = self._link.receive()
+        frame = self._link.receive_snapshot()
         if frame is not None and frame[1]:
             self._bodies += 1
             if self._bodies > 2:
@@ -96,7 +96,7 @@ class Corrupting:
 
 
 @pytest.mark.parametrize("is_confirmed", [False, True])
-@pytest.mark.parametrize("lab", Kind, indirect=True)
+@pytest.mark.parametrize("lab", HashKind, indirect=True)
 def test_who_sends_wrong_bytes_is_named_and_left(lab: Lab, is_confirmed: bool) -> None:
     lab.add_holder("good")
     lab.add_holder("bad")
@@ -142,7 +142,7 @@ def test_what_is_here_may_take_its_time_to_be_found(
             later.acquire()
         return ()
 
-    monkeypatch.setattr(intake, "reuse", slowly)
+    monkeypatch.setattr(intake, "reuse_local_chunks", slowly)
     lab.add("b").fetch(lab.order("a"), tell)
     assert lab.has_image("b")
 
@@ -181,14 +181,14 @@ def test_an_image_without_a_manifest_is_read_once_for_all_who_want_it(
     """That takes long, and whoever wants it asks again."""
     lab.add_holder("a")
     manifests.remove(Layout(lab.path / "a"), lab.manifest.sha256)
-    made, make = [], manifests.make
+    made, make = [], manifests.compute
 
-    def counted(fd: int, sha256: str, kind: Kind) -> Manifest:
+    def counted(fd: int, sha256: str, kind: HashKind) -> Manifest:
         made.append(sha256)
         time.sleep(0.2)  # as reading it does
         return make(fd, sha256, kind)
 
-    monkeypatch.setattr(manifests, "make", counted)
+    monkeypatch.setattr(manifests, "compute", counted)
     with ThreadPoolExecutor(3) as pool:
         swarms = [lab.add(name) for name in ("b", "c", "d")]
         list(pool.map(lambda swarm: swarm.fetch(lab.order("a"), lambda _: None), swarms))

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from blixard.dataplane.channel.ports import LinkBroken
+from blixard.dataplane.channel.ports import LinkBrokenError
 from blixard.images.blobs.serving import open_stored
 from blixard.images.store import ImageStore
 from blixard.images.swarm import patched
@@ -25,9 +25,9 @@ async def test_a_read_error_in_the_base_image_leaks_no_descriptor(
     base = (await put(store, b"base" * 1000)).sha256
     with closing(open_stored(store.root, base)) as stored:
         manifest = stored.manifest
-    monkeypatch.setattr(patched, "contents_of", fail)
-    with closing(patched.Patched(store.root, manifest, [base])) as patches:
-        with pytest.raises(LinkBroken, match=os.strerror(errno.EIO)):
+    monkeypatch.setattr(patched, "open_delta_source", fail)
+    with closing(patched.PatchDecoder(store.root, manifest, [base])) as patches:
+        with pytest.raises(LinkBrokenError, match=os.strerror(errno.EIO)):
             patches._open(base)
-        assert patches.alike == ()
+        assert patches.bases == ()
     assert str(store.path(base)) not in open_files()

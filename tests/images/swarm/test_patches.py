@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING
 import pytest
 from msgspec import structs
 
-from blixard.dataplane.channel.ports import Link, Taken
-from blixard.images.blobs.layout import Layout, set_mark
+from blixard.dataplane.channel.ports import Link, SendStats
+from blixard.images.blobs.layout import Layout, set_marker
 from blixard.images.blobs.serving import open_stored
-from blixard.images.download.incoming import arrive
+from blixard.images.download.incoming import open_incoming
 from blixard.images.formats.chunking import Chunker
 from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m
-from blixard.images.swarm.patches import Patcher
-from blixard.images.swarm.shared import Shared
-from blixard.images.swarm.wire import Wire
+from blixard.images.swarm.patches import PatchEncoder
+from blixard.images.swarm.shared import SharedImage
+from blixard.images.swarm.wire import BandwidthEstimator
 from blixard.model.errors import BlixardError
 from blixard.model.transfer import Transfer
 from tests.images.conftest import QemuImg
@@ -34,7 +34,7 @@ def put(lab: Lab, node: str, content: bytes) -> Manifest:
     chunker = Chunker()
     chunker.feed(content)
     manifest = chunker.finish(hashlib.sha256(content).hexdigest())
-    arriving = arrive(lab.path / node, manifest)
+    arriving = open_incoming(lab.path / node, manifest)
     for index in arriving.missing():
         arriving.put(index, content[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])
     arriving.finish()
@@ -102,7 +102,7 @@ def test_it_comes_whole_over_a_fast_wire(
     versions: Versions, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # How long a busy machine takes says nothing of the wire.
-    monkeypatch.setattr(Wire, "judge", lambda wire, taken: None)
+    monkeypatch.setattr(BandwidthEstimator, "update", lambda wire, taken: None)
     transfer = versions.fetch(None)
     assert transfer.reused_bytes == 4 * CHUNK_BYTES
     assert transfer.wire_bytes == versions.new.size_bytes - transfer.reused_bytes
@@ -116,7 +116,7 @@ def test_what_is_new_in_a_compressed_image_comes_as_patches(compressed_versions:
 def test_a_node_that_packs_otherwise_gets_compressed_chunks(
     compressed_versions: Versions, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.images.swarm.patched.pack", zlib.compress)
+    monkeypatch.setattr("blixard.images.swarm.patched.compress_cluster", zlib.compress)
     transfer = compressed_versions.fetch()
     assert transfer.wire_bytes > compressed_versions.new.size_bytes / 2
     assert transfer.sources[0].problem == ""
@@ -140,13 +140,13 @@ class Lying:
         self.peer = link.peer
         self.carrier = link.carrier
         self.send = link.send
-        self.taken = link.taken
+        self.send_stats = link.send_stats
         self.close = link.close
 
-    def receive(self) -> tuple[bytes, memoryview] | None:
+    def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
         """The next frame, bent."""
-        frame = self._link.receive()
-        if frame is not None and isinstance(said := m.from_serving(frame[0]), m.Patches):
+        frame = self._link.receive_snapshot()
+        if frame is not None and isinstance(said := m.decode_from_server(frame[0]), m.Patches):
             return m.encode(structs.replace(said, **self._change)), frame[1]
         return frame
 
@@ -157,12 +157,12 @@ class Lying:
         {"base": "../../etc/passwd"},
         {"base": "f" * 64},
         {"parts": ()},
-        {"parts": (m.Part(1 << 40, (1 << 40,), CHUNK_BYTES),)},
-        {"parts": (m.Part(100, (-1,), CHUNK_BYTES),)},
-        {"parts": (m.Part(100, (1, 2, 3), CHUNK_BYTES),)},
-        {"parts": (m.Part(100, (), 1 << 40, 0, CHUNK_BYTES),)},
-        {"parts": (m.Part(100, (), CHUNK_BYTES, 0, CHUNK_BYTES),)},
-        {"parts": (m.Part(0, (), 0),) * 1000 + (m.Part(100, (1,), CHUNK_BYTES),)},
+        {"parts": (m.PatchPart(1 << 40, (1 << 40,), CHUNK_BYTES),)},
+        {"parts": (m.PatchPart(100, (-1,), CHUNK_BYTES),)},
+        {"parts": (m.PatchPart(100, (1, 2, 3), CHUNK_BYTES),)},
+        {"parts": (m.PatchPart(100, (), 1 << 40, 0, CHUNK_BYTES),)},
+        {"parts": (m.PatchPart(100, (), CHUNK_BYTES, 0, CHUNK_BYTES),)},
+        {"parts": (m.PatchPart(0, (), 0),) * 1000 + (m.PatchPart(100, (1,), CHUNK_BYTES),)},
     ],
 )
 def test_whoever_sends_wrong_patches_is_left(versions: Versions, change: dict[str, object]) -> None:
@@ -178,7 +178,7 @@ def test_a_damaged_image_is_repaired_with_what_is_sound_of_it(versions: Versions
     with path.open("r+b") as file:
         file.seek(20 * CHUNK_BYTES)
         file.write(b"rot")
-    set_mark(layout.damage_mark(versions.old.sha256), True)
+    set_marker(layout.damage_marker(versions.old.sha256), True)
     told: list[Transfer] = []
     order = FetchOrder(
         sha256=versions.old.sha256, size_bytes=versions.old.size_bytes, holders=("a",)
@@ -186,7 +186,7 @@ def test_a_damaged_image_is_repaired_with_what_is_sound_of_it(versions: Versions
     versions.node.fetch(order, told.append)
     assert told[-1].wire_bytes == CHUNK_BYTES
     assert hashlib.sha256(path.read_bytes()).hexdigest() == versions.old.sha256
-    assert not layout.damage_mark(versions.old.sha256).exists()
+    assert not layout.damage_marker(versions.old.sha256).exists()
 
 
 MIB = 1 << 20
@@ -195,22 +195,22 @@ MIB = 1 << 20
 @pytest.mark.parametrize(
     ("taken", "patched"),
     [
-        (Taken(MIB, 0.01), False),
-        (Taken(MIB, 0.08), True),
-        (Taken(100_000, 0.08), False),
-        (Taken(MIB, 0.08, trip_seconds=0.02), False),
-        (Taken(10 * MIB, 0.8, trip_seconds=0.02), True),
+        (SendStats(MIB, 0.01), False),
+        (SendStats(MIB, 0.08), True),
+        (SendStats(100_000, 0.08), False),
+        (SendStats(MIB, 0.08, round_trip_seconds=0.02), False),
+        (SendStats(10 * MIB, 0.8, round_trip_seconds=0.02), True),
     ],
     ids=["fast", "slow", "too little to tell", "far", "far and slow"],
 )
-def test_a_slow_wire_gets_patches(versions: Versions, taken: Taken, patched: bool) -> None:
+def test_a_slow_wire_gets_patches(versions: Versions, taken: SendStats, patched: bool) -> None:
     stored = open_stored(versions.lab.path / "a", versions.new.sha256)
-    shared = Shared(stored.manifest, stored.fileno(), whole=True)
-    patcher = Patcher(shared, lambda _: None)
-    patcher.judge(Taken(0, 0.0))
-    patcher.judge(taken)
+    shared = SharedImage(stored.manifest, stored.fileno(), is_complete=True)
+    patcher = PatchEncoder(shared, lambda _: None)
+    patcher.update_bandwidth(SendStats(0, 0.0))
+    patcher.update_bandwidth(taken)
     zeros = memoryview(bytes(versions.new.length(0)))
-    assert (patcher.make(0, 1, zeros, ()) is not None) == patched
+    assert (patcher.encode(0, 1, zeros, ()) is not None) == patched
     patcher.close()
     shared.release()
     stored.close()

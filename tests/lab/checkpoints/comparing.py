@@ -10,8 +10,8 @@ from pathlib import Path
 from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.libvirt.backend import LibvirtBackend
-from blixard.replication.copy import Copy
-from blixard.replication.disks import Disks
+from blixard.replication.copy import Replica
+from blixard.replication.disks import ReplicaDisks
 from tests.lab.moves.host import Host
 
 
@@ -32,7 +32,7 @@ def merged(directory: Path) -> dict[str, Path]:
 
     async def merge() -> dict[str, Path]:
         backend = LibvirtBackend(Accelerator.TCG)  # to write files it needs no libvirtd
-        copy = Copy(Disks(directory, backend, lambda _: directory.parent / "image"))
+        copy = Replica(ReplicaDisks(directory, backend, lambda _: directory.parent / "image"))
         copy.load()
         await copy.merge()
         assert copy.index.whole is not None, "the holder has no whole copy"

@@ -14,7 +14,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.replication import index
-from blixard.replication.index import ROOT
+from blixard.replication.index import ROOT_DISK_KEY
 from tests.lab.checkpoints import guest
 from tests.lab.checkpoints.comparing import fetched, merged, require_equal
 from tests.lab.checkpoints.rooms import COPIES, SCRATCH, VMS
@@ -166,7 +166,7 @@ class Subject:
             stopped = self._disks(self.name, directory)
             require_equal("the backup", self._disks(again, directory), stopped)
             copy = merged(fetched(self.holder, f"{COPIES}/{self.uuid}", directory))
-            copy = {key if key == ROOT else "volume": disk for key, disk in copy.items()}
+            copy = {key if key == ROOT_DISK_KEY else "volume": disk for key, disk in copy.items()}
             require_equal("the copy", copy, stopped)
             mib = {key: disk.stat().st_size >> 20 for key, disk in stopped.items()}
         assert min(mib.values()) >= 1, f"next to nothing was written: {mib}"
@@ -176,7 +176,7 @@ class Subject:
         vm, (volume,) = self.client.vm(name), self.client.volumes(vm=name)
         host = self.stand.hosts[vm.node]
         return {
-            ROOT: fetched(host, f"{VMS}/{vm.uuid}/root.qcow2", directory),
+            ROOT_DISK_KEY: fetched(host, f"{VMS}/{vm.uuid}/root.qcow2", directory),
             "volume": fetched(host, f"/var/lib/blixard/volumes/{volume.uuid}.qcow2", directory),
         }
 

@@ -7,7 +7,7 @@ import time
 
 from blixard.model.placement import NodeState
 from blixard.model.vm import VmState
-from blixard.reconcile.drain.plan import ENDING_SECONDS
+from blixard.reconcile.drain.plan import END_TIMEOUT_SECONDS
 from tests.lab.drains.crowd import Crowd
 from tests.lab.drains.nodes import (
     booted,
@@ -24,7 +24,7 @@ from tests.lab.moves.holding import LIBVIRTD
 from tests.lab.moves.stand import NAMES, WITNESS, Stand, until
 
 DEADLINE_SECONDS = 20
-GRACE_SECONDS = ENDING_SECONDS + 60.0
+GRACE_SECONDS = END_TIMEOUT_SECONDS + 60.0
 """The moves under way at the deadline have time to end, and a busy machine is late."""
 
 
@@ -69,7 +69,7 @@ def vms_that_start_by_themselves(stand: Stand) -> str:
             f"vm create new --image counting:1 --memory 64MiB --node {emptied}",
             f"vm migrate {others[0]} --to {emptied}",
         ):
-            asked = stand.lab.attempt("ssh", emptied, f"blixard {words}")
+            asked = stand.lab.try_run("ssh", emptied, f"blixard {words}")
             assert asked.returncode, f"{words}: {asked.stdout}"
             assert "cordoned" in asked.stderr, asked.stderr
         time.sleep(CLEANS_UP_SECONDS)  # a daemon that has just started starts what is to be on

@@ -19,7 +19,7 @@ WANTS_REBOOT = "/run/reboot-required"
 
 def node_command(stand: Stand, asked: str, *words: str) -> subprocess.CompletedProcess[str]:
     """What ``blixard node`` on a host ends with; nobody is there to answer it."""
-    return stand.lab.attempt("ssh", asked, shlex.join(("blixard", "node", *words)))
+    return stand.lab.try_run("ssh", asked, shlex.join(("blixard", "node", *words)))
 
 
 def done(stand: Stand, asked: str, *words: str) -> str:

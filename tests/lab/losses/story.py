@@ -187,10 +187,10 @@ class Story:
         assert done.returncode == 0, f"bootstrap.yml: {done.stdout[-3000:]}{done.stderr}"
 
     def _type(self, *words: str, on: str = NAMES[0]) -> str:
-        return self._lab.on(on, shlex.join(("blixard", *words)))
+        return self._lab.run_on(on, shlex.join(("blixard", *words)))
 
     def _refused(self, *words: str) -> str:
-        done = self._lab.attempt("ssh", NAMES[0], shlex.join(("blixard", *words)))
+        done = self._lab.try_run("ssh", NAMES[0], shlex.join(("blixard", *words)))
         assert done.returncode == 1, f"blixard {' '.join(words)} ought to fail: {done.stdout}"
         return done.stderr
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from blixard.hypervisor.host.migration_sockets import sockets_of
+from blixard.hypervisor.host.migration_sockets import socket_paths
 from blixard.model.errors import BlixardError
 from blixard.model.operation import ENDED
 from blixard.model.vm import Vm, VmState
@@ -39,7 +39,7 @@ def problems(stand: Stand, name: str, operation: str) -> Iterator[str]:
         return
     yield from astray(stand, name)
     for host in stand.hosts.values():
-        way = Path(sockets_of(name, operation).control).parent
+        way = Path(socket_paths(name, operation).control).parent
         if host.path(str(way)).exists():
             yield f"{host.name}: sockets are left in {way}"
 

@@ -11,8 +11,8 @@ import pytest
 
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
-from blixard.security.audit.chain import Broken
-from blixard.security.audit.files import ChainFiles, paths_of, read, read_from, read_head, verify
+from blixard.security.audit.chain import BrokenChain
+from blixard.security.audit.files import ChainFiles, chain_paths, read, read_from, read_head, verify
 
 ROTATE = 1200  # three records a file
 
@@ -39,7 +39,7 @@ def directory(tmp_path: Path) -> Path:
     chain = opened(tmp_path)
     for number in range(1, 11):
         chain.append([event(number)], number)
-    assert len(paths_of(tmp_path, "c")) >= 3
+    assert len(chain_paths(tmp_path, "c")) >= 3
     return tmp_path
 
 
@@ -63,7 +63,7 @@ def test_a_whole_chain_across_files(directory: Path) -> None:
 
 @pytest.mark.parametrize("index", range(1, 13))
 def test_reading_from_an_entry(directory: Path, index: int) -> None:
-    with paths_of(directory, "c")[-1].open("ab") as newest:
+    with chain_paths(directory, "c")[-1].open("ab") as newest:
         newest.write(b"half a line")
     found = [one.resource for one in read_from(directory, "c", index)]
     assert found == everything(10)[index - 1 :]
@@ -71,11 +71,11 @@ def test_reading_from_an_entry(directory: Path, index: int) -> None:
 
 def test_reading_from_an_entry_verifies_only_from_there(tmp_path: Path) -> None:
     opened(tmp_path).append([event(number) for number in range(2, 200, 2)], 200)
-    (path,) = paths_of(tmp_path, "c")
+    (path,) = chain_paths(tmp_path, "c")
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join(lines[:10] + lines[11:]))
     assert [one.index for one in read_from(tmp_path, "c", 195)] == [196, 198]
-    with pytest.raises(Broken, match="where record 11 belongs"):
+    with pytest.raises(BrokenChain, match="where record 11 belongs"):
         list(read_from(tmp_path, "c", 5))
 
 
@@ -151,7 +151,7 @@ def test_tampering_is_found_and_the_first_broken_record_named(
     chain = opened(tmp_path, rotate_bytes)
     for number in range(1, 11):
         chain.append([event(number)], number)
-    paths = paths_of(tmp_path, "c")
+    paths = chain_paths(tmp_path, "c")
     sizes = [len(path.read_bytes().splitlines()) for path in paths]
     lines = [line for path in paths for line in path.read_bytes().splitlines(keepends=True)]
     tamper(lines)
@@ -166,7 +166,7 @@ def test_tampering_is_found_and_the_first_broken_record_named(
 
 
 def test_a_file_that_is_missing_is_found(directory: Path) -> None:
-    paths = paths_of(directory, "c")
+    paths = chain_paths(directory, "c")
     paths[1].unlink()
     assert "stands where record 5 belongs" in verify(directory, "c").problem
     for path in paths[2:]:
@@ -182,7 +182,7 @@ def test_a_head_that_is_missing_is_found(directory: Path) -> None:
 
 
 def test_another_chain_of_the_same_length_is_found(directory: Path, tmp_path: Path) -> None:
-    for path in paths_of(directory, "c"):
+    for path in chain_paths(directory, "c"):
         path.unlink()
     head = (directory / "c.head").read_bytes()
     (directory / "c.head").unlink()
@@ -194,7 +194,7 @@ def test_another_chain_of_the_same_length_is_found(directory: Path, tmp_path: Pa
 
 
 def test_a_chain_that_was_cut_is_not_continued(directory: Path) -> None:
-    paths_of(directory, "c")[-1].unlink()
+    chain_paths(directory, "c")[-1].unlink()
     with pytest.raises(BlixardError, match=r"ends with record \d of 10") as caught:
         opened(directory)
     assert caught.value.code is Code.FAILED_PRECONDITION
@@ -206,7 +206,7 @@ def test_what_a_crash_cut_off_is_written_again(directory: Path, cut: int) -> Non
     head = (directory / "c.head").read_bytes()
     chain = opened(directory, 10**6)
     chain.append([event(11)], 11)
-    last = paths_of(directory, "c")[-1]
+    last = chain_paths(directory, "c")[-1]
     (directory / "c.head").write_bytes(head)
     assert opened(directory).index == 11  # whole: taken over
     last.write_bytes(last.read_bytes()[:-cut])
@@ -241,9 +241,9 @@ def test_a_full_disk_leaves_the_chain_as_it_was(
 
 
 def test_reading_stops_at_what_is_broken(directory: Path) -> None:
-    path = paths_of(directory, "c")[0]
+    path = chain_paths(directory, "c")[0]
     path.write_bytes(path.read_bytes().replace(b"vm/2", b"vm/9"))
     events = read(directory, "c")
     assert next(events).resource == "vm/1"
-    with pytest.raises(Broken, match=r"line 2: the line does not match"):
+    with pytest.raises(BrokenChain, match=r"line 2: the line does not match"):
         next(events)

@@ -12,8 +12,8 @@ from structlog.typing import EventDict
 
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
-from blixard.security.audit.files import ChainFiles, paths_of, read, verify
-from blixard.security.audit.retention import Start, first_of, read_start
+from blixard.security.audit.files import ChainFiles, chain_paths, read, verify
+from blixard.security.audit.retention import ChainStart, first_sequence, read_start
 
 ROTATE, KEEP = 1200, 2500
 
@@ -40,7 +40,7 @@ def archive(tmp_path: Path) -> Path:
     directory = tmp_path / "audit"
     directory.mkdir()
     write(directory, 1, 6)
-    assert first_of(paths_of(directory, "c")[0]) == 1
+    assert first_sequence(chain_paths(directory, "c")[0]) == 1
     shutil.copytree(directory, tmp_path / "archive")
     return tmp_path / "archive"
 
@@ -53,12 +53,12 @@ def directory(archive: Path) -> Path:
 
 
 def test_what_is_left_is_bounded_and_verifies(directory: Path) -> None:
-    paths = paths_of(directory, "c")
+    paths = chain_paths(directory, "c")
     sizes = [path.stat().st_size for path in paths]
     assert sum(sizes) <= KEEP + 2 * ROTATE
     assert sorted(directory.glob("c-*")) == paths
     kept = numbers(directory)
-    assert kept == list(range(first_of(paths[0]), 31))
+    assert kept == list(range(first_sequence(paths[0]), 31))
     found = verify(directory, "c")
     assert (found.first_sequence, found.sequence, found.problem) == (kept[0], 30, "")
     assert kept[0] > 1
@@ -81,19 +81,19 @@ def test_an_archive_makes_it_whole_again(directory: Path, archive: Path, tmp_pat
     chain.open()
     for number in range(1, 31):
         chain.append([AuditEvent(chain="c", resource=f"vm/{number}", index=number)], number)
-    for path in paths_of(rebuilt, "c"):
+    for path in chain_paths(rebuilt, "c"):
         shutil.copy(path, second)
     found = verify(directory, "c", [archive, second])
     assert (found.first_sequence, found.sequence, found.problem) == (1, 30, "")
     assert numbers(directory, archive, second) == list(range(1, 31))
-    edited = paths_of(second, "c")[1]
+    edited = chain_paths(second, "c")[1]
     edited.write_bytes(edited.read_bytes().replace(b"vm/", b"VM/", 1))
     assert edited.name in verify(directory, "c", [second]).problem
 
 
 def test_a_file_that_outlived_its_removal_does_not_count(directory: Path, archive: Path) -> None:
     before = numbers(directory)
-    shutil.copy(archive / paths_of(archive, "c")[0].name, directory)
+    shutil.copy(archive / chain_paths(archive, "c")[0].name, directory)
     assert numbers(directory) == before
     assert verify(directory, "c").problem == ""
     opened(directory)
@@ -101,7 +101,7 @@ def test_a_file_that_outlived_its_removal_does_not_count(directory: Path, archiv
 
 def test_a_forged_start_is_found(directory: Path) -> None:
     start = directory / "c.start"
-    paths_of(directory, "c")[0].unlink()
+    chain_paths(directory, "c")[0].unlink()
     assert "stands where" in verify(directory, "c").problem
     start.write_text('{"sequence":3,"hash":"00"}')
     assert verify(directory, "c").problem
@@ -117,7 +117,7 @@ def messages(logs: list[EventDict], level: str) -> str:
 
 def test_a_broken_file_is_not_removed_in_silence(archive: Path) -> None:
     directory = archive.parent / "audit"
-    first = paths_of(directory, "c")[0]
+    first = chain_paths(directory, "c")[0]
     first.write_bytes(first.read_bytes().replace(b"vm/", b"VM/"))
     with capture_logs([PositionalArgumentsFormatter()]) as logs:
         write(directory, 7, 30)
@@ -132,7 +132,7 @@ def test_without_a_limit_nothing_is_removed(tmp_path: Path) -> None:
     for number in range(1, 31):
         chain.append([AuditEvent(chain="c", index=number)], number)
     assert numbers(tmp_path) == list(range(1, 31))
-    assert read_start(tmp_path, "c") == Start()
+    assert read_start(tmp_path, "c") == ChainStart()
 
 
 def test_the_removal_is_in_the_log(archive: Path) -> None:

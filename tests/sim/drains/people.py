@@ -16,7 +16,7 @@ from blixard.model.operation import (
     StepRecord,
     Unmovable,
 )
-from blixard.state.migration.drain import to_leave
+from blixard.state.migration.drain import vms_needing_step
 from tests.sim.hosts.people import Happening, People
 
 
@@ -28,10 +28,10 @@ class Operators(People):
     def drain(self) -> None:
         """One with guests, with all that is on there."""
         state = self._world.log.state
-        full = [node for node in self._world.hosts if to_leave(state, node)]
+        full = [node for node in self._world.hosts if vms_needing_step(state, node)]
         node = self._random.choice(full or list(self._world.hosts))
         ways = (PlannedWay.LIVE, PlannedWay.LIVE, PlannedWay.RESTART, PlannedWay.SHUT_DOWN)
-        vms = to_leave(state, node)
+        vms = vms_needing_step(state, node)
         steps = [StepRecord(vm=vm.uuid, name=vm.name, way=self._random.choice(ways)) for vm in vms]
         self._begin(OperationKind.DRAIN_NODE, steps, source=node)
 

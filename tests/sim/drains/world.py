@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from random import Random
 
-from blixard.hypervisor.contract.backend import ON
+from blixard.hypervisor.contract.backend import ACTIVE_STATES
 from blixard.model import command as c
 from blixard.model.operation import OperationKind, OperationState, PlannedWay
-from blixard.reconcile.drain.loop import PlanLoop
-from blixard.state.migration.drain import under_way
+from blixard.reconcile.drain.loop import BatchLoop
+from blixard.state.migration.drain import active_batch
 from tests.sim.core_invariants import Violation
 from tests.sim.hosts.daemon import Daemon
 from tests.sim.hosts.world import Host, World
@@ -20,7 +20,7 @@ class Member(Daemon):
 
     def __init__(self, world: DrainedWorld, host: Host) -> None:
         super().__init__(world, host)
-        self.plans = PlanLoop(self.leader_ports, on_failure=world.fail)
+        self.plans = BatchLoop(self.leader_ports, on_failure=world.fail)
         world.clock.after(1, self.loop.take, self.plans.start)
 
 
@@ -48,12 +48,12 @@ class DrainedWorld(World):
             self._empty.add(one.id)
             stay = {step.vm for step in one.plan.steps if step.way is PlannedWay.LEAVE}
             for uuid, record in self.hosts[one.source].hypervisor.records.items():
-                if record.state in ON and uuid not in stay:
+                if record.state in ACTIVE_STATES and uuid not in stay:
                     self.fail(Violation(f"{record.domain.name} is on {one.source}, which is empty"))
 
     def _open_ends(self) -> list[str]:
         state = self.log.state
-        if (one := under_way(state)) is not None:
+        if (one := active_batch(state)) is not None:
             return [f"operation {one.id} ({one.kind}) is {one.state}: {one.message}"]
         for node in sorted(state.cordons):
             self.log.decide(c.UncordonNode(node=node), "n1")

@@ -9,27 +9,27 @@ from typing import TYPE_CHECKING, cast
 
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfState
-from blixard.consensus.raft.membership import Membership, Standing
+from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.hypervisor.contract.backend import Backend
-from blixard.hypervisor.contract.migration import Migrating
+from blixard.hypervisor.contract.migration import MigrationBackend
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
-from blixard.reconcile.drain.loop import PlanPorts
-from blixard.reconcile.host.autostart_loop import BootLoop
-from blixard.reconcile.images.replicas import ImageCopies
+from blixard.reconcile.drain.loop import BatchPorts
+from blixard.reconcile.host.autostart_loop import AutostartLoop
+from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
-from blixard.reconcile.ports import Ports
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
-from blixard.replication.store import StandbyStore
+from blixard.replication.store import ReplicaStore
 from tests.sim.hosts.hypervisor import Connection
 from tests.sim.hosts.log import Replica
 from tests.sim.nodes.clock import SECOND, Loop
-from tests.support.hosts_in_memory import Images, Tunnels
+from tests.support.hosts_in_memory import FakeImages, FakeTunnels
 
 if TYPE_CHECKING:
     from tests.sim.hosts.world import Host, World
@@ -51,8 +51,8 @@ class Leadership:
             self._leader = leader
             self._terms.advance(term)
 
-    def standing(self) -> Standing:
-        return Standing(
+    def standing(self) -> RaftStatus:
+        return RaftStatus(
             node=1,
             leader=int(self._leader == self._own),
             term=self._terms.value,
@@ -61,7 +61,7 @@ class Leadership:
             configuration=ConfState(),
         )
 
-    async def standings(self) -> AsyncIterator[Standing]:
+    async def standings(self) -> AsyncIterator[RaftStatus]:
         async for _ in self._terms.watch():
             yield self.standing()
 
@@ -79,42 +79,42 @@ class Daemon:
             host.root / "run", host.root, boot=str(host.boots), issuer=f"c {host.name}"
         )
         permits.open()
-        self.ports = Ports(
+        self.ports = ReconcilePorts(
             node=host.name,
             state=replica.state,
             watch=replica.watch,
             read_index=replica.read_index,
             propose=replica.propose,
             files=host.layout.vm,
-            images=cast("ImageCopies", Images(world.root / "tiny")),
+            images=cast("ImageReplicas", FakeImages(world.root / "tiny")),
             user_data=lambda record: "",
             backend=cast("Backend", backend),
             volumes=VolumeFiles(cast("Backend", backend), host.layout.volume),
             permits=permits,
-            standbys=StandbyStore(host.layout, cast("Backend", backend), Path),
+            replicas=ReplicaStore(host.layout, cast("Backend", backend), Path),
         )
         moving = MigrationPorts(
             vms=self.ports,
-            guests=cast("Migrating", backend),
-            ask=self._ask,
-            tunnels=Tunnels(),
+            guests=cast("MigrationBackend", backend),
+            call_peer=self._ask,
+            tunnels=FakeTunnels(),
             permits=permits,
             stop_timeout_seconds=STOP_SECONDS,
         )
         self.moves = MigrationLoop(moving, on_failure=world.fail)
         self.vms = ReconcileLoop(self.ports, on_failure=world.fail)
-        self.vms.on_change = self.moves.changed
-        self.boot = BootLoop(
+        self.vms.on_change = self.moves.on_domain_event
+        self.boot = AutostartLoop(
             self.ports,
             boot_id=str(host.boots),
-            note=host.root / "boot",
-            begin=self._begin,
-            ring=self.vms.ring,
+            record_path=host.root / "boot",
+            start_reconciling=self._begin,
+            wake_vm=self.vms.wake,
             on_failure=world.fail,
         )
         world.clock.after(1, self.loop.take, self.boot.start)
         self.leadership = Leadership(host.name)
-        self.leader_ports = PlanPorts(
+        self.leader_ports = BatchPorts(
             state=replica.state,
             watch=replica.watch,
             propose=replica.propose,

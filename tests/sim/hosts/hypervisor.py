@@ -10,10 +10,10 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import ON, DomainState, Event
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState, Event
 from blixard.hypervisor.contract.events import EventQueue
 from blixard.hypervisor.fake import FakeBackend, Faults
-from blixard.hypervisor.fake.store import Record
+from blixard.hypervisor.fake.store import DomainRecord
 from blixard.model.errors import BlixardError, Code
 from tests.sim.nodes.clock import Clock, Loop
 
@@ -25,9 +25,9 @@ class Hypervisor(FakeBackend):
     """:param saw: hears of each change, before anything follows from it."""
 
     def __init__(
-        self, root: Path, random: Random, saw: Callable[[Hypervisor, Record], None]
+        self, root: Path, random: Random, saw: Callable[[Hypervisor, DomainRecord], None]
     ) -> None:
-        faults = Faults(failure=self._failure, leaves=self._leaves)
+        faults = Faults(failure=self._failure, state_after_failed_migration=self._leaves)
         super().__init__(
             root,
             faults=faults,
@@ -43,14 +43,14 @@ class Hypervisor(FakeBackend):
         """Guests whose way to or from here was cut."""
 
     @property
-    def records(self) -> dict[str, Record]:
+    def records(self) -> dict[str, DomainRecord]:
         """What it has, by UUID."""
         return self._records
 
     @property
     def moving(self) -> set[str]:
         """Guests that come or go."""
-        return {*self._paces, *self._expected}
+        return {*self._migration_limits, *self._incoming}
 
     def cut(self) -> None:
         """What leads from daemon to daemon is gone."""
@@ -60,7 +60,7 @@ class Hypervisor(FakeBackend):
         await super().open()
         self._events = cast("EventQueue", _Announcer(self.connections))
 
-    async def _save(self, record: Record) -> None:
+    async def _save(self, record: DomainRecord) -> None:
         self._saw(self, record)
         await super()._save(record)
 
@@ -77,7 +77,7 @@ class Hypervisor(FakeBackend):
         return None
 
     def _leaves(self, uuid: str) -> DomainState:
-        if uuid in self._records and self._records[uuid].state not in ON:
+        if uuid in self._records and self._records[uuid].state not in ACTIVE_STATES:
             return DomainState.PAUSED  # off it stays
         return self._random.choices(_LEFT, (6, 2, 1))[0]
 
@@ -85,7 +85,7 @@ class Hypervisor(FakeBackend):
         """No guest runs any more; the disks keep what they have."""
         self.dark = True
         for uuid, record in self._records.items():
-            if record.state in ON:
+            if record.state in ACTIVE_STATES:
                 off = replace(record, state=DomainState.STOPPED, reason="no power")
                 self._store.save(off)
                 self._records[uuid] = off

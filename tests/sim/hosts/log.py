@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from random import Random
 from typing import Any
 
-from blixard.aiokit.watermark import Minded, Watermark
+from blixard.aiokit.watermark import WatchedValues, Watermark
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
@@ -71,9 +71,9 @@ class Replica:
         """As far as it has come."""
         return self._log.states[self.applied.value]
 
-    def watch(self, minded: Minded | None = None) -> AsyncIterator[int]:
+    def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """As the engine's."""
-        return self.applied.watch(minded)
+        return self.applied.watch(watched)
 
     async def propose(self, body: c.Body) -> Outcome:
         """:raises BlixardError: UNAVAILABLE: it may be decided on all the same, also much later."""
@@ -91,14 +91,14 @@ class Replica:
             await self._answer(lambda: None)
         decided: tuple[int, Outcome] = await self._answer(decide, lost=lost)
         index, outcome = decided
-        await self.applied.reach(index)
+        await self.applied.wait_for(index)
         return outcome
 
     async def read_index(self) -> int:
         """Returns once this node knows what was decided before."""
         log = self._log
         index: int = await self._answer(lambda: len(log.states) - 1 if log.leads else None)
-        await self.applied.reach(index)
+        await self.applied.wait_for(index)
         return index
 
     async def _answer(self, question: Callable[[], Any], *, lost: bool = False) -> Any:

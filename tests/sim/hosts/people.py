@@ -9,7 +9,7 @@ from uuid import NAMESPACE_DNS, uuid5
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.hypervisor.fake.migration import ARRIVED
+from blixard.hypervisor.fake.migration import REASON_ARRIVED
 from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
@@ -17,7 +17,7 @@ from blixard.model.operation import OperationState
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power, VmSpec
 from blixard.reconcile.migration.deadlines import active_migrations
-from blixard.scheduler.migration.plan import Move, plan_move
+from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from tests.sim.hosts.world import World
 from tests.sim.nodes.clock import SECOND
 from tests.support.hosts_in_memory import SHA
@@ -114,9 +114,9 @@ class People:
         state = self._world.log.state
         before = [one.source for one in state.operations_sorted() if one.vm == vm.uuid]
         target = self._random.choice([*self._world.hosts, *before[-1:] * 3])
-        wish = Move(vm=vm.name, target=target, offline=self._random.random() < 0.2)
+        wish = MigrationRequest(vm=vm.name, target=target, offline=self._random.random() < 0.2)
         try:
-            body = plan_move(state, wish)
+            body = plan_migration(state, wish)
         except BlixardError:
             return
         name = f"{len(state.operations) + 1:08x}"
@@ -203,7 +203,7 @@ class People:
         world = self._world
         for host in world.hosts.values():
             for uuid, record in host.hypervisor.records.items():
-                if record.reason == ARRIVED:
+                if record.reason == REASON_ARRIVED:
                     work = host.hypervisor.crash(uuid)
                     world.clock.after(
                         1, world.hypervisors.take, world.hypervisors.create_task, work

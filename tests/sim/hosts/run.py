@@ -14,9 +14,9 @@ from unittest.mock import patch
 
 from blixard.hypervisor.host import domain_dir
 from blixard.model.record import VmRecord
-from blixard.reconcile.migration import shutdown as shutting_down
-from blixard.reconcile.migration import source as departing
-from blixard.reconcile.migration import target as arriving
+from blixard.reconcile.migration import shutdown
+from blixard.reconcile.migration import source as migration_source
+from blixard.reconcile.migration import target as migration_target
 from blixard.reconcile.vm import worker
 from blixard.state.cluster import ClusterState
 from tests.sim.core_invariants import Violation
@@ -90,6 +90,6 @@ def _simulated_time(world: World) -> Iterator[None]:
     with ExitStack() as stack:
         stack.enter_context(patch.object(domain_dir, "build_seed", _build_seed))
         stack.enter_context(patch.object(ClusterState, "vms_on", in_order))
-        for module in (arriving, departing, shutting_down, worker):
+        for module in (migration_target, migration_source, shutdown, worker):
             stack.enter_context(patch.object(module, "time", now))
         yield

@@ -10,13 +10,13 @@ from msgspec import UNSET
 
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.fake.domains import FACTS
-from blixard.hypervisor.fake.store import Record
+from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.layout import Layout
 from blixard.model import command as c
 from blixard.model.operation import MigrationWay, OperationRecord
 from blixard.model.record import NodeRecord, VmRecord
 from blixard.model.vm import Power, VmState
-from blixard.reconcile.migration.deadlines import why_waiting
+from blixard.reconcile.migration.deadlines import wait_message
 from tests.sim.core_invariants import Violation
 from tests.sim.hosts.daemon import TURN, Daemon
 from tests.sim.hosts.hypervisor import Hypervisor
@@ -152,7 +152,7 @@ class World:
             self._failure = failure
             self.clock.stop()
 
-    def saw(self, host: Host, hypervisor: Hypervisor, record: Record) -> None:
+    def saw(self, host: Host, hypervisor: Hypervisor, record: DomainRecord) -> None:
         """A guest of a host is about to be in another state."""
         uuid = record.domain.uuid
         before = hypervisor.records.get(uuid)
@@ -226,7 +226,7 @@ class World:
         state = self.log.state
         if operation.plan is not UNSET or state.vms[operation.vm].node != self.lost:
             return False
-        says_why = f"Bring {self.lost} back" in why_waiting(state, operation)
+        says_why = f"Bring {self.lost} back" in wait_message(state, operation)
         return operation.may_have_left and says_why and operation.overdue is not UNSET
 
     def _why_not(self, vm: VmRecord) -> str:
@@ -256,5 +256,5 @@ class World:
         return any(one.vm == vm.uuid and one.way is MigrationWay.OFFLINE for one in moves)
 
 
-def _written(record: Record) -> list[str]:
+def _written(record: DomainRecord) -> list[str]:
     return Path(record.domain.overlay.path).read_text().splitlines()[1:]

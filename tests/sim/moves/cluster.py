@@ -61,7 +61,7 @@ class States:
         vm = self.vm(number)
         if vm is None or vm.node != NODES[node] or not self.hands_on(vm):
             return 0
-        if promote_replica.has_to_wait(self._all[number], VM, vm.node):
+        if promote_replica.has_old_files(self._all[number], VM, vm.node):
             return 0
         return self._first_with.setdefault(repr(vm), number)
 

@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Any
 
 from blixard.model.operation import OperationState
-from blixard.reconcile.migration.plan import Step, next_step, why_stay
+from blixard.reconcile.migration.plan import Step, next_step, abort_reason
 from tests.sim.moves import hypervisor
 from tests.sim.moves.cluster import NODES, States
 from tests.sim.moves.hypervisor import Move
@@ -37,7 +37,7 @@ class Daemons:
             yield from self._go_on(world, task)
 
     def may_begin(self, world: World, node: int) -> bool:
-        """A node does one thing at a time for a VM: see `Hands`."""
+        """A node does one thing at a time for a VM: see `VmLocks`."""
         return all(task.node != node for task in world.tasks)
 
     def read(self, world: World) -> Iterable[int]:
@@ -226,7 +226,7 @@ class Daemons:
                 if task.node == source and task.answers and task.answers[-1] == "sending":
                     one = self._states.operation(world.log, task.operation)
                     vm = self._states.vm(world.log)
-                    if vm is not None and why_stay(one, vm):
+                    if vm is not None and abort_reason(one, vm):
                         ended = hypervisor.broken(world, source, hypervisor.ENDED)
                         yield "the guest is to stay", ended
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.vm import Power, VmState
-from blixard.reconcile.migration.deadlines import Elapsed, active_migrations, expiry
+from blixard.reconcile.migration.deadlines import Elapsed, active_migrations, expiry_command
 from tests.sim.moves import hypervisor
 from tests.sim.moves.cluster import NODES, VM, States
 from tests.sim.moves.hypervisor import Move
@@ -59,7 +59,7 @@ class People:
     def _expires(self, world: World, elapsed: Elapsed) -> Iterator[Move]:
         state = self._states[world.log]
         for migration in active_migrations(state):
-            if body := expiry(state, migration, elapsed, 0):
+            if body := expiry_command(state, migration, elapsed, 0):
                 # One reason for all: worlds that differ only in a text are the same.
                 yield from self._told(world, f"{body.id} expires", replace(body, reason="overdue"))
 

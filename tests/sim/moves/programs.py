@@ -1,7 +1,7 @@
 """What a daemon does for a VM, as steps that can be stopped between any two.
 
 The order of steps is that of blixard/reconcile/migration/source.py, arriving.py, migration_loop.py,
-old_disk_loop.py and worker.py; which of them comes is what the real `next_step` and `plan` say. A
+old_disk_loop.py and worker.py; which of them comes is what the real `next_step` and `plan_step` say. A
 program is begun anew for each step and given the answers that it had.
 """
 
@@ -17,16 +17,16 @@ from blixard.model import command as c
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power
-from blixard.reconcile.migration.plan import Step, end_state, runs_there, why_stay
-from blixard.reconcile.migration.source import ATTEMPTS
-from blixard.reconcile.vm.plan import Plan, plan, report
+from blixard.reconcile.migration.plan import Step, aborted_state, should_run_on_target, abort_reason
+from blixard.reconcile.migration.source import ATTEMPTS_MAX
+from blixard.reconcile.vm.plan import PlannedStep, plan_step, observation_report
 from blixard.reconcile.vm.plan import Step as WorkerStep
 from tests.sim.moves.cluster import VM
 from tests.sim.moves.hypervisor import ENDED, FAILED, SENT
 from tests.sim.moves.world import Guest
 
 _S = OperationState
-LAST = frozenset(range(ATTEMPTS - 1, ATTEMPTS + 1))
+LAST = frozenset(range(ATTEMPTS_MAX - 1, ATTEMPTS_MAX + 1))
 """So many attempts have failed before the last one."""
 Program = Generator[Any, Any, None]
 
@@ -53,7 +53,7 @@ class Here(NamedTuple):
 
 
 def advance(one: OperationRecord, state: OperationState, **more: Any) -> Propose:
-    """As :func:`blixard.reconcile.migration.target.advance`."""
+    """As :func:`blixard.reconcile.migration.target.advance_migration`."""
     return Propose(
         c.AdvanceOperation(id=one.id, seen=one.state, state=state, turn=one.turn, **more)
     )
@@ -67,8 +67,8 @@ def send(here: Here) -> Program:
     if not (yield Do("recall")):
         yield advance(one, missing(one))
         return
-    if why_stay(one, vm):
-        yield from _stays(one, vm, end_state(one, vm))
+    if abort_reason(one, vm):
+        yield from _stays(one, vm, aborted_state(one, vm))
         return
     if not (yield advance(one, one.state, sends=True)):
         return
@@ -99,37 +99,37 @@ def _stays(one: OperationRecord, vm: VmRecord, state: OperationState) -> Program
 
 
 def give_up(here: Here) -> Program:
-    """`_Participant._take`."""
+    """`_Participant._execute`."""
     assert here.one is not None
     assert here.vm is not None
-    yield advance(here.one, end_state(here.one, here.vm))
+    yield advance(here.one, aborted_state(here.one, here.vm))
 
 
 def receive(here: Here) -> Program:
-    """`Arrival.receive`."""
+    """`Arrival.prepare`."""
     assert here.one is not None
     yield Do("receive")
     yield advance(here.one, _S.TRANSFERRING)
 
 
 def watch(here: Here) -> Program:
-    """`Arrival.watch`."""
+    """`Arrival.report_arrival`."""
     assert here.one is not None
     yield advance(here.one, here.one.state, arrived=True)
 
 
 def go_on(here: Here) -> Program:
-    """`Arrival.go_on`."""
+    """`Arrival.resume`."""
     one, vm = here.one, here.vm
     assert one is not None
     assert vm is not None
-    if runs_there(one, vm):
+    if should_run_on_target(one, vm):
         yield Do("start")
     yield advance(one, _S.COMPLETED)
 
 
 def tidy(here: Here) -> Program:
-    """`_Participant._tidy`."""
+    """`_Participant._clean_up`."""
     one, vm = here.one, here.vm
     assert one is not None
     if vm is None or vm.node != here.node or vm.recovering:
@@ -174,8 +174,8 @@ PROGRAMS: Mapping[str, Callable[[Here], Program]] = {
     Step.GIVE_UP: give_up,
     Step.RECEIVE: receive,
     Step.WATCH: watch,
-    Step.GO_ON: go_on,
-    Step.TIDY: tidy,
+    Step.RESUME: go_on,
+    Step.CLEAN_UP: tidy,
     "work": work,
     "set_aside": set_aside,
 }
@@ -190,9 +190,9 @@ _SEEN = {
 }
 
 
-def planned(vm: VmRecord, guest: Guest) -> Plan:
-    """What the VM's worker does next, as the real `plan` says."""
-    return plan(vm, _observation(vm, guest), None, 0.0)
+def planned(vm: VmRecord, guest: Guest) -> PlannedStep:
+    """What the VM's worker does next, as the real `plan_step` says."""
+    return plan_step(vm, _observation(vm, guest), None, 0.0)
 
 
 def has_work(vm: VmRecord, guest: Guest) -> bool:
@@ -205,7 +205,7 @@ def has_work(vm: VmRecord, guest: Guest) -> bool:
 def _report(vm: VmRecord, guest: Guest) -> Any:
     seen = _observation(vm, guest)
     assert seen is not None
-    return report(vm, seen, done=True)
+    return observation_report(vm, seen, done=True)
 
 
 def _observation(vm: VmRecord, guest: Guest) -> Observation | None:

@@ -9,7 +9,7 @@ from msgspec import UNSET
 
 from blixard.model.operation import OperationRecord
 from blixard.model.vm import Power
-from blixard.reconcile.migration.deadlines import why_waiting
+from blixard.reconcile.migration.deadlines import wait_message
 from blixard.state.cluster import ClusterState
 from tests.sim.moves import hypervisor
 from tests.sim.moves.cluster import NODES, VM, States
@@ -158,4 +158,4 @@ def _is_settled(state: ClusterState, operation: OperationRecord, lost: str) -> b
         return set(operation.leftovers) <= {lost}
     vm = state.vms.get(operation.vm)
     has_to = operation.may_have_left and vm is not None and vm.node == lost
-    return has_to and f"Bring {lost} back" in why_waiting(state, operation)
+    return has_to and f"Bring {lost} back" in wait_message(state, operation)

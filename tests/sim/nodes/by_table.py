@@ -55,7 +55,7 @@ def clock_loop(process: Process, on_failure: Callable[[BaseException], None]) ->
         node=node_name(process.number),
         clocks=process.clocks,
         state=lambda: process.machine.state,
-        ask=ask,
+        read_clock=ask,
         membership=process.engine,
     )
     return ClockLoop(ports, on_failure=on_failure)

@@ -51,7 +51,7 @@ class Client:
         """Make a call at a node, or make the last one again: an earlier try may still be on."""
         call = self._call
         if call is None:
-            now_ms = process.right_ms() if self._right_time else process.core.now_ms()
+            now_ms = process.right_ms() if self._right_time else process.node_ctx.now_ms()
             call = self._call = self._draw(now_ms)
         needed = self._history.acknowledged
         try:
@@ -93,7 +93,7 @@ class Client:
             method=method,
             request=request,
             principal=_ADMIN,
-            wire="sim",
+            transport="sim",
             request_id=ids.new(now_ms, self._random.randbytes(ids.RANDOM_BYTES)) if changes else "",
         )
 
@@ -132,15 +132,15 @@ async def report(process: Process, random: Random) -> None:
     """A node says what it sees of a VM, now and then of one that is another's; or what it is; or it
     removes its copy of an image, or has fetched one.
     """
-    core = process.core
-    if random.random() < 0.2 and core.state.images:
-        await say(process, _copies(core.node, core.state.images_sorted()[0], random), random)
+    node_ctx = process.node_ctx
+    if random.random() < 0.2 and node_ctx.state.images:
+        await say(process, _copies(node_ctx.node, node_ctx.state.images_sorted()[0], random), random)
         return
-    unsettled = [vm for vm in core.state.vms_seen() if vm.deleting or not vm.settled]
+    unsettled = [vm for vm in node_ctx.state.visible_vms() if vm.deleting or not vm.settled]
     vms = [
         vm
         for vm in sorted(unsettled, key=lambda vm: vm.name)
-        if vm.node == core.node or random.random() < 0.05
+        if vm.node == node_ctx.node or random.random() < 0.05
     ]
     described = c.PutNode(node=node_record(process.number))
     await say(process, _seen(random.choice(vms)) if vms else described, random)
@@ -153,17 +153,17 @@ def node_record(number: int) -> NodeRecord:
 
 async def say(process: Process, body: c.Body, random: Random) -> Outcome:
     """A node proposes a command of its own."""
-    age_ms, seen_age_ms = process.clocks.ages(process.machine.state, c.FEATURE_LEVEL)
+    age_ms, seen_age_ms = process.clocks.command_ages(process.machine.state, c.FEATURE_LEVEL)
     command = c.Command(
         level=c.FEATURE_LEVEL,
-        at_ms=process.core.now_ms(),
-        proposer=process.core.node,
+        at_ms=process.node_ctx.now_ms(),
+        proposer=process.node_ctx.node,
         body=body,
         caller=str(random.random()),  # no two are the same bytes
         age_ms=age_ms,
         seen_age_ms=seen_age_ms,
     )
-    outcome = await process.core.consensus.propose(c.encode(command))
+    outcome = await process.node_ctx.consensus.propose(c.encode(command))
     assert isinstance(outcome, Outcome)
     return outcome
 

@@ -10,7 +10,7 @@ import errno
 import os
 from random import Random
 
-from tests.support.powerloss import File, Moment, Name, Truncate, Write
+from tests.support.powerloss import File, CrashPoint, DirectoryChange, Truncate, Write
 
 
 class Interrupted(BaseException):
@@ -118,12 +118,12 @@ class Disk:
                 dict.fromkeys([*self._durable_names.values(), *changed]), start=1
             )
         }
-        moment = Moment(
+        moment = CrashPoint(
             step="",
             acknowledged=0,
             names={path: numbers[inode] for path, inode in self._durable_names.items()},
             pending_names=tuple(
-                Name(path, None if inode is None else numbers[inode], was)
+                DirectoryChange(path, None if inode is None else numbers[inode], was)
                 for path, inode, was in self._pending_names
             ),
             files={

@@ -136,7 +136,7 @@ class Faults:
     def transfer(self, node: Node) -> None:
         """Another leader."""
         if (leader := self._leader()) is not None:
-            self._world.spawn(leader, leader.engine.transfer(node.number))
+            self._world.spawn(leader, leader.engine.transfer_leadership(node.number))
 
     def member(self, node: Node) -> None:
         """Other members."""
@@ -165,7 +165,7 @@ class Faults:
             self._world.spawn(leader, self._apply(leader, change))
 
     async def _apply(self, leader: Process, change: ConfChange) -> None:
-        await leader.engine.change(change)
+        await leader.engine.change_configuration(change)
 
     def _change(self, members: ConfState) -> ConfChangeSingle:
         here = [*members.voters, *members.learners]
@@ -183,9 +183,9 @@ class Faults:
         found: list[tuple[int, int]] = []
         for process in self._world.running():
             try:
-                standing = process.engine.standing()
+                standing = process.engine.status()
             except BlixardError:
                 continue  # it is starting or stopping
-            if standing.leads:
+            if standing.is_leader:
                 found.append((standing.term, process.number))
         return self._world.nodes[max(found)[1]].process if found else None

@@ -8,8 +8,8 @@ from random import Random
 from typing import Any, Protocol, TypeVar
 
 from blixard.consensus.core.messages import Message, MessageKind
-from blixard.consensus.raft.ports import Inbound, Inbox, Placed
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.raft.ports import InboundSnapshot, Inbox, LogPosition
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.model.errors import BlixardError, Code
 from blixard.reconcile.cluster.clock_skew import Clocks
@@ -73,7 +73,7 @@ class Wires:
                 self._elections.votes(sender.number, message.term, to)
         if not self.reaches(sender.number, to):
             if self.random() < 0.5:
-                self.clock.after(self.delay(), sender.loop.take, sender.engine.unreachable, to)
+                self.clock.after(self.delay(), sender.loop.take, sender.engine.report_unreachable, to)
             return
         self.clock.after(self.delay(), self._arrive, sender.number, to, messages)
         if self.duplicate and self.random() < self.duplicate:
@@ -100,13 +100,13 @@ class Wire:
         if not self._process.loop.ended:
             self._wires.carry(self._process, to, messages)
 
-    async def propose(self, to: int, payloads: Sequence[bytes]) -> Placed:
+    async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         """See `Network`."""
-        return await self._ask(to, lambda process: process.engine.place(payloads))
+        return await self._ask(to, lambda process: process.engine.append_forwarded(payloads))
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
         """See `Network`."""
-        offer = Offer(meta=snapshot.meta, ref=snapshot.ref)
+        offer = SnapshotOffer(meta=snapshot.meta, ref=snapshot.ref)
         number = self._process.number
 
         async def begin(process: Process) -> Incoming:
@@ -116,7 +116,7 @@ class Wire:
         incoming = await self._ask(to, begin)
         offset = incoming.inbound.offset
         length = self._wires.options.piece_bytes
-        for large in snapshot.raw(offset):
+        for large in snapshot.read_raw(offset):
             for start in range(0, len(large), length):
                 piece = large[start : start + length]
                 await self._ask(to, incoming.step(incoming.inbound.write, offset, piece))
@@ -172,7 +172,7 @@ class Wire:
 class Incoming:
     """The far end of a snapshot's way: ends when nothing comes any more."""
 
-    def __init__(self, clock: Clock, loop: Loop, inbound: Inbound) -> None:
+    def __init__(self, clock: Clock, loop: Loop, inbound: InboundSnapshot) -> None:
         self.inbound = inbound
         self._clock, self._loop = clock, loop
         self._steps = 0

@@ -87,7 +87,7 @@ def drawn(random: Random) -> Options:
         piece_bytes=pick((2_000, 20_000, 1_000_000)),
         engine=EngineOptions(
             tick_seconds=pick((0.02, 0.05)),
-            patience_seconds=pick((1.0, 10.0)),
+            leader_wait_seconds=pick((1.0, 10.0)),
             stall_seconds=pick((0.5, 5.0)),
             snapshot_entries=pick((10, 50, 400)),
             batch_entries=pick((1, 8, 512)),

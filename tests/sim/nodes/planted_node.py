@@ -16,13 +16,13 @@ from msgspec.structs import replace
 from blixard.consensus.core.messages import ConfChange, ConfState, Entry, HardState, Snapshot
 from blixard.consensus.core.ready import Ready
 from blixard.consensus.raft import forwarding
-from blixard.consensus.raft.applying import Applying
+from blixard.consensus.raft.applying import Applier
 from blixard.consensus.raft.driver import Driver
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.proposals import Proposal, Proposals
-from blixard.consensus.raft.reads import Reads
+from blixard.consensus.raft.reads import PendingReads
 from blixard.consensus.storage import syncing
-from blixard.consensus.storage.log import Log, Written
+from blixard.consensus.storage.log import Log, WriteLocation
 from blixard.consensus.storage.raft import view
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
@@ -70,17 +70,17 @@ async def _do_not_wait(self: Driver, ready: Ready, saving: object, *, early: boo
 
 
 async def _leave_the_state(self: Driver, snapshot: Snapshot) -> None:
-    self._applying.at = snapshot.meta
-    self._proposals.jumped(snapshot.meta.index, snapshot.meta.term)
-    self._applying.applied.advance(snapshot.meta.index)
+    self._applier.position = snapshot.meta
+    self._proposals.mark_restored(snapshot.meta.index, snapshot.meta.term)
+    self._applier.applied.advance(snapshot.meta.index)
 
 
 def _keep_the_members(
-    self: Applying, entry: Entry, change: Callable[[ConfChange], ConfState]
+    self: Applier, entry: Entry, change: Callable[[ConfChange], ConfState]
 ) -> object:
-    members = self.at.conf_state
+    members = self.position.conf_state
     result = _change(self, entry, change)
-    self.at = replace(self.at, conf_state=members)
+    self.position = replace(self.position, conf_state=members)
     return result
 
 
@@ -90,28 +90,28 @@ def _say_refused(batch: list[Proposal], why: str) -> None:
 
 
 def _answer_by_index(self: Proposals, entry: Entry, result: object) -> None:
-    for here in self._placed.values():
+    for here in self._appended.values():
         if (proposal := here.pop(entry.index, None)) is not None:
-            proposal.answer(result)
+            proposal.resolve(result)
     _applied(self, entry, result)
 
 
-def _read_at_once(self: Reads, index: int) -> None:
-    while self._agreed:
-        for _, result in self._agreed.popleft()[1]:
+def _read_at_once(self: PendingReads, index: int) -> None:
+    while self._confirmed:
+        for _, result in self._confirmed.popleft()[1]:
             if not result.done():
                 result.set_result(index)
 
 
 async def _read_here(self: RaftEngine) -> int:
-    self._serving()
+    self._require_serving()
     return self.applied_index
 
 
 # The store.
 
 
-def _write_unsynced(self: Log, payloads: Sequence[bytes], *, sync: bool = True) -> Written:
+def _write_unsynced(self: Log, payloads: Sequence[bytes], *, sync: bool = True) -> WriteLocation:
     return _write(self, payloads, sync=False)
 
 
@@ -141,7 +141,7 @@ def _create_token(**changes: Callable[[ClusterState], Any]) -> dict[type, Any]:
 
 def _report_by_anybody() -> dict[type, Any]:
     row = COMMANDS[c.ReportVm]
-    return {**COMMANDS, c.ReportVm: row._replace(proposer=lambda *_: None)}
+    return {**COMMANDS, c.ReportVm: row._replace(check_proposer=lambda *_: None)}
 
 
 async def _linearize_reads(self: Pipeline, call: Call) -> None:
@@ -149,9 +149,9 @@ async def _linearize_reads(self: Pipeline, call: Call) -> None:
         await _linearize(self, call)
 
 
-_change, _applied = Applying._change, Proposals.applied
+_change, _applied = Applier._apply_conf_change, Proposals.mark_applied
 _write, _encode_hard_state = Log.write, view.encode_hard_state
-_in_pieces = codec._in_pieces
+_in_pieces = codec._encode_incrementally
 _linearize = Pipeline._linearize
 
 NODE_DEFECTS = (
@@ -178,14 +178,14 @@ NODE_DEFECTS = (
     ),
     NodeDefect("read_without_asking", ((RaftEngine, "read_index", _read_here),)),
     NodeDefect(
-        "read_before_it_is_applied", ((Reads, "applied", _read_at_once),), faults=("isolate",)
+        "read_before_it_is_applied", ((PendingReads, "applied", _read_at_once),), faults=("isolate",)
     ),
     NodeDefect(
         "snapshot_not_installed", ((Driver, "_install", _leave_the_state),), faults=("isolate",)
     ),
     NodeDefect(
         "snapshot_with_old_members",
-        ((Applying, "_change", _keep_the_members),),
+        ((Applier, "_change", _keep_the_members),),
         faults=("member", "kill"),
     ),
     NodeDefect(

@@ -16,8 +16,8 @@ from blixard.reconcile.cluster.clock_loop import ClockLoop
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.member_loop import MemberLoop
 from blixard.security.secretbox import SecretBox
-from blixard.services.base.node_context import Core
-from blixard.services.base.pending_placements import Coming
+from blixard.services.base.node_context import NodeContext
+from blixard.services.base.pending_placements import PendingPlacements
 from blixard.services.pipeline import Pipeline
 from tests.sim.core_watch import Invariants, Watch
 from tests.sim.nodes.clock import Clock, Loop
@@ -105,13 +105,13 @@ class Process:
         self.clocks = Clocks(
             node.name,
             self._now_ms,
-            steady=self.loop.time,
+            monotonic=self.loop.time,
             voters=self._voters,
-            here=lambda: node.number,
+            local_id=lambda: node.number,
         )
-        self.core = self._core()
+        self.node_ctx = self._core()
         self.pipeline = Pipeline(
-            self.core,
+            self.node_ctx,
             metrics=None,
             readiness=lambda: "" if self.ready else "starting",
             before_metrics=lambda: asyncio.sleep(0),
@@ -124,9 +124,9 @@ class Process:
         for worker in self._workers:
             worker.interrupt()
 
-    def _core(self) -> Core:
+    def _core(self) -> NodeContext:
         # The calls of the simulated clients touch no images and no guests.
-        parts: dict[str, Any] = {field.name: None for field in fields(Core)}
+        parts: dict[str, Any] = {field.name: None for field in fields(NodeContext)}
         parts |= {
             "node": self._node.name,
             "consensus": WatchedEngine(self.engine, self._setting.history),
@@ -138,9 +138,9 @@ class Process:
             "secrets": _SECRETS,
             "files": Layout(Path("/")),
             "stop_timeout_seconds": 60,
-            "coming": Coming(),
+            "coming": PendingPlacements(),
         }
-        return Core(**{field.name: parts[field.name] for field in fields(Core)})
+        return NodeContext(**{field.name: parts[field.name] for field in fields(NodeContext)})
 
     def _voters(self) -> tuple[int, ...]:
         return tuple(member.id for member in self.machine.state.voters())

@@ -100,8 +100,8 @@ def identity(number: int) -> Identity:
 
 def found(place: Place, number: int, voters: tuple[int, ...], options: Options) -> None:
     """Make the files of a founder."""
-    state = codec.pieces(_first_state(voters, options))
-    creating.create_founder(place, identity(number), ConfState(voters=voters), state)
+    state = codec.encode_parts(_first_state(voters, options))
+    creating.create_for_bootstrap(place, identity(number), ConfState(voters=voters), state)
 
 
 def _first_state(voters: tuple[int, ...], options: Options) -> ClusterState:

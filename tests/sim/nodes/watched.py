@@ -135,7 +135,7 @@ class WatchedMachine(StateMachine):
         history: History,
         capture: Callable[[], None],
     ) -> None:
-        super().__init__(applied=self._entry_applied, restored=self._state_restored)
+        super().__init__(on_applied=self._entry_applied, on_restored=self._state_restored)
         self._number, self._invariants, self._history = number, invariants, history
         self._capture = capture
         self._payload = b""

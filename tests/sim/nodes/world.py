@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from blixard.consensus.core.messages import ConfState
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.model.command import PutNode
 from blixard.model.errors import BlixardError, Code
 from tests.sim.core_invariants import Violation
@@ -140,7 +140,7 @@ class World:
         """Make and start a node that is to join; returns its number."""
         number = len(self.nodes) + 1
         node = self.nodes[number] = Node(number)
-        create_joiner(Place(node.disk), identity(number))
+        create_for_join(Place(node.disk), identity(number))
         self.start(node)
         return number
 
@@ -265,7 +265,7 @@ class World:
         """The configuration of whoever has applied most."""
         known = [node.last.engine for node in self.nodes.values() if node.last is not None]
         member = max(known, key=lambda engine: engine.applied_index)._member
-        return ConfState() if member is None else member._applying.at.conf_state
+        return ConfState() if member is None else member._applier.position.conf_state
 
     def _term_on_disk(self, number: int, index: int) -> int | None:
         return term_on_disk(self.nodes[number].store, index) if number in self.nodes else None

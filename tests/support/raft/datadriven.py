@@ -71,12 +71,12 @@ def read(path: Path) -> Iterator[Directive]:
         while lines[at] != "----":
             given.append(lines[at])
             at += 1
-        expected, at = _expected(lines, at + 1)
+        expected, at = _read_expected(lines, at + 1)
         command, _, rest = line.partition(" ")
-        yield Directive(place, command, _arguments(rest), "\n".join(given), expected)
+        yield Directive(place, command, _parse_arguments(rest), "\n".join(given), expected)
 
 
-def _expected(lines: list[str], at: int) -> tuple[str, int]:
+def _read_expected(lines: list[str], at: int) -> tuple[str, int]:
     found: list[str] = []
     if at < len(lines) and lines[at] == "----":
         at += 1
@@ -90,7 +90,7 @@ def _expected(lines: list[str], at: int) -> tuple[str, int]:
     return "\n".join(found), at
 
 
-def _arguments(text: str) -> list[tuple[str, list[str]]]:
+def _parse_arguments(text: str) -> list[tuple[str, list[str]]]:
     found: list[tuple[str, list[str]]] = []
     for match in _ARGUMENT.finditer(text):
         key, value = match.groups()

@@ -134,7 +134,7 @@ class Interaction:
             "partial-ready": self._partial_ready,
             "finish-ready": self._finish_ready,
             "hard-state": self._hard_state,
-            "commit-index": lambda d: self._say(
+            "commit-index": lambda d: self._write_output(
                 str(self._node(d).basic_status().hard_state.commit)
             ),
         }
@@ -149,13 +149,13 @@ class Interaction:
         try:
             self._commands[directive.command](directive)
         except BlixardError as error:
-            self._say(_error_text(error))
+            self._write_output(_error_text(error))
         output = "" if self.quiet else "\n".join(self._lines)
         if level:
             self.quiet = before
         return output or "ok"
 
-    def _say(self, text: str) -> None:
+    def _write_output(self, text: str) -> None:
         self._lines += [self._indent + line for line in text.splitlines()]
 
     @contextmanager
@@ -215,7 +215,7 @@ class Interaction:
     def _snapshot(self, directive: Directive) -> None:
         """Print the content of a node's state machine."""
         applied = self._member(directive).store.applied
-        self._say(f'{applied.meta.term}/{applied.meta.index} "{applied.data.decode()}"')
+        self._write_output(f'{applied.meta.term}/{applied.meta.index} "{applied.data.decode()}"')
 
     def _compact(self, directive: Directive) -> None:
         self._member(directive).store.compact(int(directive.words[1]))
@@ -230,7 +230,7 @@ class Interaction:
             MessageKind.SNAP, sender=sender, to=to, term=term, snapshot=member.store.snapshot()
         )
         self.messages.append(message)
-        self._say(message_text(message))
+        self._write_output(message_text(message))
 
     def _process_ready(self, directive: Directive) -> None:
         for word in directive.words:
@@ -239,7 +239,7 @@ class Interaction:
     def _handle_ready(self, node: int) -> None:
         member = self.members[node]
         ready = member.node.ready()
-        self._say(ready_text(ready))
+        self._write_output(ready_text(ready))
         member.save(ready)
         self._finish(member, ready)
 
@@ -252,7 +252,7 @@ class Interaction:
         """Take a Ready and send the messages allowed before the sync. Nothing is written yet."""
         member = self._member(directive)
         ready = member.node.ready()
-        self._say(ready_text(ready))
+        self._write_output(ready_text(ready))
         self.messages += ready.messages_before_sync
         member.unsynced = ready
 
@@ -274,13 +274,13 @@ class Interaction:
             for node in nodes:
                 if self.members[node].node.has_ready():
                     busy = True
-                    self._say(f"> {node} handling Ready")
+                    self._write_output(f"> {node} handling Ready")
                     with self._indented():
                         self._handle_ready(node)
             for node in nodes:
                 if any(message.to == node for message in self.messages):
                     busy = True
-                    self._say(f"> {node} receiving messages")
+                    self._write_output(f"> {node} receiving messages")
                     with self._indented():
                         self._deliver(node, drop=False)
 
@@ -299,7 +299,7 @@ class Interaction:
                     keep="keep" in directive.words,
                 )
         if not self._lines:
-            self._say("no messages")
+            self._write_output("no messages")
 
     def _deliver(
         self, node: int, *, drop: bool, kind: str = "", times: int = 1, keep: bool = False
@@ -312,12 +312,12 @@ class Interaction:
         if not keep:
             self.messages = [m for m in self.messages if all(m is not c for c in chosen)]
         for message in chosen * times:
-            self._say(f"{'dropped: ' if drop else ''}{message_text(message)}")
+            self._write_output(f"{'dropped: ' if drop else ''}{message_text(message)}")
             if not drop:
                 try:
                     self.members[node].node.step(message)
                 except BlixardError as error:
-                    self._say(_error_text(error))
+                    self._write_output(_error_text(error))
 
     def _step(self, directive: Directive) -> None:
         """Deliver the messages in the input, one per line, as if from the network."""
@@ -327,15 +327,15 @@ class Interaction:
 
     def _status(self, directive: Directive) -> None:
         for node, progress in self._node(directive).status().progress.items():
-            self._say(f"{node}: {progress_text(progress)}")
+            self._write_output(f"{node}: {progress_text(progress)}")
 
     def _raft_log(self, directive: Directive) -> None:
         store = self._member(directive).store
         first, last = store.first_index(), store.last_index()
         if first > last:
-            self._say(f"log is empty: first index={first}, last index={last}")
+            self._write_output(f"log is empty: first index={first}, last index={last}")
         for entry in store.entries(first, last + 1, NO_LIMIT):
-            self._say(entry_text(entry))
+            self._write_output(entry_text(entry))
 
     def _raft_state(self, directive: Directive) -> None:
         for node, member in self.members.items():
@@ -343,11 +343,11 @@ class Interaction:
             state = status.conf_state
             voter = "Voter" if node in (*state.voters, *state.voters_outgoing) else "Non-Voter"
             soft, hard = status.basic.soft_state, status.basic.hard_state
-            self._say(f"{node}: {ROLES[soft.role]} ({voter}) Term:{hard.term} Lead:{soft.leader}")
+            self._write_output(f"{node}: {ROLES[soft.role]} ({voter}) Term:{hard.term} Lead:{soft.leader}")
 
     def _hard_state(self, directive: Directive) -> None:
         state: HardState = self._member(directive).store.initial_state()[0]
-        self._say(f"Term:{state.term} Vote:{state.vote} Commit:{state.commit}")
+        self._write_output(f"Term:{state.term} Vote:{state.vote} Commit:{state.commit}")
 
     def _propose(self, directive: Directive) -> None:
         node = self._node(directive)

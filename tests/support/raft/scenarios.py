@@ -17,7 +17,7 @@ from tests.support.raft.interaction import Interaction
 SCENARIOS = Path(__file__).parents[2] / "scenarios"
 
 
-def difference(path: Path) -> str:
+def first_difference(path: Path) -> str:
     """Return the first diff between a scenario and the core's output, or an empty string."""
     interaction = Interaction()
     for directive in read(path):
@@ -33,7 +33,7 @@ def difference(path: Path) -> str:
     return ""
 
 
-def rewritten(path: Path) -> str:
+def regenerate(path: Path) -> str:
     """Return the scenario's text with the core's current output."""
     interaction, lines = Interaction(), path.read_text().splitlines()
     found: list[str] = []
@@ -51,7 +51,7 @@ def rewritten(path: Path) -> str:
 def main(paths: list[str]) -> None:
     """Rewrite files."""
     for path in map(Path, paths):
-        path.write_text(rewritten(path))
+        path.write_text(regenerate(path))
 
 
 if __name__ == "__main__":

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.consensus.core import confchange, quorum
-from blixard.consensus.core.errors import ConfChangeRefused
+from blixard.consensus.core.errors import ConfChangeRejected
 from blixard.consensus.core.storage import NO_LIMIT
 from blixard.consensus.core.tracker import Tracker
 from tests.support.raft.datadriven import Directive
@@ -14,7 +14,7 @@ from tests.support.raft.text import conf_state_text, parse_changes, raw_progress
 _VOTES = {"y": True, "n": False}
 
 
-class Quorums:
+class QuorumRunner:
     """Runs ``committed`` and ``vote`` on a simple (``cfg``) or joint (``cfgj``) configuration."""
 
     def run(self, directive: Directive) -> str:
@@ -40,7 +40,7 @@ class Quorums:
     def _committed(
         self, incoming: list[int], other: list[int], known: dict[int, int], *, joint: bool
     ) -> str:
-        first, second = _reached(incoming, known), _reached(other, known)
+        first, second = _match_indexes(incoming, known), _match_indexes(other, known)
         index = quorum.joint_index(first, second)
         assert index == quorum.joint_index(second, first), "a joint quorum has no order"
         if not joint:
@@ -58,21 +58,21 @@ def _by_voter(voters: list[int], values: list[str]) -> dict[int, str]:
     return {v: text for v, text in zip(voters, values, strict=True) if text != "_"}
 
 
-def _reached(voters: list[int], known: dict[int, int]) -> list[int]:
+def _match_indexes(voters: list[int], known: dict[int, int]) -> list[int]:
     return [known.get(voter, 0) for voter in voters]
 
 
 def _index_by_counting(incoming: list[int], other: list[int], known: dict[int, int]) -> int:
     """Compute the commit index by definition: the highest index on a quorum of each half."""
 
-    def enough(voters: list[int], index: int) -> bool:
+    def has_quorum(voters: list[int], index: int) -> bool:
         have = sum(known.get(voter, 0) >= index for voter in voters)
         return not voters or have > len(voters) // 2
 
     if not incoming and not other:
         return quorum.UNBOUNDED
     candidates = [0, *known.values()]
-    return max(i for i in candidates if i == 0 or (enough(incoming, i) and enough(other, i)))
+    return max(i for i in candidates if i == 0 or (has_quorum(incoming, i) and has_quorum(other, i)))
 
 
 def _bars(incoming: list[int], other: list[int], known: dict[int, int]) -> Iterator[str]:
@@ -100,8 +100,8 @@ def _index_text(index: int) -> str:
     return "∞" if index == quorum.UNBOUNDED else str(index)
 
 
-class Changes:
-    """Runs ``simple``, ``enter-joint`` and ``leave-joint``. Each advances the log by one entry."""
+class ConfChangeRunner:
+    """Runs ``apply_simple_change``, ``enter-joint`` and ``leave-joint``. Each advances the log by one entry."""
 
     def __init__(self) -> None:
         self.tracker = Tracker(0, 10, NO_LIMIT)
@@ -112,14 +112,14 @@ class Changes:
         changes = parse_changes(directive.input)
         try:
             if directive.command == "simple":
-                changed = confchange.simple(self.tracker, changes, self.last_index)
+                changed = confchange.apply_simple_change(self.tracker, changes, self.last_index)
             elif directive.command == "enter-joint":
                 changed = confchange.enter_joint(
                     self.tracker, changes, self.last_index, auto_leave=directive.flag("autoleave")
                 )
             else:
                 changed = confchange.leave_joint(self.tracker)
-        except ConfChangeRefused as refused:
+        except ConfChangeRejected as refused:
             return str(refused)
         finally:
             self.last_index += 1

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from blixard.transport.limits import Limits
-from tests.support.unix import short_folder
+from tests.support.unix import short_directory
 from tests.transport.conformance.wires import WIRES, Opened, Setting
 
 MAX_REQUEST_BYTES = 1024 * 1024
@@ -22,7 +22,7 @@ def patience(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with short_folder() as path:
+    with short_directory() as path:
         yield path
 
 

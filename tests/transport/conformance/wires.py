@@ -24,8 +24,8 @@ from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
 from blixard.transport.inproc import InprocTransport
 from blixard.transport.limits import Limits
-from blixard.transport.strategy.endpoint import ChoosingEndpoint
-from blixard.transport.strategy.links import Links
+from blixard.transport.strategy.endpoint import FallbackEndpoint
+from blixard.transport.strategy.links import NodeLinks
 from blixard.transport.strategy.rules import Rules
 from tests.support.certificates import certificates
 from tests.support.members import authority, member
@@ -214,14 +214,14 @@ async def _forwarded(setting: Setting) -> AsyncIterator[Opened]:
 def _choosing(first: Endpoint, second: Endpoint) -> Endpoint:
     """gRPC before another one. Probes go elsewhere, so that the tests see their own calls alone."""
     probed = InprocTransport(ScriptedDispatcher(), LOCAL)
-    links = Links(
+    links = NodeLinks(
         "there",
         Rules(mode=TransportMode.DUAL),
         {kind: lambda: probed for kind in TransportKind},
         metrics=Metrics(version="1", node="here").transports,
     )
     by_kind = {TransportKind.GRPC: first, TransportKind.IROH: second}
-    return ChoosingEndpoint(links, by_kind.__getitem__)
+    return FallbackEndpoint(links, by_kind.__getitem__)
 
 
 @asynccontextmanager

@@ -15,7 +15,7 @@ import grpc
 from cryptography import x509
 
 from blixard.security.node_identity import identity_of
-from blixard.transport.grpc.certificate import ShownCertificate
+from blixard.transport.grpc.certificate import ServerCertificate
 from tests.support.members import authority, member
 
 THREADS = 16
@@ -38,11 +38,11 @@ def connect(port: int, times: int) -> str:
 
 
 async def main() -> None:
-    certificate = ShownCertificate()
+    certificate = ServerCertificate()
     server = grpc.aio.server()
     for number in (1, 2):
         issued = authority().issue(member(number))
-        certificate.show(issued.key_pem, issued.cert_pem)
+        certificate.replace(issued.key_pem, issued.cert_pem)
         if number == 1:
             port = server.add_secure_port("127.0.0.1:0", certificate.credentials())
             await server.start()

@@ -28,8 +28,8 @@ from blixard.services.base.call import Call
 from blixard.transport.grpc import GrpcClient, GrpcServer
 from tests.support.certificates import certificates
 from tests.support.scripted import TOKEN, ScriptedDispatcher
-from tests.support.tasks import begin
-from tests.support.unix import short_folder
+from tests.support.tasks import start_task
+from tests.support.unix import short_directory
 from tests.transport.grpc.http2.raw import connected
 
 LIST = "/blixard.v1.VmService/ListVms"
@@ -48,7 +48,7 @@ class Rig:
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with short_folder() as path:
+    with short_directory() as path:
         yield path
 
 
@@ -323,10 +323,10 @@ async def test_another_certificate_is_shown_without_losing_a_call() -> None:
     port = await server.listen_tls("127.0.0.1", 0, certificate=old.server, key=old.key)
     before = GrpcClient.tls("127.0.0.1", port, token=TOKEN, ca=old.ca)
     after = GrpcClient.tls("127.0.0.1", port, token=TOKEN, ca=new.ca)
-    first = begin(before.unary(method("VmService", "ListVms"), r.ListVmsRequest()))
+    first = start_task(before.unary(method("VmService", "ListVms"), r.ListVmsRequest()))
     await begun.wait()
     server.present(new.server, new.key)
-    second = begin(after.unary(method("VmService", "ListVms"), r.ListVmsRequest()))
+    second = start_task(after.unary(method("VmService", "ListVms"), r.ListVmsRequest()))
     go_on.set()
     await asyncio.gather(first, second)
     for client in (before, after):

@@ -9,14 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.transport.grpc.messages import Assembler, Refused, framed
+from blixard.transport.grpc.messages import MessageAssembler, CallRejected, frame_message
 
 LIMIT = 100
 
 
 @given(st.lists(st.binary(max_size=LIMIT), max_size=5), st.integers(1, 40))
 def test_messages_arrive_whole_and_in_order(messages: list[bytes], size: int) -> None:
-    data, assembler, found = b"".join(map(framed, messages)), Assembler(LIMIT), []
+    data, assembler, found = b"".join(map(frame_message, messages)), MessageAssembler(LIMIT), []
     for at in range(0, len(data), size):
         found += assembler.add(data[at : at + size])
     assert found == messages
@@ -24,19 +24,19 @@ def test_messages_arrive_whole_and_in_order(messages: list[bytes], size: int) ->
 
 
 def test_one_that_is_too_long_is_refused_by_its_head() -> None:
-    with pytest.raises(Refused, match=f"of {LIMIT + 1} bytes") as caught:
-        Assembler(LIMIT).add(framed(bytes(LIMIT + 1))[:5])
+    with pytest.raises(CallRejected, match=f"of {LIMIT + 1} bytes") as caught:
+        MessageAssembler(LIMIT).add(frame_message(bytes(LIMIT + 1))[:5])
     assert caught.value.status is grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
 def packed(data: bytes) -> bytes:
-    return b"\x01" + framed(data)[1:]
+    return b"\x01" + frame_message(data)[1:]
 
 
 def test_packed_ones_are_unpacked_up_to_the_limit() -> None:
-    assert Assembler(LIMIT, "gzip").add(packed(gzip.compress(b"x" * LIMIT))) == [b"x" * LIMIT]
-    with pytest.raises(Refused, match="too long"):
-        Assembler(LIMIT, "gzip").add(packed(gzip.compress(bytes(50 * LIMIT))))
+    assert MessageAssembler(LIMIT, "gzip").add(packed(gzip.compress(b"x" * LIMIT))) == [b"x" * LIMIT]
+    with pytest.raises(CallRejected, match="too long"):
+        MessageAssembler(LIMIT, "gzip").add(packed(gzip.compress(bytes(50 * LIMIT))))
 
 
 @pytest.mark.parametrize(
@@ -48,6 +48,6 @@ def test_packed_ones_are_unpacked_up_to_the_limit() -> None:
     ],
 )
 def test_what_cannot_be_unpacked_is_refused(encoding: str, status: grpc.StatusCode) -> None:
-    with pytest.raises(Refused) as caught:
-        Assembler(LIMIT, encoding).add(packed(b"no archive"))
+    with pytest.raises(CallRejected) as caught:
+        MessageAssembler(LIMIT, encoding).add(packed(b"no archive"))
     assert caught.value.status is status

@@ -7,7 +7,7 @@ from typing import Any
 import grpc
 import pytest
 
-from blixard.transport.grpc.errors import CODE_KEY, truest
+from blixard.transport.grpc.errors import CODE_KEY, most_specific_status
 
 GRPCS_OWN = grpc.aio.AioRpcError(grpc.StatusCode.INTERNAL, None, None, "Internal error from Core")
 CUT = grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, None, None, "the connection was lost")
@@ -27,4 +27,4 @@ SAID = grpc.aio.AioRpcError(
     ],
 )
 def test_a_write_that_failed_does_not_hide_why(ends: list[Any], why: Any) -> None:
-    assert truest(ends, GRPCS_OWN) is why
+    assert most_specific_status(ends, GRPCS_OWN) is why

@@ -11,9 +11,9 @@ import pytest
 
 from blixard.transport.http.server import HttpServer
 from blixard.transport.limits import Limits
-from tests.support.raw_http import Raw
+from tests.support.raw_http import RawConnection
 from tests.support.scripted import ScriptedDispatcher
-from tests.support.unix import short_folder
+from tests.support.unix import short_directory
 
 QUICK = Limits(
     max_request_bytes=1024,
@@ -23,12 +23,12 @@ QUICK = Limits(
     write_seconds=0.5,
     linger_seconds=0.5,
 )
-Serve = Callable[..., AbstractAsyncContextManager[Raw]]
+Serve = Callable[..., AbstractAsyncContextManager[RawConnection]]
 
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with short_folder() as path:
+    with short_directory() as path:
         yield path
 
 
@@ -46,14 +46,14 @@ def observed() -> list[tuple[str, str]]:
 @pytest.fixture
 def serve(folder: Path, dispatcher: ScriptedDispatcher, observed: list[tuple[str, str]]) -> Serve:
     @asynccontextmanager
-    async def start(limits: Limits | None = None) -> AsyncIterator[Raw]:
+    async def start(limits: Limits | None = None) -> AsyncIterator[RawConnection]:
         server = HttpServer(
             dispatcher,
             limits=limits,
             observer=lambda _, key, code, __: observed.append((key, code)),
         )
         await server.listen_unix(folder / "api.sock")
-        raw = Raw(*await asyncio.open_unix_connection(str(folder / "api.sock")))
+        raw = RawConnection(*await asyncio.open_unix_connection(str(folder / "api.sock")))
         yield raw
         raw.close()
         await server.close(0.2)
@@ -62,7 +62,7 @@ def serve(folder: Path, dispatcher: ScriptedDispatcher, observed: list[tuple[str
 
 
 @pytest.fixture
-async def raw(serve: Serve) -> AsyncIterator[Raw]:
+async def raw(serve: Serve) -> AsyncIterator[RawConnection]:
     """One connection to a server with the usual limits."""
     async with serve() as connection:
         yield connection

@@ -17,7 +17,7 @@ from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
 from tests.support.samples import sample
 from tests.support.scripted import ScriptedDispatcher
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 
 LIST = method("VmService", "ListVms")
 GRACE_SECONDS = 3.0
@@ -51,9 +51,9 @@ async def serve(tmp_path: Path, slow: Slow) -> tuple[HttpServer, HttpClient]:
 async def test_a_call_that_ends_in_time_is_answered(tmp_path: Path) -> None:
     slow = Slow()
     server, client = await serve(tmp_path, slow)
-    calling = begin(client.unary(LIST, ListVmsRequest()))
+    calling = start_task(client.unary(LIST, ListVmsRequest()))
     await slow.begun.wait()
-    closing = begin(server.close(GRACE_SECONDS))
+    closing = start_task(server.close(GRACE_SECONDS))
     slow.let_go.set()
     assert await calling == sample(LIST.reply)
     await closing
@@ -78,7 +78,7 @@ async def test_a_call_that_does_not_end_is_cut_within_the_grace(
 ) -> None:
     slow = Slow()
     server, client = await serve(tmp_path, slow)
-    calling = begin(client.unary(LIST, ListVmsRequest()))
+    calling = start_task(client.unary(LIST, ListVmsRequest()))
     await slow.begun.wait()
     waits = planned_waits(monkeypatch)
     await server.close(GRACE_SECONDS)

@@ -23,9 +23,9 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.vm import DesiredState, WaitCondition
 from blixard.observability.redaction import redact_text
-from blixard.transport.http.compression import takes_gzip
+from blixard.transport.http.compression import accepts_gzip
 from blixard.transport.http.server import HttpServer
-from blixard.transport.proxies import Proxies
+from blixard.transport.proxies import TrustedProxies
 from tests.support.certificates import certificates
 from tests.support.node import InProcessNode
 
@@ -81,7 +81,7 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
     node = InProcessNode(tmp_path)
     node.settings = replace(node.settings, limits=Limits(calls_per_second=1, calls_at_once=BURST))
     await node.start()
-    server = HttpServer(node.pipeline, proxies=Proxies(["127.0.0.1"]))
+    server = HttpServer(node.pipeline, proxies=TrustedProxies(["127.0.0.1"]))
     port = await server.listen_tls("127.0.0.1", 0, certificates().server_context())
     context = ssl.create_default_context(cadata=certificates().ca.decode())
     connector = aiohttp.TCPConnector(ssl=context)
@@ -140,7 +140,7 @@ async def test_long_replies_come_in_gzip_for_who_takes_it(site: Site) -> None:
     vary = "Accept-Encoding"
     assert seen == [("gzip", True, vary), (None, False, vary), (None, False, None)]
     offers = ("GZIP", "gzip; q=0.5", "gzip;q=1.0", "gzip;q=0", "gzip;q=0.00", "x-gzip2", "")
-    assert [takes_gzip(offer) for offer in offers] == [True] * 3 + [False] * 4
+    assert [accepts_gzip(offer) for offer in offers] == [True] * 3 + [False] * 4
 
 
 async def test_the_audit_log_has_the_address_that_a_proxy_tells(site: Site) -> None:
@@ -174,7 +174,7 @@ async def test_a_browser_types_by_a_ticket_until_its_token_is_revoked(site: Site
     await running(site.node)
     ticket = await site.ticket(await site.token(Role.OPERATOR))
     assert ticket[8:] not in redact_text(f"offered {ticket}")
-    sessions = site.node.pipeline.sessions.follow(site.node.node.consensus.watch)
+    sessions = site.node.pipeline.sessions.watch_revocations(site.node.node.consensus.watch)
     async with asyncio.TaskGroup() as tasks, site.browse("blixard", ticket) as ws:
         following = tasks.create_task(sessions)
         assert ws.protocol == "blixard"
@@ -205,11 +205,11 @@ async def test_a_ticket_is_good_for_one_thing_for_a_short_time(
     assert (await site.post("/v1/VmService/ListVms", headers=bearer))[0] == 401
     async with site.browse("blixard", await site.ticket(await site.token(Role.VIEWER))) as ws:
         assert (await ws.receive_json())["error"]["code"] == "permission_denied"
-    site.node.ahead_ms = 30_000
+    site.node.clock_offset_ms = 30_000
     assert await site.refused("blixard", ticket)
     assert ticket not in caplog.text
     with pytest.raises(BlixardError, match="stands for a token"):
-        site.node.pipeline.ticket(site.node.pipeline.unix_principal(0), CONSOLE, "web1")
+        site.node.pipeline.issue_ticket(site.node.pipeline.unix_principal(0), CONSOLE, "web1")
 
 
 async def test_metrics_tell_this_node_from_the_cluster(site: Site) -> None:
@@ -222,7 +222,7 @@ async def test_metrics_tell_this_node_from_the_cluster(site: Site) -> None:
     assert found["blixard_node_vms", "failed"] == 0
     assert found["blixard_cluster_operations", "drain_node", "failed"] == 0
     assert found["blixard_image_bytes",] == found["blixard_cluster_image_bytes",] == len(DISK)
-    assert found["blixard_store_used_bytes",] == (await site.node.images.room())[0] > 0
+    assert found["blixard_store_used_bytes",] == (await site.node.images.usage())[0] > 0
     assert found["blixard_store_free_bytes",] > 0
     assert found["blixard_consensus_is_leader",] == found["blixard_consensus_has_leader",] == 1
     assert not [f.name for f in families if f.type == "gauge" and f.name.endswith("_total")]

@@ -15,7 +15,7 @@ from blixard.schema.methods import method
 from blixard.services.base.call import Call
 from blixard.transport.limits import Limits
 from tests.support.clock import LoopClock
-from tests.support.raw_http import PATIENCE, Raw
+from tests.support.raw_http import TIMEOUT_SECONDS, RawConnection
 from tests.support.scripted import ScriptedDispatcher
 from tests.transport.http.conftest import QUICK, Serve
 
@@ -40,16 +40,16 @@ async def read_all(call: Call) -> Value:
 
 
 async def test_expect_asks_for_the_body_only_when_it_is_wanted(
-    raw: Raw, dispatcher: ScriptedDispatcher
+    raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     dispatcher.on_unary(UPLOAD_ROW, read_all)
     raw.request("POST", UPLOAD, None, "Expect: 100-continue", "Content-Length: 5")
-    assert await raw.head() == (100, {})
+    assert await raw.read_head() == (100, {})
     raw.send(b"12345")
-    got = await raw.answer()
+    got = await raw.read_response()
     assert (got.status, got.json["image"]["size_bytes"]) == (200, 5)
     assert dispatcher.calls[0].request == r.UploadVmImageRequest(name="x")
-    assert (await raw.ask("POST", LIST)).status == 200
+    assert (await raw.exchange("POST", LIST)).status == 200
 
 
 @pytest.mark.parametrize(
@@ -61,45 +61,45 @@ async def test_expect_asks_for_the_body_only_when_it_is_wanted(
     ],
 )
 async def test_expect_refused_never_asks_for_the_body(
-    target: str, status: int, raw: Raw, dispatcher: ScriptedDispatcher
+    target: str, status: int, raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     dispatcher.on_unary(UPLOAD_ROW, refuse)
     raw.request("POST", target, None, "Expect: 100-continue", f"Content-Length: {10**12}")
-    got = await raw.answer()
+    got = await raw.read_response()
     assert (got.status, got.headers["connection"]) == (status, "close")
 
 
-async def test_expect_on_a_small_call_works_too(raw: Raw) -> None:
+async def test_expect_on_a_small_call_works_too(raw: RawConnection) -> None:
     raw.request("POST", LIST, None, "Expect: 100-continue", "Content-Length: 2")
-    assert await raw.head() == (100, {})
+    assert await raw.read_head() == (100, {})
     raw.send(b"{}")
-    assert (await raw.answer()).status == 200
+    assert (await raw.read_response()).status == 200
 
 
-async def test_chunked_upload(raw: Raw, dispatcher: ScriptedDispatcher) -> None:
+async def test_chunked_upload(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
     dispatcher.on_unary(UPLOAD_ROW, read_all)
     raw.request("POST", UPLOAD, None, "Transfer-Encoding: chunked")
     raw.send(b"3\r\nabc\r\n4\r\ndefg\r\n0\r\n\r\n")
-    assert (await raw.answer()).json["image"]["size_bytes"] == 7
+    assert (await raw.read_response()).json["image"]["size_bytes"] == 7
 
 
 async def test_refusal_reaches_a_client_that_keeps_sending(
-    raw: Raw, dispatcher: ScriptedDispatcher
+    raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     dispatcher.on_unary(UPLOAD_ROW, refuse)
     raw.request("POST", UPLOAD, None, f"Content-Length: {8 * MIB}")
     # Deaf until everything is sent, as http.client of the standard library is.
     for _ in range(8):
         raw.send(bytes(MIB))
-        await asyncio.wait_for(raw.writer.drain(), PATIENCE)
-    got = await raw.answer()
+        await asyncio.wait_for(raw.writer.drain(), TIMEOUT_SECONDS)
+    got = await raw.read_response()
     assert (got.status, got.error["message"]) == (409, "there is such an image")
-    assert await raw.closed() == b""
+    assert await raw.read_until_closed() == b""
 
 
 async def test_endless_sender_is_cut_off(serve: Serve, dispatcher: ScriptedDispatcher) -> None:
     dispatcher.on_unary(UPLOAD_ROW, refuse)
-    async with serve(QUICK) as raw, asyncio.timeout(PATIENCE):
+    async with serve(QUICK) as raw, asyncio.timeout(TIMEOUT_SECONDS):
         raw.request("POST", UPLOAD, None, f"Content-Length: {10**15}")
         with pytest.raises(ConnectionError):
             while True:
@@ -112,7 +112,7 @@ async def test_request_too_long(how: str, serve: Serve, dispatcher: ScriptedDisp
     async with serve(QUICK) as raw:
         raw.request("POST", CREATE, None, how)
         raw.send(b"7d0\r\n" * ("chunked" in how) + b" " * 2000)
-        got = await raw.answer()
+        got = await raw.read_response()
     assert (got.status, got.error["code"]) == (413, "resource_exhausted")
     assert "at most 1024 bytes" in got.error["message"]
     assert dispatcher.calls == []
@@ -129,11 +129,11 @@ async def test_request_too_long(how: str, serve: Serve, dispatcher: ScriptedDisp
 async def test_oversize_head(head: str, serve: Serve) -> None:
     async with serve(QUICK) as raw:
         raw.send(head.encode())
-        got = await raw.answer()
+        got = await raw.read_response()
         assert (got.status, got.error["code"]) == (413, "resource_exhausted")
         assert "8192 bytes for the request line" in got.error["message"]
         assert b"blx_secret" not in got.body
-        assert await raw.closed() == b""
+        assert await raw.read_until_closed() == b""
 
 
 @pytest.mark.parametrize(
@@ -146,15 +146,15 @@ async def test_oversize_head(head: str, serve: Serve) -> None:
         b"POST / HTTP/1.1\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n",
     ],
 )
-async def test_garbage_is_answered_in_json(garbage: bytes, raw: Raw) -> None:
+async def test_garbage_is_answered_in_json(garbage: bytes, raw: RawConnection) -> None:
     raw.send(garbage)
-    got = await raw.answer()
+    got = await raw.read_response()
     assert (got.status, got.error["code"]) == (400, "invalid_argument")
     assert b"blx_secret" not in got.body
-    assert await raw.closed() == b""
+    assert await raw.read_until_closed() == b""
 
 
-async def test_garbage_behind_a_good_request(raw: Raw, dispatcher: ScriptedDispatcher) -> None:
+async def test_garbage_behind_a_good_request(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
     running, go = asyncio.Event(), asyncio.Event()
 
     async def answer(call: Call) -> Value:
@@ -164,29 +164,29 @@ async def test_garbage_behind_a_good_request(raw: Raw, dispatcher: ScriptedDispa
 
     dispatcher.on_unary(method("VmService", "ListVms"), answer)
     raw.request("POST", LIST, b"{}")
-    await asyncio.wait_for(running.wait(), PATIENCE)
+    await asyncio.wait_for(running.wait(), TIMEOUT_SECONDS)
     raw.send(b"\x00\xff garbage \r\n\r\n")
     await raw.writer.drain()
     go.set()
-    assert (await raw.answer()).status == 200
-    assert (await raw.answer()).status == 400
-    assert await raw.closed() == b""
+    assert (await raw.read_response()).status == 200
+    assert (await raw.read_response()).status == 400
+    assert await raw.read_until_closed() == b""
     assert len(dispatcher.calls) == 1
 
 
 async def test_pipelined_requests_are_answered_in_order(
-    raw: Raw, dispatcher: ScriptedDispatcher
+    raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     for at in range(50):
         raw.request("POST", LIST, b'{"node":"%d"}' % at)
     for _ in range(50):
-        assert (await raw.answer()).status == 200
+        assert (await raw.read_response()).status == 200
     nodes = [call.request.node for call in dispatcher.calls]  # type: ignore[attr-defined]
     assert nodes == [str(at) for at in range(50)]
 
 
 async def test_slow_head_is_cut_off(serve: Serve) -> None:
-    async with serve(QUICK) as raw, asyncio.timeout(PATIENCE):
+    async with serve(QUICK) as raw, asyncio.timeout(TIMEOUT_SECONDS):
         raw.send(b"POST / HTTP/1.1\r\nX: ")
         with pytest.raises((ConnectionError, AssertionError)):
             while True:
@@ -199,18 +199,18 @@ async def test_slow_head_is_cut_off(serve: Serve) -> None:
 
 async def test_idle_connection_is_closed(serve: Serve) -> None:
     async with serve(QUICK) as raw:
-        assert (await raw.ask("POST", LIST)).status == 200
-        assert await raw.closed() == b""
+        assert (await raw.exchange("POST", LIST)).status == 200
+        assert await raw.read_until_closed() == b""
 
 
 async def test_slow_body_is_given_up(serve: Serve, dispatcher: ScriptedDispatcher) -> None:
     async with serve(QUICK) as raw:
         raw.request("POST", CREATE, None, "Content-Length: 1000")
         raw.send(b'{"spec"')
-        got = await raw.answer()
+        got = await raw.read_response()
         assert (got.status, got.error["code"]) == (504, "deadline_exceeded")
         assert "stalled" in got.error["message"]
-        assert await raw.closed() == b""
+        assert await raw.read_until_closed() == b""
     assert dispatcher.calls == []
 
 
@@ -219,7 +219,7 @@ async def test_stalled_upload_is_given_up(serve: Serve, dispatcher: ScriptedDisp
     async with serve(QUICK) as raw:
         raw.request("POST", UPLOAD, None, "Content-Length: 1000")
         raw.send(b"some")
-        got = await raw.answer()
+        got = await raw.read_response()
     assert (got.status, got.error["code"]) == (504, "deadline_exceeded")
 
 
@@ -241,9 +241,9 @@ async def test_long_upload_may_take_longer_than_one_read(
         raw.request("POST", UPLOAD, None, "Content-Length: 10")
         for _ in range(10):
             raw.send(b"x")
-            await asyncio.wait_for(arrived.acquire(), PATIENCE)
+            await asyncio.wait_for(arrived.acquire(), TIMEOUT_SECONDS)
             clock.advance(400.0)  # together four times `read_seconds`, each far below it
-        assert (await raw.answer()).json["image"]["size_bytes"] == 10
+        assert (await raw.read_response()).json["image"]["size_bytes"] == 10
 
 
 @pytest.mark.parametrize("kind", ["stream", "unary"])
@@ -267,7 +267,7 @@ async def test_client_that_does_not_read_is_cut_off(
     dispatcher.on_unary(method("VmService", "WaitVm"), big)
     async with serve(QUICK) as raw:
         raw.request("POST", CONSOLE if kind == "stream" else "/v1/VmService/WaitVm", b"{}")
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             await closed.wait()
             while not observed:
                 await asyncio.sleep(0.01)
@@ -287,9 +287,9 @@ async def test_upload_that_is_cut_is_not_taken_for_whole(
     async with serve(Limits()) as raw:
         raw.request("POST", UPLOAD, None, "Transfer-Encoding: chunked")
         raw.send(b"3\r\nabc\r\n")
-        await asyncio.wait_for(started.wait(), PATIENCE)
+        await asyncio.wait_for(started.wait(), TIMEOUT_SECONDS)
         raw.close()
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while not observed:
                 await asyncio.sleep(0.01)
     assert observed[0][1] in {"cancelled", "unavailable"}

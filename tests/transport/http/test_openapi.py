@@ -19,9 +19,9 @@ from blixard.schema.json_schema import reference
 from blixard.schema.methods import METHODS, Kind
 from blixard.transport.http import openapi
 from blixard.transport.http.codec import encode_error
-from blixard.transport.http.openapi_rules import ALWAYS, RULES
+from blixard.transport.http.openapi_rules import ALWAYS_PRESENT, RULES
 from blixard.transport.status import HTTP_STATUS
-from tests.support.raw_http import Raw
+from tests.support.raw_http import RawConnection
 from tests.support.samples import sample
 
 COPY = Path(__file__).parents[3] / "docs" / "openapi.json"
@@ -36,17 +36,17 @@ def validator(name: str) -> Draft202012Validator:
 
 
 def test_copy_is_current() -> None:
-    assert COPY.read_bytes() == openapi.encoded(), "run scripts/write-generated"
+    assert COPY.read_bytes() == openapi.encoded_document(), "run scripts/write-generated"
 
 
 def test_document_is_valid_openapi() -> None:
     validate(DOCUMENT)
 
 
-async def test_it_is_served(raw: Raw) -> None:
-    got = await raw.ask("GET", "/openapi.json")
+async def test_it_is_served(raw: RawConnection) -> None:
+    got = await raw.exchange("GET", "/openapi.json")
     assert (got.status, got.headers["content-type"]) == (200, "application/json")
-    assert got.json == json.loads(openapi.encoded())
+    assert got.json == json.loads(openapi.encoded_document())
 
 
 BIDIRECTIONAL = [method for method in METHODS if method.kind is Kind.BIDIRECTIONAL]
@@ -185,7 +185,7 @@ def test_every_operation_has_a_summary_of_its_own() -> None:
 
 
 def test_what_always_comes_is_not_nullable() -> None:
-    for name, field in ALWAYS:
+    for name, field in ALWAYS_PRESENT:
         assert "$ref" in SCHEMAS[name]["properties"][field]
     assert {"type": "null"} in SCHEMAS["WaitVmReply"]["properties"]["vm"]["anyOf"]
 

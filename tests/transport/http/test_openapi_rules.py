@@ -19,7 +19,7 @@ from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.schema.methods import METHODS
 from blixard.security.enrolment import mint
-from blixard.services.registry import REQUESTS, check
+from blixard.services.registry import REQUEST_RULES, validate_request
 from blixard.transport.http import openapi
 from blixard.transport.http.openapi_rules import RULES
 
@@ -72,7 +72,7 @@ ALSO: dict[str, dict[str, Any]] = {
 RIGHT = {
     cls.__name__: {name: GOOD[name] for name, rule in rules.items() if rule.required}
     | ALSO.get(cls.__name__, {})
-    for cls, rules in REQUESTS.items()
+    for cls, rules in REQUEST_RULES.items()
 }
 WITHIN = {
     "VmSpec": ("CreateVmRequest", "spec"),
@@ -93,7 +93,7 @@ ODD = (
 
 def accepted(cls: str, fields: dict[str, Any]) -> bool:
     try:
-        check(msgspec.convert(fields, CLASSES[cls]))
+        validate_request(msgspec.convert(fields, CLASSES[cls]))
     except BlixardError:
         return False
     return True
@@ -184,7 +184,7 @@ def test_every_kind_of_limit_was_tried() -> None:
 def test_what_is_required_is_missed(name: str) -> None:
     assert accepted(name, RIGHT[name])
     assert described(name, RIGHT[name])
-    for field, rule in REQUESTS[CLASSES[name]].items():
+    for field, rule in REQUEST_RULES[CLASSES[name]].items():
         if rule.required:
             left = {k: v for k, v in RIGHT[name].items() if k != field}
             assert (accepted(name, left), described(name, left)) == (False, False), field
@@ -192,7 +192,7 @@ def test_what_is_required_is_missed(name: str) -> None:
 
 def test_whose_a_thing_is_to_be_has_a_rule_everywhere() -> None:
     owned = {cls for cls in CLASSES.values() if "tenant" in cls.__struct_fields__}
-    assert owned == {cls for cls, rules in REQUESTS.items() if "tenant" in rules}
+    assert owned == {cls for cls, rules in REQUEST_RULES.items() if "tenant" in rules}
 
 
 def texts() -> list[tuple[str, str, bool]]:
@@ -202,7 +202,7 @@ def texts() -> list[tuple[str, str, bool]]:
         *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, Retention),
         BackupAmounts,
     )
-    hints = {cls.__name__: typing.get_type_hints(cls) for cls in (*REQUESTS, *values)}
+    hints = {cls.__name__: typing.get_type_hints(cls) for cls in (*REQUEST_RULES, *values)}
     found = [(name, field, hints[name][field]) for name, field in RULES]
     return [
         (name, field, hint is not str)

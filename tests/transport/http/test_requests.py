@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import METHODS, Kind, method
 from blixard.services.base.call import Call
 from blixard.transport.status import GRPC_STATUS, HTTP_STATUS
-from tests.support.raw_http import Raw
+from tests.support.raw_http import RawConnection
 from tests.support.scripted import ScriptedDispatcher
 
 CREATE = "/v1/VmService/CreateVm"
@@ -38,9 +38,9 @@ def test_no_stream_item_can_be_taken_for_an_error() -> None:
 
 
 async def test_reply_carries_every_field_and_enums_are_words(
-    raw: Raw, dispatcher: ScriptedDispatcher
+    raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
-    got = await raw.ask("POST", CREATE, b'{"spec":{"vcpus":2},"power":"running"}')
+    got = await raw.exchange("POST", CREATE, b'{"spec":{"vcpus":2},"power":"running"}')
     assert (got.status, got.headers["content-type"]) == (200, "application/json")
     assert got.headers["server"] == "blixard"
     assert set(got.json["vm"]) == set(r.Vm.__struct_fields__)
@@ -63,9 +63,9 @@ async def test_reply_carries_every_field_and_enums_are_words(
     ],
 )
 async def test_a_key_with_two_values_is_named_and_the_last_one_counts(
-    body: bytes, key: str, raw: Raw, dispatcher: ScriptedDispatcher
+    body: bytes, key: str, raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
-    got = await raw.ask("POST", CREATE, body)
+    got = await raw.exchange("POST", CREATE, body)
     said = [f'the body gives "{key}" twice: the last value counts'] if key else []
     assert got.status == 200 and [one for one in got.json["warnings"] if "twice" in one] == said
     assert got.headers.get("blixard-warning", "") == "".join(said)
@@ -74,29 +74,29 @@ async def test_a_key_with_two_values_is_named_and_the_last_one_counts(
 
 
 @pytest.mark.parametrize("path", ["/v1/VmService/GetVmStatus", f"/v1/{CONSOLE.key}"])
-async def test_such_a_key_is_named_in_a_header_of_a_stream_too(path: str, raw: Raw) -> None:
-    got = await raw.ask("POST", path, b'{"name": "a", "name": "b"}')
+async def test_such_a_key_is_named_in_a_header_of_a_stream_too(path: str, raw: RawConnection) -> None:
+    got = await raw.exchange("POST", path, b'{"name": "a", "name": "b"}')
     assert got.status == 200 and '"name" twice' in got.headers["blixard-warning"]
 
 
 @pytest.mark.parametrize("body", [None, b"", b"  \n", b"{}"])
 async def test_absent_body_is_an_empty_object(
-    body: bytes | None, raw: Raw, dispatcher: ScriptedDispatcher
+    body: bytes | None, raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
-    assert (await raw.ask("POST", LIST, body)).status == 200
+    assert (await raw.exchange("POST", LIST, body)).status == 200
     assert dispatcher.calls[0].request == r.ListVmsRequest()
 
 
-async def test_request_headers(raw: Raw, dispatcher: ScriptedDispatcher) -> None:
-    await raw.ask("POST", LIST, b"{}", "Blixard-Request-Id: 0190-x", "Blixard-Timeout: 12.5")
+async def test_request_headers(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+    await raw.exchange("POST", LIST, b"{}", "Blixard-Request-Id: 0190-x", "Blixard-Timeout: 12.5")
     (call,) = dispatcher.calls
     assert call.request_id == "0190-x"
     assert call.deadline is not None
 
 
 @pytest.mark.parametrize("text", ["soon", "-1", "nan", "inf", ""])
-async def test_bad_timeout(text: str, raw: Raw, dispatcher: ScriptedDispatcher) -> None:
-    got = await raw.ask("POST", LIST, b"{}", f"Blixard-Timeout: {text}")
+async def test_bad_timeout(text: str, raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+    got = await raw.exchange("POST", LIST, b"{}", f"Blixard-Timeout: {text}")
     assert (got.status, got.error["field"]) == (400, "Blixard-Timeout")
     assert dispatcher.calls == []
 
@@ -137,34 +137,34 @@ async def test_bad_timeout(text: str, raw: Raw, dispatcher: ScriptedDispatcher) 
     ],
 )
 async def test_wrong_fields_are_named(
-    target: str, body: str, field: str, message: str, *, raw: Raw, dispatcher: ScriptedDispatcher
+    target: str, body: str, field: str, message: str, *, raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
-    got = await raw.ask("POST", target, body.encode())
+    got = await raw.exchange("POST", target, body.encode())
     assert got.status == 400
     assert got.error["code"] == "invalid_argument"
     assert got.error["field"] == field
     assert re.search(message, got.error["message"])
     assert dispatcher.calls == []
-    assert (await raw.ask("POST", LIST)).status == 200
+    assert (await raw.exchange("POST", LIST)).status == 200
 
 
-async def test_body_that_is_not_utf_8(raw: Raw) -> None:
-    got = await raw.ask("POST", CREATE, b'{"spec":{"name":"\xff"}}')
+async def test_body_that_is_not_utf_8(raw: RawConnection) -> None:
+    got = await raw.exchange("POST", CREATE, b'{"spec":{"name":"\xff"}}')
     assert (got.status, got.error["message"]) == (
         400,
         "the body, line 1: not UTF-8 text: save it as UTF-8",
     )
 
 
-async def test_encoded_bodies_are_refused(raw: Raw, dispatcher: ScriptedDispatcher) -> None:
-    got = await raw.ask("POST", LIST, b"{}", "Content-Encoding: gzip")
+async def test_encoded_bodies_are_refused(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+    got = await raw.exchange("POST", LIST, b"{}", "Content-Encoding: gzip")
     assert (got.status, got.error["field"]) == (400, "Content-Encoding")
     assert dispatcher.calls == []
 
 
 @pytest.mark.parametrize("verb", ["GET", "PUT", "DELETE", "PATCH"])
-async def test_methods_want_post(verb: str, raw: Raw, dispatcher: ScriptedDispatcher) -> None:
-    got = await raw.ask(verb, LIST)
+async def test_methods_want_post(verb: str, raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+    got = await raw.exchange(verb, LIST)
     assert (got.status, got.headers["allow"]) == (405, "POST")
     assert "called with POST" in got.error["message"]
     assert dispatcher.calls == []
@@ -180,24 +180,24 @@ async def test_methods_want_post(verb: str, raw: Raw, dispatcher: ScriptedDispat
         ("/v1/Nope/ListVms", "TokenService"),
     ],
 )
-async def test_unknown_paths_name_what_there_is(target: str, said: str, raw: Raw) -> None:
-    got = await raw.ask("POST", target, b"{}")
+async def test_unknown_paths_name_what_there_is(target: str, said: str, raw: RawConnection) -> None:
+    got = await raw.exchange("POST", target, b"{}")
     assert (got.status, got.error["code"]) == (404, "not_found")
     assert said in got.error["message"]
 
 
-async def test_unknown_paths_are_counted_as_one(raw: Raw, observed) -> None:
+async def test_unknown_paths_are_counted_as_one(raw: RawConnection, observed) -> None:
     for path in ("/a", "/b", "/v1/VmService/X"):
-        await raw.ask("POST", path)
+        await raw.exchange("POST", path)
     assert observed == [("unknown", "not_found")] * 3
 
 
-async def test_error_object(raw: Raw, dispatcher: ScriptedDispatcher) -> None:
+async def test_error_object(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
     async def fail(call: Call) -> Value:
         raise BlixardError(Code.UNAVAILABLE, "no leader", field="name", retry_after=1.2)
 
     dispatcher.on_unary(method("VmService", "ListVms"), fail)
-    got = await raw.ask("POST", LIST)
+    got = await raw.exchange("POST", LIST)
     assert got.json == {
         "error": {
             "code": "unavailable",
@@ -210,7 +210,7 @@ async def test_error_object(raw: Raw, dispatcher: ScriptedDispatcher) -> None:
     assert (got.status, got.headers["retry-after"]) == (503, "2")
 
 
-async def test_ndjson_framing(raw: Raw, dispatcher: ScriptedDispatcher) -> None:
+async def test_ndjson_framing(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
     async def lines(call: Call) -> AsyncIterator[Value]:
         yield r.ConsoleChunk(data=b"a\nb")
         yield r.ConsoleChunk(data=b"")
@@ -218,49 +218,49 @@ async def test_ndjson_framing(raw: Raw, dispatcher: ScriptedDispatcher) -> None:
 
     dispatcher.on_stream(CONSOLE, lines)
     raw.request("POST", "/v1/VmService/ReadVmConsole", b'{"name":"x"}')
-    status, headers = await raw.head()
+    status, headers = await raw.read_head()
     assert (status, headers["content-type"]) == (200, "application/x-ndjson")
     # One line a chunk: an item leaves when it is written.
-    assert await raw.chunk() == b'{"data":"YQpi","moved_to":"","next_byte":0}\n'
-    assert await raw.chunk() == b'{"data":"","moved_to":"","next_byte":0}\n'
-    last = await raw.chunk()
+    assert await raw.read_chunk() == b'{"data":"YQpi","moved_to":"","next_byte":0}\n'
+    assert await raw.read_chunk() == b'{"data":"","moved_to":"","next_byte":0}\n'
+    last = await raw.read_chunk()
     assert last.count(b"\n") == 1
     assert json.loads(last)["error"]["message"] == "gone\nfor good"
-    assert await raw.chunk() == b""
-    assert (await raw.ask("POST", LIST)).status == 200
+    assert await raw.read_chunk() == b""
+    assert (await raw.exchange("POST", LIST)).status == 200
 
 
 async def test_stream_that_fails_first_has_a_status(
-    raw: Raw, dispatcher: ScriptedDispatcher
+    raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     async def lines(call: Call) -> AsyncIterator[Value]:
         raise BlixardError(Code.NOT_FOUND, "no such VM")
         yield r.ConsoleChunk()
 
     dispatcher.on_stream(CONSOLE, lines)
-    got = await raw.ask("POST", "/v1/VmService/ReadVmConsole", b"{}")
+    got = await raw.exchange("POST", "/v1/VmService/ReadVmConsole", b"{}")
     assert (got.status, got.error["message"]) == (404, "no such VM")
 
 
-async def test_pages(raw: Raw, dispatcher: ScriptedDispatcher, observed) -> None:
-    assert (await raw.ask("GET", "/health")).json == {"status": "alive"}
-    assert (await raw.ask("GET", "/ready")).json == {"status": "ready"}
-    metrics = await raw.ask("GET", "/metrics")
+async def test_pages(raw: RawConnection, dispatcher: ScriptedDispatcher, observed) -> None:
+    assert (await raw.exchange("GET", "/health")).json == {"status": "alive"}
+    assert (await raw.exchange("GET", "/ready")).json == {"status": "ready"}
+    metrics = await raw.exchange("GET", "/metrics")
     assert metrics.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
     assert metrics.body.endswith(b"blixard_up 1\n")
     dispatcher.not_ready = "replaying the log"
-    ready = await raw.ask("GET", "/ready")
+    ready = await raw.exchange("GET", "/ready")
     assert (ready.status, ready.error["message"]) == (503, "replaying the log")
-    assert (await raw.ask("GET", "/health")).status == 200
-    wrong = await raw.ask("POST", "/health", b"")
+    assert (await raw.exchange("GET", "/health")).status == 200
+    wrong = await raw.exchange("POST", "/health", b"")
     assert (wrong.status, wrong.headers["allow"]) == (405, "GET")
     assert observed[:3] == [("/health", "ok"), ("/ready", "ok"), ("/metrics", "ok")]
     assert dispatcher.calls == []
 
 
-async def test_connections_are_kept(raw: Raw) -> None:
+async def test_connections_are_kept(raw: RawConnection) -> None:
     for _ in range(3):
-        assert (await raw.ask("POST", LIST, b"{}")).status == 200
-    got = await raw.ask("POST", LIST, b"{}", "Connection: close")
+        assert (await raw.exchange("POST", LIST, b"{}")).status == 200
+    got = await raw.exchange("POST", LIST, b"{}", "Connection: close")
     assert got.status == 200
-    assert await raw.closed() == b""
+    assert await raw.read_until_closed() == b""

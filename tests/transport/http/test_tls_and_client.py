@@ -17,7 +17,7 @@ from blixard.schema.methods import method
 from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
 from tests.support.certificates import certificates
-from tests.support.raw_http import Raw
+from tests.support.raw_http import RawConnection
 from tests.support.scripted import TOKEN, ScriptedDispatcher
 
 LIST = method("VmService", "ListVms")
@@ -28,7 +28,7 @@ HOST = "127.0.0.1"
 async def test_everything_wants_a_token_over_tls() -> None:
     server = HttpServer(ScriptedDispatcher())
     port = await server.listen_tls(HOST, 0, certificates().server_context())
-    raw = Raw(*await asyncio.open_connection(HOST, port, ssl=certificates().client_context()))
+    raw = RawConnection(*await asyncio.open_connection(HOST, port, ssl=certificates().client_context()))
     for verb, target in (
         ("GET", "/health"),
         ("GET", "/ready"),
@@ -37,10 +37,10 @@ async def test_everything_wants_a_token_over_tls() -> None:
         ("POST", "/nothing/here"),
     ):
         for header in ((), ("Authorization: Basic eDp5",), ("Authorization: Bearer wrong",)):
-            got = await raw.ask(verb, target, None, *header)
+            got = await raw.exchange(verb, target, None, *header)
             assert (got.status, got.headers["www-authenticate"]) == (401, "Bearer")
             assert got.error["code"] == "unauthenticated"
-        got = await raw.ask(verb, target, None, f"authorization: bearer {TOKEN}")
+        got = await raw.exchange(verb, target, None, f"authorization: bearer {TOKEN}")
         assert got.status in {200, 404}
     raw.close()
     await server.close(0.1)

@@ -15,7 +15,7 @@ from blixard.services.base.call import Call
 from blixard.transport.http.server import HttpServer
 from blixard.transport.limits import Limits
 from tests.support.scripted import ScriptedDispatcher
-from tests.support.unix import short_folder
+from tests.support.unix import short_directory
 from tests.transport.conformance.test_bidirectional import CONSOLE, echo
 
 URL = "http://localhost/v1/VmService/OpenVmConsole"
@@ -24,7 +24,7 @@ SECONDS = 60
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with short_folder() as path:
+    with short_directory() as path:
         yield path
 
 

@@ -8,15 +8,15 @@ from contextlib import asynccontextmanager
 from blixard.security.pki import NodeCredentials
 from blixard.services.base.call import Dispatcher
 from blixard.transport.admission import Admission
-from blixard.transport.calls import Observer, unobserved
+from blixard.transport.calls import Observer, null_observer
 from blixard.transport.limits import Limits
 from blixard.transport.quic.call_client import QuicClient
 from blixard.transport.quic.call_server import CallServer
-from blixard.transport.quic.connections import Connections
+from blixard.transport.quic.connections import ConnectionPool
 from blixard.transport.quic.engine import QuicEngine, Settings
 from blixard.transport.quic.families import ALPNS
 from blixard.transport.quic.ports import Connection, PeerAddress
-from blixard.transport.quic.visitors import Visitors
+from blixard.transport.quic.visitors import QuicAuthenticator
 from tests.support.members import authority, member
 
 HOST = "127.0.0.1"
@@ -38,10 +38,10 @@ class Served:
         admission = Admission(
             SERVER,
             incarnation=INCARNATION,
-            admits=lambda name, number: name == "n2" and number not in self.removed,
+            is_member=lambda name, number: name == "n2" and number not in self.removed,
             on_refusal=self.refused.append,
         )
-        self.visitors = Visitors(dispatcher, admission)
+        self.visitors = QuicAuthenticator(dispatcher, admission)
         self._server = CallServer(dispatcher, self._admit, observer=observer, limits=limits)
 
     async def listen(self) -> None:
@@ -51,7 +51,7 @@ class Served:
 
     async def close(self, grace_seconds: float) -> None:
         await self.engine.close(grace_seconds=grace_seconds)
-        await self._server.drained()
+        await self._server.wait_idle()
 
     def _admit(self, connection: Connection):  # type: ignore[no-untyped-def]
         self.connections.append(connection.alpn)
@@ -60,7 +60,7 @@ class Served:
 
 @asynccontextmanager
 async def serving(
-    dispatcher: Dispatcher, *, observer: Observer = unobserved, limits: Limits | None = None
+    dispatcher: Dispatcher, *, observer: Observer = null_observer, limits: Limits | None = None
 ) -> AsyncIterator[Served]:
     served = Served(dispatcher, observer, limits)
     await served.listen()
@@ -81,5 +81,5 @@ async def calling(credentials: NodeCredentials | None = None) -> AsyncIterator[Q
 
 
 def client(engine: QuicEngine, port: int, *, token: str = "") -> QuicClient:
-    there = Connections(engine, PeerAddress(HOST, port), server_name=SERVER.host)
+    there = ConnectionPool(engine, PeerAddress(HOST, port), server_name=SERVER.host)
     return QuicClient(there, token=token, incarnation=INCARNATION)

@@ -12,7 +12,7 @@ from blixard.schema.methods import method
 from blixard.services.base.call import Call
 from blixard.transport.limits import MIB, Limits
 from blixard.transport.quic import framing
-from blixard.transport.quic.framing import Frames, Head
+from blixard.transport.quic.framing import FrameParser, Head
 from blixard.transport.quic.ports import Connection, PeerAddress
 from tests.support.members import authority
 from tests.support.scripted import TOKEN, ScriptedDispatcher
@@ -24,7 +24,7 @@ LIST = method("VmService", "ListVms")
 WAIT = method("VmService", "WaitVm")
 HELD = 8 * MIB
 STREAMS = 40
-HALF = framing.opening(Head(LIST.key, incarnation=INCARNATION), bytes(MIB))[: MIB // 2]
+HALF = framing.encode_opening(Head(LIST.key, incarnation=INCARNATION), bytes(MIB))[: MIB // 2]
 
 
 async def connected(engine, port: int) -> Connection:  # type: ignore[no-untyped-def]
@@ -33,16 +33,16 @@ async def connected(engine, port: int) -> Connection:  # type: ignore[no-untyped
 
 
 def error_in(heard: Heard) -> BlixardError:
-    frames = Frames()
+    frames = FrameParser()
     frames.feed(bytes(heard.data))
-    frame = frames.next()
+    frame = frames.next_frame()
     assert frame is not None
-    return framing.error_of(frame[1])
+    return framing.decode_error(frame[1])
 
 
 async def test_requests_that_never_end() -> None:
     """On several connections, half a request on each of many streams."""
-    limits = Limits(max_held_bytes=HELD)
+    limits = Limits(max_caller_memory_bytes=HELD)
     async with serving(ScriptedDispatcher(), limits=limits) as node, calling() as greedy:
         heard = []
         for _ in range(4):
@@ -68,14 +68,14 @@ async def test_requests_that_never_end() -> None:
 
 
 async def test_replies_that_nobody_reads() -> None:
-    dispatcher, limits = ScriptedDispatcher(), Limits(max_held_bytes=HELD, write_seconds=0.5)
+    dispatcher, limits = ScriptedDispatcher(), Limits(max_caller_memory_bytes=HELD, write_seconds=0.5)
 
     async def long(call: Call) -> Value:
         return r.WaitVmReply(console_line="x" * (6 * MIB))
 
     dispatcher.on_unary(WAIT, long)
     head = Head(WAIT.key, incarnation=INCARNATION)
-    call = framing.opening(head, convert.encode(r.WaitVmRequest()))
+    call = framing.encode_opening(head, convert.encode(r.WaitVmRequest()))
     async with serving(dispatcher, limits=limits) as node, calling() as greedy:
         connection = await connected(greedy, node.port)
         heard = [opened(connection, Heard(consume=False)) for _ in range(STREAMS)]

@@ -17,7 +17,7 @@ from blixard.services.base.call import Call
 from blixard.transport.limits import Limits
 from blixard.transport.quic import framing
 from blixard.transport.quic.engine import QuicEngine
-from blixard.transport.quic.framing import Frame, Frames, Head
+from blixard.transport.quic.framing import FrameKind, FrameParser, Head
 from blixard.transport.quic.ports import PeerAddress
 from tests.support.scripted import ScriptedDispatcher
 from tests.transport.quic.engine.rig import Heard, opened
@@ -53,12 +53,12 @@ async def answer(engine: QuicEngine, node: Served, data: bytes, *, end: bool) ->
     heard = opened(connection)
     heard.stream.write(data, end=end)
     await heard.until(lambda one: one.ended)
-    frames = Frames()
+    frames = FrameParser()
     frames.feed(bytes(heard.data))
-    frame = frames.next()
+    frame = frames.next_frame()
     assert frame is not None
-    assert frame[0] == Frame.ERROR
-    return framing.error_of(frame[1])
+    assert frame[0] == FrameKind.ERROR
+    return framing.decode_error(frame[1])
 
 
 @pytest.mark.parametrize(
@@ -67,18 +67,18 @@ async def answer(engine: QuicEngine, node: Served, data: bytes, *, end: bool) ->
         (b"\x02", False, Code.UNSUPPORTED, "calls of version 2"),
         (b"\x01\x09\0\0\0\0", False, Code.INVALID_ARGUMENT, "no frame of kind 9"),
         (b"\x01\x01\xff\0\0\0", False, Code.RESOURCE_EXHAUSTED, "too many"),
-        (b"\x01" + framing.message(b"x"), False, Code.INVALID_ARGUMENT, "a head has to come"),
+        (b"\x01" + framing.encode_message(b"x"), False, Code.INVALID_ARGUMENT, "a head has to come"),
         (b"", True, Code.INVALID_ARGUMENT, "a head has to come"),
-        (framing.opening(HEAD, b"request")[:-1], True, Code.INVALID_ARGUMENT, "within a frame"),
-        (framing.opening(HEAD, b"\xff"), True, Code.INVALID_ARGUMENT, "ListVmsRequest"),
-        (framing.opening(HEAD, b"")[:-5], False, Code.DEADLINE_EXCEEDED, "the call stalled"),
+        (framing.encode_opening(HEAD, b"request")[:-1], True, Code.INVALID_ARGUMENT, "within a frame"),
+        (framing.encode_opening(HEAD, b"\xff"), True, Code.INVALID_ARGUMENT, "ListVmsRequest"),
+        (framing.encode_opening(HEAD, b"")[:-5], False, Code.DEADLINE_EXCEEDED, "the call stalled"),
         (
-            framing.opening(Head(STATUS.key, incarnation=INCARNATION), b""),
+            framing.encode_opening(Head(STATUS.key, incarnation=INCARNATION), b""),
             True,
             Code.INVALID_ARGUMENT,
             "is called over blixard/cluster/1",
         ),
-        (framing.opening(Head(LIST.key), b""), True, Code.PERMISSION_DENIED, "incarnation 0"),
+        (framing.encode_opening(Head(LIST.key), b""), True, Code.PERMISSION_DENIED, "incarnation 0"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
@@ -95,7 +95,7 @@ async def test_noise_on_many_streams_harms_nobody(
     address = PeerAddress(HOST, node.port)
     connection = await engine.connect(address, alpn="blixard/vm/1", server_name=SERVER.host)
     rng = random.Random(5)
-    call = framing.opening(HEAD, convert.encode(r.ListVmsRequest()))
+    call = framing.encode_opening(HEAD, convert.encode(r.ListVmsRequest()))
     heard: list[Heard] = []
     for _ in range(500):
         data = bytearray(call)
@@ -148,8 +148,8 @@ async def test_a_node_that_was_started_anew_is_found_again(
     async with serving(dispatcher) as first:
         caller = client(engine, first.port)
         await caller.unary(LIST, r.ListVmsRequest())
-        (connection,) = caller._connections._held.values()
-    await connection.closed()  # a call that sets out before the caller has heard of it is lost
+        (connection,) = caller._connections._by_alpn.values()
+    await connection.wait_closed()  # a call that sets out before the caller has heard of it is lost
     second = Served(dispatcher, lambda *_: None, None)
     second.port = first.port
     await second.listen()

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from blixard.transport.quic.crew import Crew
+from blixard.transport.quic.crew import TaskPool
 
 PATIENCE = 60.0
 
@@ -17,24 +17,24 @@ def failures() -> list[BaseException]:
 
 
 @pytest.fixture
-def crew(failures: list[BaseException]) -> Crew:
-    return Crew(failures.append)
+def crew(failures: list[BaseException]) -> TaskPool:
+    return TaskPool(failures.append)
 
 
-async def test_short_ones_are_done_in_order_by_one_task(crew: Crew) -> None:
+async def test_short_ones_are_done_in_order_by_one_task(crew: TaskPool) -> None:
     done: list[tuple[int, asyncio.Task[None] | None]] = []
 
     async def work(number: int) -> None:
         done.append((number, asyncio.current_task()))
 
     for number in range(5):
-        crew.begin(work(number))
-    await crew.idle()
+        crew.submit(work(number))
+    await crew.wait_idle()
     assert [number for number, _ in done] == list(range(5))
     assert len({task for _, task in done}) == 1
 
 
-async def test_one_that_waits_holds_up_no_other(crew: Crew) -> None:
+async def test_one_that_waits_holds_up_no_other(crew: TaskPool) -> None:
     gate, done = asyncio.Event(), list[str]()
 
     async def stuck(name: str) -> None:
@@ -47,13 +47,13 @@ async def test_one_that_waits_holds_up_no_other(crew: Crew) -> None:
             gate.set()
 
     for job in (stuck("first"), work("second"), stuck("third"), work("last")):
-        crew.begin(job)
+        crew.submit(job)
     async with asyncio.timeout(PATIENCE):
-        await crew.idle()
+        await crew.wait_idle()
     assert done == ["second", "last", "first", "third"]
 
 
-async def test_to_cancel_one_ends_that_one_alone(crew: Crew, failures: list[BaseException]) -> None:
+async def test_to_cancel_one_ends_that_one_alone(crew: TaskPool, failures: list[BaseException]) -> None:
     gate, done = asyncio.Event(), list[str]()
 
     async def work(name: str) -> None:
@@ -64,9 +64,9 @@ async def test_to_cancel_one_ends_that_one_alone(crew: Crew, failures: list[Base
             done.append(f"{name} cancelled")
             raise
 
-    early = crew.begin(work("early"))
+    early = crew.submit(work("early"))
     early.cancel()
-    jobs = [crew.begin(work(name)) for name in ("a", "b", "c")]
+    jobs = [crew.submit(work(name)) for name in ("a", "b", "c")]
     async with asyncio.timeout(PATIENCE):
         while jobs[2].task is None:
             await asyncio.sleep(0)
@@ -74,12 +74,12 @@ async def test_to_cancel_one_ends_that_one_alone(crew: Crew, failures: list[Base
         while len(done) < 1:
             await asyncio.sleep(0)
         gate.set()
-        await crew.idle()
+        await crew.wait_idle()
     assert done == ["b cancelled", "a", "c"]
     assert failures == []
 
 
-async def test_a_late_cancel_does_not_hit_the_next(crew: Crew) -> None:
+async def test_a_late_cancel_does_not_hit_the_next(crew: TaskPool) -> None:
     done: list[str] = []
 
     async def first() -> None:
@@ -90,14 +90,14 @@ async def test_a_late_cancel_does_not_hit_the_next(crew: Crew) -> None:
         await asyncio.sleep(0)
         done.append("second")
 
-    ended = crew.begin(first())
-    crew.begin(second())
-    await crew.idle()
+    ended = crew.submit(first())
+    crew.submit(second())
+    await crew.wait_idle()
     assert done == ["first", "second"]
 
 
 async def test_one_that_fails_is_told_and_the_others_go_on(
-    crew: Crew, failures: list[BaseException]
+    crew: TaskPool, failures: list[BaseException]
 ) -> None:
     done: list[int] = []
 
@@ -107,9 +107,9 @@ async def test_one_that_fails_is_told_and_the_others_go_on(
     async def work(number: int) -> None:
         done.append(number)
 
-    crew.begin(fails())
+    crew.submit(fails())
     for number in range(3):
-        crew.begin(work(number))
-    await crew.idle()
+        crew.submit(work(number))
+    await crew.wait_idle()
     assert done == [0, 1, 2]
     assert [str(error) for error in failures] == ["a defect"]

@@ -12,15 +12,15 @@ from blixard.config.settings import Cluster, Settings
 from blixard.daemon.peers.quic import QuicListener
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.admission import Admission
-from blixard.transport.calls import unobserved
+from blixard.transport.calls import null_observer
 from blixard.transport.limits import Limits
-from blixard.transport.lines import ACCEPTED, MESSAGES, Write
-from blixard.transport.quic.connections import Connections
+from blixard.transport.lines import ACCEPTED, MESSAGES, WriteFrame
+from blixard.transport.quic.connections import ConnectionPool
 from blixard.transport.quic.engine import QuicEngine
 from blixard.transport.quic.framing import Head
-from blixard.transport.quic.lines import ALPNS, LineServer, QuicLine
+from blixard.transport.quic.lines import ALPNS, PeerStreamServer, QuicPeerStream
 from blixard.transport.quic.ports import PeerAddress
-from blixard.transport.quic.visitors import Visitors
+from blixard.transport.quic.visitors import QuicAuthenticator
 from tests.support.members import authority
 from tests.support.scripted import ScriptedDispatcher
 from tests.transport.grpc.peer.rig import Net
@@ -76,11 +76,11 @@ def over_quic(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def line_to(port: int) -> AsyncIterator[QuicLine]:
+async def line_to(port: int) -> AsyncIterator[QuicPeerStream]:
     """A line from node 2 to node 1."""
     engine = QuicEngine(authority().issue(CLIENT))
-    there = Connections(engine, PeerAddress(HOST, port), server_name=SERVER.host)
-    line = QuicLine(there, Head(MESSAGES, incarnation=1), current=lambda: True, on_end=lambda: None)
+    there = ConnectionPool(engine, PeerAddress(HOST, port), server_name=SERVER.host)
+    line = QuicPeerStream(there, Head(MESSAGES, incarnation=1), is_current=lambda: True, on_end=lambda: None)
     try:
         async with asyncio.timeout(60):
             yield line
@@ -90,7 +90,7 @@ async def line_to(port: int) -> AsyncIterator[QuicLine]:
 
 
 def admission() -> Admission:
-    return Admission(SERVER, incarnation=1, admits=lambda *_: True, on_refusal=lambda _: None)
+    return Admission(SERVER, incarnation=1, is_member=lambda *_: True, on_refusal=lambda _: None)
 
 
 async def test_a_line_that_fails_on_a_defect_ends_for_both() -> None:
@@ -100,12 +100,12 @@ async def test_a_line_that_fails_on_a_defect_ends_for_both() -> None:
         raise ValueError("a frame that nobody understands")
 
     server = QuicEngine(authority().issue(SERVER))
-    accept = LineServer(Visitors(ScriptedDispatcher(), admission()), answer).accept
+    accept = PeerStreamServer(QuicAuthenticator(ScriptedDispatcher(), admission()), answer).accept
     port = await server.listen(HOST, 0, alpns=ALPNS, accept=accept)
     try:
         async with line_to(port) as line:
             with pytest.raises(BlixardError, match="its log says more") as caught:
-                await line.accepted()
+                await line.wait_accepted()
         assert caught.value.code is Code.INTERNAL
     finally:
         await server.close()
@@ -118,7 +118,7 @@ async def test_a_node_that_stops_does_not_wait_for_the_lines_of_others(
     monkeypatch.setattr("blixard.daemon.peers.quic.GRACE_SECONDS", 3600.0)
 
     async def answer(
-        member: int, purpose: str, address: str, frames: AsyncIterator[bytes], write: Write
+        member: int, purpose: str, address: str, frames: AsyncIterator[bytes], write: WriteFrame
     ) -> None:
         await write(ACCEPTED)
         async for _ in frames:
@@ -129,13 +129,13 @@ async def test_a_node_that_stops_does_not_wait_for_the_lines_of_others(
         ScriptedDispatcher(),
         admission(),
         answer,
-        observer=unobserved,
+        observer=null_observer,
         limits=Limits(),
         on_refusal=lambda _: None,
     )
     address = await listener.open(authority().issue(SERVER))
     async with line_to(int(address.rpartition(":")[2])) as line:
-        await line.accepted()
+        await line.wait_accepted()
         await listener.close()
         with pytest.raises(BlixardError):
             await line.read()

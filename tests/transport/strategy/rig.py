@@ -1,6 +1,6 @@
 """One node behind two real listeners, and the endpoint that chooses between them.
 
-gRPC is itself; HTTP stands for the other transport. `Call.wire` tells which one brought a call.
+gRPC is itself; HTTP stands for the other transport. `Call.transport` tells which one brought a call.
 """
 
 from __future__ import annotations
@@ -16,25 +16,25 @@ from blixard.transport.endpoint import Endpoint
 from blixard.transport.grpc import GrpcClient, GrpcServer
 from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
-from blixard.transport.strategy.endpoint import ChoosingEndpoint
-from blixard.transport.strategy.link import Patience
-from blixard.transport.strategy.links import Links
+from blixard.transport.strategy.endpoint import FallbackEndpoint
+from blixard.transport.strategy.link import ProbeTimeouts
+from blixard.transport.strategy.links import NodeLinks
 from blixard.transport.strategy.rules import Rules
 from tests.support.scripted import ScriptedDispatcher
-from tests.support.unix import short_folder
+from tests.support.unix import short_directory
 
 GRPC, IROH = TransportKind.GRPC, TransportKind.IROH
 WIRE = {GRPC: "grpc", IROH: "http"}
 OTHER = {GRPC: IROH, IROH: GRPC}
 PATIENCE = 60.0
-SLOW = Patience(wait_seconds=PATIENCE, probe_seconds=PATIENCE)
+SLOW = ProbeTimeouts(wait_seconds=PATIENCE, probe_seconds=PATIENCE)
 """A busy machine answers late, and that is no failure here."""
 
 
 class Node:
     """`endpoint` calls it; `kill` and `revive` one of its listeners."""
 
-    def __init__(self, folder: Path, preferred: TransportKind, patience: Patience) -> None:
+    def __init__(self, folder: Path, preferred: TransportKind, patience: ProbeTimeouts) -> None:
         self.dispatcher = ScriptedDispatcher()
         self.metrics = Metrics(version="1", node="n1")
         self._folder = folder
@@ -48,8 +48,8 @@ class Node:
             prefer_iroh_for=frozenset(ServiceGroup if preferred is IROH else ()),
         )
         own = {kind: partial(self.endpoints.__getitem__, kind) for kind in TransportKind}
-        self.links = Links("n2", rules, own, metrics=self.metrics.transports, patience=patience)
-        self.endpoint = ChoosingEndpoint(self.links, self.endpoints.__getitem__)
+        self.links = NodeLinks("n2", rules, own, metrics=self.metrics.transports, timeouts=patience)
+        self.endpoint = FallbackEndpoint(self.links, self.endpoints.__getitem__)
 
     async def revive(self, kind: TransportKind) -> None:
         server = GrpcServer(self.dispatcher) if kind is GRPC else HttpServer(self.dispatcher)
@@ -68,19 +68,19 @@ class Node:
     def wires(self, key: str = "") -> list[str]:
         """By which wire each call of a method came; of all but health checks without one."""
         return [
-            call.wire
+            call.transport
             for call in self.dispatcher.calls
             if (call.method.key == key if key else call.method.name != "HealthCheck")
         ]
 
     def figure(self, name: str, kind: TransportKind, group: ServiceGroup) -> float:
-        found = self.metrics.transports.figures().get((kind.value, group.value), {})
+        found = self.metrics.transports.samples().get((kind.value, group.value), {})
         return found.get(name, 0.0)
 
 
 @asynccontextmanager
-async def node(preferred: TransportKind, patience: Patience = SLOW) -> AsyncIterator[Node]:
-    with short_folder() as folder:
+async def node(preferred: TransportKind, patience: ProbeTimeouts = SLOW) -> AsyncIterator[Node]:
+    with short_directory() as folder:
         one = Node(folder, preferred, patience)
         try:
             for kind in TransportKind:

@@ -8,15 +8,15 @@ from hypothesis import strategies as st
 
 from blixard.model.transport import CircuitState
 from blixard.transport.strategy.circuit import (
-    PAUSE_SECONDS_MAX,
-    PAUSE_SECONDS_MIN,
+    BACKOFF_SECONDS_MAX,
+    BACKOFF_SECONDS_MIN,
     Circuit,
-    due,
-    failed,
-    overdue,
-    probed,
-    probing,
-    succeeded,
+    is_probe_due,
+    after_failure,
+    after_timeout,
+    after_probe,
+    start_probe,
+    after_success,
 )
 
 CLOSED, OPEN, HALF_OPEN = CircuitState
@@ -53,10 +53,10 @@ def circuit(state: CircuitState, *, failures: int = 1) -> Circuit:
 def test_changes(before: CircuitState, event: str, after: CircuitState) -> None:
     began = AT - 1 if event.startswith("old") else AT + 1
     change = {
-        "success": lambda one: succeeded(one, began=began, now=NOW),
-        "failure": lambda one: failed(one, began=began, now=NOW),
-        "answered probe": lambda one: probed(one, answered=True, now=NOW),
-        "failed probe": lambda one: probed(one, answered=False, now=NOW),
+        "success": lambda one: after_success(one, started_at=began, now=NOW),
+        "failure": lambda one: after_failure(one, started_at=began, now=NOW),
+        "answered probe": lambda one: after_probe(one, succeeded=True, now=NOW),
+        "failed probe": lambda one: after_probe(one, succeeded=False, now=NOW),
     }[event.removeprefix("old ")]
     found = change(circuit(before))
     assert found.state is after
@@ -64,30 +64,30 @@ def test_changes(before: CircuitState, event: str, after: CircuitState) -> None:
 
 
 def test_a_pause_doubles_with_each_failed_probe_up_to_the_longest() -> None:
-    one, now, pauses = failed(Circuit(), began=1.0, now=1.0), 1.0, []
+    one, now, pauses = after_failure(Circuit(), started_at=1.0, now=1.0), 1.0, []
     for _ in range(9):
         pauses.append(one.retry_at - now)
-        assert not due(one, one.retry_at - 0.01)
-        assert due(one, one.retry_at)
+        assert not is_probe_due(one, one.retry_at - 0.01)
+        assert is_probe_due(one, one.retry_at)
         now = one.retry_at
-        one = probed(probing(one, now), answered=False, now=now)
+        one = after_probe(start_probe(one, now), succeeded=False, now=now)
     assert pauses == [0.5, 1, 2, 4, 8, 16, 30, 30, 30]
 
 
 def test_a_pause_grows_too_where_probes_get_through_and_calls_do_not() -> None:
     one, now = Circuit(), 0.0
     for _ in range(5):
-        one = failed(one, began=now, now=now)
+        one = after_failure(one, started_at=now, now=now)
         now = one.retry_at
-        one = probed(probing(one, now), answered=True, now=now)
+        one = after_probe(start_probe(one, now), succeeded=True, now=now)
     assert one.failures == 5
-    assert failed(one, began=now, now=now + PAUSE_SECONDS_MAX).failures == 1
+    assert after_failure(one, started_at=now, now=now + BACKOFF_SECONDS_MAX).failures == 1
 
 
 def test_an_overdue_answer_asks_for_a_look() -> None:
-    one = succeeded(Circuit(), began=1.0, now=2.0)
-    assert (one.answered, overdue(one).answered) == (2.0, None)
-    assert overdue(one).state is CLOSED
+    one = after_success(Circuit(), started_at=1.0, now=2.0)
+    assert (one.last_reply_at, after_timeout(one).last_reply_at) == (2.0, None)
+    assert after_timeout(one).state is CLOSED
 
 
 EVENTS = st.lists(
@@ -106,22 +106,22 @@ def test_whatever_happens(events: list[tuple[str, float, float]]) -> None:
         now += later
         before, began = one, max(0.0, now - lasted)
         if event == "succeeded":
-            one = succeeded(one, began=began, now=now)
+            one = after_success(one, started_at=began, now=now)
         elif event == "failed":
-            one = failed(one, began=began, now=now)
+            one = after_failure(one, started_at=began, now=now)
         elif event == "overdue":
-            one = overdue(one)
-        elif event == "probe" and due(one, now):
-            one = probing(one, now)
+            one = after_timeout(one)
+        elif event == "probe" and is_probe_due(one, now):
+            one = start_probe(one, now)
         elif event == "probed" and one.state is HALF_OPEN:
-            one = probed(one, answered=True, now=now)
+            one = after_probe(one, succeeded=True, now=now)
         elif event == "not probed" and one.state is HALF_OPEN:
-            one = probed(one, answered=False, now=now)
+            one = after_probe(one, succeeded=False, now=now)
         assert one.since <= now
         # Nothing keeps it open for longer than the longest pause, nor probes it before the least.
         if one.state is OPEN:
             pause = round(one.retry_at - one.since, 6)
-            assert PAUSE_SECONDS_MIN <= pause <= PAUSE_SECONDS_MAX
+            assert BACKOFF_SECONDS_MIN <= pause <= BACKOFF_SECONDS_MAX
         if one.state is HALF_OPEN and before.state is not HALF_OPEN:
             assert before.state is OPEN
             assert now >= before.retry_at

@@ -18,10 +18,10 @@ from blixard.model.transport import CircuitState, ServiceGroup, TransportKind
 from blixard.schema.methods import Method, method
 from blixard.services.base.call import Call
 from blixard.transport.endpoint import Endpoint
-from blixard.transport.strategy.link import Patience
+from blixard.transport.strategy.link import ProbeTimeouts
 from blixard.transport.unreachable import Unreachable
 from tests.support.samples import sample
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 from tests.transport.strategy.rig import GRPC, IROH, OTHER, PATIENCE, WIRE, Node, node
 
 READ = method("VmService", "ListVms")
@@ -75,7 +75,7 @@ def hold(one: Node, row: Method, *, first: bytes = b"") -> Held:
     held = Held(asyncio.Event(), [])
 
     async def unary(call: Call) -> Value:
-        held.wires.append(call.wire)
+        held.wires.append(call.transport)
         if len(held.wires) == 1:
             if call.body is not None:
                 await anext(call.body)
@@ -84,7 +84,7 @@ def hold(one: Node, row: Method, *, first: bytes = b"") -> Held:
         return sample(row.reply)
 
     async def stream(call: Call) -> AsyncIterator[Value]:
-        held.wires.append(call.wire)
+        held.wires.append(call.transport)
         if len(held.wires) == 1:
             if first:
                 yield r.ConsoleChunk(data=first)
@@ -128,7 +128,7 @@ async def test_killed_before_the_call(preferred: TransportKind, known: bool, row
 async def test_killed_in_mid_call(preferred: TransportKind, row: Method) -> None:
     async with node(preferred) as one, asyncio.timeout(PATIENCE):
         held = hold(one, row)
-        call = begin(ask(one.endpoint, row))
+        call = start_task(ask(one.endpoint, row))
         await held.begun.wait()
         await one.kill(preferred)
         await call
@@ -150,7 +150,7 @@ async def test_killed_in_the_middle_of_what_may_not_be_sent_twice(
 ) -> None:
     async with node(preferred) as one, asyncio.timeout(PATIENCE):
         held = hold(one, row)
-        call = begin(ask(one.endpoint, row, request_id=request_id))
+        call = start_task(ask(one.endpoint, row, request_id=request_id))
         await held.begun.wait()
         await one.kill(preferred)
         with pytest.raises(BlixardError) as caught:
@@ -166,7 +166,7 @@ async def test_killed_in_the_middle_of_what_may_not_be_sent_twice(
 async def test_killed_before_a_streams_first_item(preferred: TransportKind) -> None:
     async with node(preferred) as one, asyncio.timeout(PATIENCE):
         held = hold(one, FOLLOW)
-        call = begin(ask(one.endpoint, FOLLOW))
+        call = start_task(ask(one.endpoint, FOLLOW))
         await held.begun.wait()
         await one.kill(preferred)
         await call
@@ -238,12 +238,12 @@ async def test_silence_is_waited_for_once_and_by_one_probe() -> None:
     stuck, go = asyncio.Event(), asyncio.Event()
 
     async def deaf(call: Call) -> Value:
-        if call.wire == WIRE[IROH]:
+        if call.transport == WIRE[IROH]:
             stuck.set()
             await go.wait()
         return sample(HEALTH.reply)
 
-    patience = Patience(wait_seconds=0.2, probe_seconds=PATIENCE)
+    patience = ProbeTimeouts(wait_seconds=0.2, probe_seconds=PATIENCE)
     async with node(IROH, patience) as one, asyncio.timeout(PATIENCE):
         one.dispatcher.on_unary(HEALTH, deaf)
         await asyncio.gather(*(ask(one.endpoint, READ) for _ in range(20)))
@@ -260,18 +260,18 @@ async def test_silence_is_waited_for_once_and_by_one_probe() -> None:
 
 async def test_a_call_leaves_a_transport_that_falls_silent_meanwhile() -> None:
     """The node had just answered, so the call was sent; then nothing comes back any more."""
-    patience = Patience(wait_seconds=0.2, probe_seconds=PATIENCE)
+    patience = ProbeTimeouts(wait_seconds=0.2, probe_seconds=PATIENCE)
     silent = False
 
     async def deaf(call: Call) -> Value:
-        if silent and call.wire == WIRE[IROH]:
+        if silent and call.transport == WIRE[IROH]:
             await asyncio.Event().wait()
         return sample(call.method.reply)
 
     async with node(IROH, patience) as one, asyncio.timeout(PATIENCE):
         for row in (HEALTH, READ, CHANGE):
             one.dispatcher.on_unary(row, deaf)
-        while one.links[IROH].circuit.answered is None:  # a slow machine may not do it at once
+        while one.links[IROH].circuit.last_reply_at is None:  # a slow machine may not do it at once
             await ask(one.endpoint, READ)
         silent = True
         await ask(one.endpoint, CHANGE)
@@ -280,7 +280,7 @@ async def test_a_call_leaves_a_transport_that_falls_silent_meanwhile() -> None:
 
 
 async def test_a_call_that_waits_stays_while_the_node_is_there() -> None:
-    patience = Patience(quiet_seconds=0.01, fresh_seconds=0.01, wait_seconds=PATIENCE)
+    patience = ProbeTimeouts(probe_after_seconds=0.01, fresh_seconds=0.01, wait_seconds=PATIENCE)
     asked, go = 0, asyncio.Event()
 
     async def health(call: Call) -> Value:
@@ -321,7 +321,7 @@ async def test_a_caller_in_a_hurry_tells_nothing_of_a_transport() -> None:
 async def test_a_deadline_holds_for_all_attempts_together() -> None:
     async with node(IROH) as one, asyncio.timeout(PATIENCE):
         held = hold(one, READ)
-        call = begin(one.endpoint.unary(READ, r.ListVmsRequest(), timeout=PATIENCE / 2))
+        call = start_task(one.endpoint.unary(READ, r.ListVmsRequest(), timeout=PATIENCE / 2))
         await held.begun.wait()
         await one.kill(IROH)
         await call
@@ -338,7 +338,7 @@ async def test_a_probe_that_fails_on_a_defect_is_made_again() -> None:
         link = one.links[IROH]
         sound = one.endpoints[IROH]
         one.endpoints[IROH] = cast("Endpoint", None)
-        assert not await link.works(fresh=0.0)
+        assert not await link.is_usable(max_age=0.0)
         assert link.circuit.state is CircuitState.OPEN
         one.endpoints[IROH] = sound
         async with asyncio.timeout(PATIENCE):

@@ -17,8 +17,8 @@ from blixard.schema.methods import Method, method
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call
 from blixard.transport.quic.families import alpn
-from blixard.transport.quic.members import QuicMembers
-from blixard.transport.strategy.peers import StrategicPeers
+from blixard.transport.quic.members import QuicPeers
+from blixard.transport.strategy.peers import PeerRouter
 from blixard.transport.strategy.rules import Rules
 from tests.support.members import authority, member
 from tests.support.samples import sample
@@ -33,27 +33,27 @@ NODES = method("NodeService", "ListNodes")
 
 def call(row: Method) -> Call:
     return Call(
-        method=row, request=sample(row.request), principal=ANNA, wire="http", caller="job 7"
+        method=row, request=sample(row.request), principal=ANNA, transport="http", caller="job 7"
     )
 
 
 @asynccontextmanager
-async def calling(net: Net, number: int = 1) -> AsyncIterator[StrategicPeers]:
+async def calling(net: Net, number: int = 1) -> AsyncIterator[PeerRouter]:
     """Member 1, which prefers QUIC for all of its calls."""
     async with net.node(number) as one:
-        quic = QuicMembers(
+        quic = QuicPeers(
             member(number),
             authority().issue(member(number)),
             incarnation=1,
             address=net.address(number),
-            find=net.address,
+            find_address=net.address,
         )
-        peers = StrategicPeers(
+        peers = PeerRouter(
             Rules(mode=TransportMode.DUAL, prefer_iroh_for=frozenset(ServiceGroup)),
             {GRPC: one.wire.forwarder, IROH: quic},
-            name=lambda number: f"n{number}",
+            name_of=lambda number: f"n{number}",
             metrics=Metrics(version="1", node="n1").transports,
-            patience=SLOW,
+            timeouts=SLOW,
         )
         try:
             yield peers
@@ -87,9 +87,9 @@ async def test_who_calls_is_the_same_over_both(net: Net) -> None:
                     assert error.code is Code.UNAVAILABLE
                     await asyncio.sleep(0.05)
     first, second = came(net, START)
-    assert (first.wire, second.wire) == ("quic", "peer")
+    assert (first.transport, second.transport) == ("quic", "peer")
     for one in (first, second):
-        assert (one.principal, one.asked, one.caller) == (ANNA, "n1", "job 7")
+        assert (one.principal, one.entry_node, one.caller) == (ANNA, "n1", "job 7")
 
 
 async def test_what_a_node_does_not_serve_over_quic_goes_over_grpc(net: Net) -> None:
@@ -99,18 +99,18 @@ async def test_what_a_node_does_not_serve_over_quic_goes_over_grpc(net: Net) -> 
         two.wire.serve(net.dispatcher)
         for row in (LOCAL, START, LOCAL, NODES):
             await peers.unary(2, call(row))
-        assert peers.to(2)[IROH].circuit.state is CircuitState.CLOSED
+        assert peers.links_to(2)[IROH].circuit.state is CircuitState.CLOSED
         errors = peers._metrics.errors.labels(TransportKind.IROH, ServiceGroup.RAFT)
         assert errors._value.get() == 1  # it is not asked again for what it has refused
-    assert [one.wire for one in came(net, LOCAL)] == ["peer", "peer"]
-    assert [one.wire for one in came(net, START)] == ["peer"]
-    assert [one.wire for one in came(net, NODES)] == ["quic"]
+    assert [one.transport for one in came(net, LOCAL)] == ["peer", "peer"]
+    assert [one.transport for one in came(net, START)] == ["peer"]
+    assert [one.transport for one in came(net, NODES)] == ["quic"]
 
 
 async def test_a_member_without_an_address_is_said_to_be_unknown(net: Net) -> None:
     async with calling(net) as peers, asyncio.timeout(PATIENCE):
         with pytest.raises(BlixardError, match="address of member 3 is not known") as caught:
             await peers.unary(
-                3, Call(method=NODES, request=r.ListNodesRequest(), principal=ANNA, wire="http")
+                3, Call(method=NODES, request=r.ListNodesRequest(), principal=ANNA, transport="http")
             )
     assert caught.value.code is Code.UNAVAILABLE

@@ -11,13 +11,13 @@ import pytest
 from blixard.consensus.core.messages import Message, MessageKind
 from blixard.model.transport import CircuitState, RaftTransport, TransportKind, TransportMode
 from blixard.observability.metrics import Metrics
-from blixard.transport.quic.members import QuicMembers
-from blixard.transport.strategy.link import Patience
-from blixard.transport.strategy.peers import StrategicPeers
-from blixard.transport.strategy.raft import RaftLines
+from blixard.transport.quic.members import QuicPeers
+from blixard.transport.strategy.link import ProbeTimeouts
+from blixard.transport.strategy.peers import PeerRouter
+from blixard.transport.strategy.raft import RaftStreams
 from blixard.transport.strategy.rules import Rules
 from tests.support.members import authority, member
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 from tests.support.udp_relay import UdpRelay
 from tests.transport.grpc.peer.relay import Relay
 from tests.transport.grpc.peer.rig import PATIENCE, Net, Node
@@ -28,7 +28,7 @@ GRPC, IROH = TransportKind.GRPC, TransportKind.IROH
 class Pair:
     """Member 1 sends Raft's messages to member 2, over QUIC where that works."""
 
-    def __init__(self, one: Node, two: Node, peers: StrategicPeers, relay: UdpRelay) -> None:
+    def __init__(self, one: Node, two: Node, peers: PeerRouter, relay: UdpRelay) -> None:
         self.two = two
         self.relay = relay
         self._one = one
@@ -36,16 +36,16 @@ class Pair:
         self._sent = 0
 
     def state(self, kind: TransportKind) -> CircuitState:
-        return self._peers.to(2)[kind].circuit.state
+        return self._peers.links_to(2)[kind].circuit.state
 
     def connected(self, kind: TransportKind) -> bool:
-        return self._peers.to(2)[kind].connected
+        return self._peers.links_to(2)[kind].connected
 
     def lines(self, kind: TransportKind) -> int:
         """How many lines were opened over a transport."""
         return sum(
             int(figure.get("calls_total", 0))
-            for (transport, _), figure in self._peers._metrics.figures().items()
+            for (transport, _), figure in self._peers._metrics.samples().items()
             if transport == kind
         )
 
@@ -74,23 +74,23 @@ def net(monkeypatch: pytest.MonkeyPatch) -> Net:
 async def pair(net: Net, transport: RaftTransport) -> AsyncIterator[Pair]:
     async with net.node(1) as one, net.node(2) as two, UdpRelay(net.ports[2]) as relay:
         two.wire.serve(net.dispatcher)
-        quic = QuicMembers(
+        quic = QuicPeers(
             member(1),
             authority().issue(member(1)),
             incarnation=1,
             address=net.address(1),
-            find=lambda _: f"127.0.0.1:{relay.port}",
+            find_address=lambda _: f"127.0.0.1:{relay.port}",
         )
         rules = Rules(mode=TransportMode.DUAL, raft_transport=transport)
-        peers = StrategicPeers(
+        peers = PeerRouter(
             rules,
             {GRPC: one.wire.forwarder, IROH: quic},
-            name=str,
+            name_of=str,
             metrics=Metrics(version="1", node="n1").transports,
-            patience=Patience(wait_seconds=2.0),
+            timeouts=ProbeTimeouts(wait_seconds=2.0),
         )
-        one.wire.lines = lines = RaftLines(rules, {GRPC: one.grpc, IROH: quic}, peers.to)
-        measuring = begin(lines.measure())
+        one.wire.streams = lines = RaftStreams(rules, {GRPC: one.grpc, IROH: quic}, peers.links_to)
+        measuring = start_task(lines.measure())
         try:
             yield Pair(one, two, peers, relay)
         finally:
@@ -103,11 +103,11 @@ async def test_they_begin_over_grpc_and_move_to_what_works(net: Net) -> None:
     async with pair(net, RaftTransport.ALWAYS_IROH) as made:
         await made.send_until(lambda: made.lines(IROH) > 0)
         assert made.lines(GRPC) > 0
-        made.relay.silent = True
+        made.relay.drop_all = True
         before = made.lines(GRPC)
         await made.send_until(lambda: made.lines(GRPC) > before)
         assert not made.connected(IROH)
-        made.relay.silent = False
+        made.relay.drop_all = False
         before = made.lines(IROH)
         await made.send_until(lambda: made.lines(IROH) > before)
         assert made.state(IROH) is CircuitState.CLOSED

@@ -20,12 +20,12 @@ from blixard.model.transport import (
 from blixard.schema.methods import METHODS, Effect, method
 from blixard.transport.strategy.rules import (
     Rules,
-    Ways,
-    raft_ways,
-    repeatable,
-    sound_first,
-    started,
-    ways,
+    TransportOrder,
+    raft_transports,
+    is_retryable,
+    healthy_first,
+    enabled_transports,
+    transports_for,
 )
 
 GRPC, IROH = TransportKind.GRPC, TransportKind.IROH
@@ -80,12 +80,12 @@ def test_the_words_are_those_of_the_configuration() -> None:
     ],
 )
 def test_ways_of_images(
-    mode: str, preferred: set[ServiceGroup], fallback: bool, expected: Ways
+    mode: str, preferred: set[ServiceGroup], fallback: bool, expected: TransportOrder
 ) -> None:
     rules = Rules(
         mode=TransportMode(mode), prefer_iroh_for=frozenset(preferred), fallback_to_grpc=fallback
     )
-    assert ways(rules, IMAGES, TransportKind) == expected
+    assert transports_for(rules, IMAGES, TransportKind) == expected
 
 
 @pytest.mark.parametrize("fallback", [True, False])
@@ -93,7 +93,7 @@ def test_a_node_without_quic_is_reached_over_grpc(fallback: bool) -> None:
     rules = Rules(
         mode=TransportMode.DUAL, prefer_iroh_for=frozenset({IMAGES}), fallback_to_grpc=fallback
     )
-    assert ways(rules, IMAGES, {GRPC}) == (GRPC,)
+    assert transports_for(rules, IMAGES, {GRPC}) == (GRPC,)
 
 
 @pytest.mark.parametrize(
@@ -106,28 +106,28 @@ def test_a_node_without_quic_is_reached_over_grpc(fallback: bool) -> None:
         ("adaptive", IROH, True, (IROH, GRPC)),
     ],
 )
-def test_ways_of_raft(raft: str, adapted: TransportKind, fallback: bool, expected: Ways) -> None:
+def test_ways_of_raft(raft: str, adapted: TransportKind, fallback: bool, expected: TransportOrder) -> None:
     rules = Rules(
         mode=TransportMode.DUAL,
         raft_transport=RaftTransport(raft),
         fallback_to_grpc=fallback,
         prefer_iroh_for=frozenset({ServiceGroup.RAFT}),
     )
-    assert raft_ways(rules, adapted, TransportKind) == expected
+    assert raft_transports(rules, adapted, TransportKind) == expected
 
 
 @given(RULES, st.sampled_from(ServiceGroup), OFFERS, st.sampled_from(TransportKind))
 def test_ways_are_started_and_offered(
     rules: Rules, group: ServiceGroup, offered: set[TransportKind], adapted: TransportKind
 ) -> None:
-    possible = set(started(rules.mode)) & offered
-    found = ways(rules, group, offered)
+    possible = set(enabled_transports(rules.mode)) & offered
+    found = transports_for(rules, group, offered)
     assert len(set(found)) == len(found)
     assert set(found) <= possible
     assert bool(found) == bool(possible)
     # Raft has gRPC in any mode.
-    assert GRPC in raft_ways(rules, adapted, offered)
-    assert set(raft_ways(rules, adapted, offered)) <= possible | {GRPC}
+    assert GRPC in raft_transports(rules, adapted, offered)
+    assert set(raft_transports(rules, adapted, offered)) <= possible | {GRPC}
 
 
 @given(
@@ -135,9 +135,9 @@ def test_ways_are_started_and_offered(
     st.fixed_dictionaries({way: st.sampled_from(CircuitState) for way in TransportKind}),
 )
 def test_what_works_comes_first_and_nothing_is_left_out(
-    preferred: Ways, states: dict[TransportKind, CircuitState]
+    preferred: TransportOrder, states: dict[TransportKind, CircuitState]
 ) -> None:
-    found = sound_first(preferred, states)
+    found = healthy_first(preferred, states)
     works = [states[way] is CircuitState.CLOSED for way in found]
     assert sorted(found) == sorted(preferred)
     assert works == sorted(works, reverse=True)
@@ -156,4 +156,4 @@ def test_what_works_comes_first_and_nothing_is_left_out(
     ],
 )
 def test_what_is_made_again(effect: Effect, request_id: str, streamed: bool, again: bool) -> None:
-    assert repeatable(effect, request_id=request_id, streamed=streamed) is again
+    assert is_retryable(effect, request_id=request_id, streamed=streamed) is again

@@ -14,7 +14,7 @@ def size_of(entry: Entry) -> int:
     return len(entry.data) + ENTRY_OVERHEAD_BYTES
 
 
-class Tail:
+class TailCache:
     """The last consecutive entries of the log, up to ``limit`` bytes.
 
     The last entry written is always cached, whatever its size. Evicted entries are freed in
@@ -30,14 +30,14 @@ class Tail:
 
     def extend(self, entries: Sequence[Entry]) -> None:
         """Append one or more entries, replacing cached entries from their first index onwards."""
-        self.cut(entries[0].index)
+        self.truncate(entries[0].index)
         self._entries += entries
         self._bytes += sum([len(entry.data) for entry in entries])
         self._bytes += len(entries) * ENTRY_OVERHEAD_BYTES
         while self._bytes > self._limit and len(self._entries) > self._start + 1:
             self._drop_first()
 
-    def cut(self, index: int) -> None:
+    def truncate(self, index: int) -> None:
         """Drop the entries from ``index`` on."""
         while len(self._entries) > self._start and self._entries[-1].index >= index:
             self._bytes -= size_of(self._entries.pop())
@@ -48,7 +48,7 @@ class Tail:
             self._drop_first()
 
     @property
-    def first(self) -> int | None:
+    def first_index(self) -> int | None:
         """Index of the first cached entry, or None if the cache is empty."""
         return self._entries[self._start].index if len(self._entries) > self._start else None
 
@@ -67,7 +67,7 @@ class Tail:
             self._start = 0
 
 
-class Recent:
+class ReadCache:
     """An LRU cache of entries read from disk, limited to ``limit`` bytes."""
 
     def __init__(self, limit: int) -> None:
@@ -75,7 +75,7 @@ class Recent:
         self._entries: OrderedDict[int, Entry] = OrderedDict()
         self._bytes = 0
 
-    def run(self, lo: int, hi: int) -> list[Entry]:
+    def get_range(self, lo: int, hi: int) -> list[Entry]:
         """Return the cached entries in [lo, hi), stopping at the first miss."""
         found: list[Entry] = []
         for index in range(lo, hi):

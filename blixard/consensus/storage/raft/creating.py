@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from blixard.consensus.core.messages import (
-    NOBODY,
+    NO_NODE,
     ConfState,
     Entry,
     HardState,
@@ -27,21 +27,21 @@ from blixard.consensus.storage.raft.layout import (
     STATES,
     DirectoryState,
     state_of,
-    unusable,
+    translate_directory_errors,
 )
 from blixard.consensus.storage.raft.log import RaftLog
 from blixard.consensus.storage.raft.record import SEGMENT_START_BYTES
-from blixard.consensus.storage.raft.snapshots import Snapshots
-from blixard.consensus.storage.syncing import make_directory, sync_names, translated
+from blixard.consensus.storage.raft.snapshots import SnapshotDirectory
+from blixard.consensus.storage.syncing import make_directory, sync_directory_entries, translate_write_errors
 from blixard.model.errors import BlixardError, Code, invalid
 
 # Every founding member starts with a snapshot at this index and term. No entry lists the founders,
 # so a joining node must not be able to catch up from entries only. Entry 1 exists only inside the
 # snapshot, which forces the leader to send a snapshot to every joining node.
-FOUNDED_INDEX, FOUNDED_TERM = 1, 1
+BOOTSTRAP_INDEX, BOOTSTRAP_TERM = 1, 1
 
 
-def create_founder(
+def create_for_bootstrap(
     directory: Path, identity: Identity, conf_state: ConfState, state: Iterable[bytes]
 ) -> None:
     """Initialize ``directory`` for a founding member of a new cluster.
@@ -59,17 +59,17 @@ def create_founder(
             f"the voters {list(conf_state.voters)} must include node {identity.node_id}: a node "
             "that is not an initial voter must join instead",
         )
-    first = SnapshotMeta(FOUNDED_INDEX, FOUNDED_TERM, conf_state)
-    hard_state = HardState(FOUNDED_TERM, NOBODY, FOUNDED_INDEX)
+    first = SnapshotMeta(BOOTSTRAP_INDEX, BOOTSTRAP_TERM, conf_state)
+    hard_state = HardState(BOOTSTRAP_TERM, NO_NODE, BOOTSTRAP_INDEX)
     _create(directory, identity, first, state, hard_state)
 
 
-def create_joiner(directory: Path, identity: Identity, members: Iterable[int] = ()) -> None:
+def create_for_join(directory: Path, identity: Identity, members: Iterable[int] = ()) -> None:
     """Initialize ``directory`` for a joining node, which gets all state from the cluster.
 
     :param members: the Raft members. Needed for an agent, which must contact a member itself.
 
-    Raises the same errors as `create_founder`, except INVALID_ARGUMENT.
+    Raises the same errors as `create_for_bootstrap`, except INVALID_ARGUMENT.
     """
     known = SnapshotMeta(conf_state=ConfState(voters=tuple(sorted(members))))
     _create(directory, identity, known, (), HardState())
@@ -82,20 +82,20 @@ def _create(
     state: Iterable[bytes],
     hard_state: HardState,
 ) -> None:
-    with unusable(directory):
+    with translate_directory_errors(directory):
         make_directory(directory)
         lock = DirectoryLock.acquire(directory)
         try:
             if (found := state_of(directory)) is not DirectoryState.EMPTY:
-                raise _occupied(directory, found.value)
-            if not _only_begun(directory):
-                raise _occupied(directory, f"a log without the file {IDENTITY}")
-            build(directory, identity, first, state, hard_state, ())
+                raise _occupied_error(directory, found.value)
+            if not _is_incomplete(directory):
+                raise _occupied_error(directory, f"a log without the file {IDENTITY}")
+            write_initial_files(directory, identity, first, state, hard_state, ())
         finally:
             lock.release()
 
 
-def build(
+def write_initial_files(
     directory: Path,
     identity: Identity,
     first: SnapshotMeta,
@@ -114,9 +114,9 @@ def build(
     UNAVAILABLE if the disk is full.
     """
     log_id = int.from_bytes(os.urandom(8), "little")
-    with translated(directory):
-        clear(directory)
-        Snapshots.create(directory / STATES, first, data)
+    with translate_write_errors(directory):
+        clear_incomplete(directory)
+        SnapshotDirectory.create(directory / STATES, first, data)
         log = RaftLog.create(directory / ENTRIES, log_id=log_id, start=first, hard_state=hard_state)
         try:
             for entries in batches:
@@ -128,28 +128,28 @@ def build(
         write_identity(directory, identity, log_id)
 
 
-def clear(directory: Path) -> None:
+def clear_incomplete(directory: Path) -> None:
     """Delete the files of an interrupted attempt."""
     for part in (ENTRIES, STATES):
         left = list((directory / part).glob("*"))
         for path in left:
             path.unlink()
         if left:
-            sync_names(directory / part)
+            sync_directory_entries(directory / part)
 
 
-def _only_begun(directory: Path) -> bool:
+def _is_incomplete(directory: Path) -> bool:
     """Return whether the directory has at most an empty log left by an interrupted attempt."""
     segments = list((directory / ENTRIES).glob("*.log"))
     states = [int(path.stem) for path in (directory / STATES).glob("*.snapshot")]
     return all(path.stat().st_size <= SEGMENT_START_BYTES for path in segments) and all(
-        index <= FOUNDED_INDEX for index in states
+        index <= BOOTSTRAP_INDEX for index in states
     )
 
 
-def _occupied(directory: Path, what: str) -> BlixardError:
+def _occupied_error(directory: Path, content: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{directory} contains {what}, which will not be overwritten: open the directory, or move "
+        f"{directory} contains {content}, which will not be overwritten: open the directory, or move "
         "it away",
     )

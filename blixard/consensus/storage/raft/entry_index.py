@@ -11,7 +11,7 @@ from blixard.consensus.core.messages import Entry
 from blixard.consensus.core.storage import ENTRY_OVERHEAD_BYTES
 from blixard.consensus.storage.raft.extent import Extent
 from blixard.consensus.storage.raft.record import ENTRY_HEADER_BYTES
-from blixard.consensus.storage.raft.runs import Runs
+from blixard.consensus.storage.raft.runs import RunLengthMap
 from blixard.consensus.storage.record import RECORD_HEADER_BYTES
 from blixard.consensus.storage.segment import Segment
 
@@ -31,8 +31,8 @@ class EntryIndex:
         self._offsets = array("Q")
         # _totals[k] is the cumulative size of the first k entries, from an arbitrary origin.
         self._totals = array("Q", [0])
-        self._terms: Runs[int] = Runs()
-        self._segments: Runs[Segment] = Runs()
+        self._terms: RunLengthMap[int] = RunLengthMap()
+        self._segments: RunLengthMap[Segment] = RunLengthMap()
 
     @property
     def last(self) -> int:
@@ -49,7 +49,7 @@ class EntryIndex:
         first = entries[0].index
         if first <= self.base:
             self.reset(first - 1, None)
-        self.cut(first)
+        self.truncate(first)
         sizes = [ENTRY_OVERHEAD_BYTES + len(entry.data) for entry in entries]
         total = self._totals[-1]
         for size in sizes:
@@ -64,13 +64,13 @@ class EntryIndex:
                 self._terms.set_from(entry.index, entry.term)
         self._segments.set_from(first, segment)
 
-    def cut(self, index: int) -> None:
+    def truncate(self, index: int) -> None:
         """Drop the entries from ``index`` onwards. ``index`` must be above the base."""
         if index <= self.last:
             place = index - self.base - 1
             del self._offsets[place:], self._totals[place + 1 :]
-            self._terms.cut(index)
-            self._segments.cut(index)
+            self._terms.truncate(index)
+            self._segments.truncate(index)
 
     def compact(self, index: int) -> None:
         """Drop the entries up to ``index``, which must exist, but remember its term."""
@@ -95,7 +95,7 @@ class EntryIndex:
         """Return the segment of the first entry, or None if there are no entries."""
         return self._segments.at(self.base + 1) if self._offsets else None
 
-    def within(self, lo: int, hi: int, max_bytes: int) -> int:
+    def fitting_end(self, lo: int, hi: int, max_bytes: int) -> int:
         """Return the exclusive end of the prefix of [lo, hi) that fits in ``max_bytes``.
 
         The prefix has at least one entry.

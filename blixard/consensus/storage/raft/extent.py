@@ -9,7 +9,7 @@ from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.messages import Entry
 from blixard.consensus.storage.files import StorageError
 from blixard.consensus.storage.raft.record import decode_payload
-from blixard.consensus.storage.segment import Segment, corrupt
+from blixard.consensus.storage.segment import Segment, corruption_error
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,21 +34,21 @@ def read_extent(extent: Extent) -> list[Entry]:
     except FileNotFoundError:
         raise Compacted(extent.first) from None  # deleted since the lookup
     except OSError as error:
-        raise _unreadable(segment, error) from error
+        raise _read_error(segment, error) from error
     try:
         data = os.pread(fd, extent.end - start, start)
     except OSError as error:
-        raise _unreadable(segment, error) from error
+        raise _read_error(segment, error) from error
     finally:
         os.close(fd)
     found: list[Entry] = []
     for index, offset in enumerate(extent.offsets, start=extent.first):
         entry = decode_payload(segment.record_at(data, start, offset).payload)
         if not isinstance(entry, Entry) or entry.index != index:
-            raise corrupt(segment.path, offset, f"entry {index} is not at its recorded offset")
+            raise corruption_error(segment.path, offset, f"entry {index} is not at its recorded offset")
         found.append(entry)
     return found
 
 
-def _unreadable(segment: Segment, error: OSError) -> StorageError:
+def _read_error(segment: Segment, error: OSError) -> StorageError:
     return StorageError(f"{segment.path}: failed to read entries: {error}")

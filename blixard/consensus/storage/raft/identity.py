@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 
 from blixard.consensus.storage.raft.layout import IDENTITY
-from blixard.consensus.storage.raft.sealed import read_sealed, write_sealed
-from blixard.consensus.storage.segment import REMEDY
-from blixard.consensus.storage.syncing import translated
+from blixard.consensus.storage.raft.sealed import read_checksummed, write_checksummed
+from blixard.consensus.storage.segment import RECOVERY_ADVICE
+from blixard.consensus.storage.syncing import translate_write_errors
 from blixard.model.errors import BlixardError, Code
 
 VERSION = 1
@@ -28,7 +28,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     agent: bool = False
 
 
-class _File(msgspec.Struct, frozen=True, kw_only=True):
+class _IdentityFile(msgspec.Struct, frozen=True, kw_only=True):
     version: int
     identity: Identity
     log_id: str
@@ -37,8 +37,8 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
 
 def write_identity(directory: Path, identity: Identity, log_id: int) -> None:
     """Publish the identity file, which marks the directory as a member's. Raises OSError."""
-    file = _File(version=VERSION, identity=identity, log_id=f"{log_id:016x}")
-    write_sealed(directory / IDENTITY, file)
+    file = _IdentityFile(version=VERSION, identity=identity, log_id=f"{log_id:016x}")
+    write_checksummed(directory / IDENTITY, file)
 
 
 def read_identity(directory: Path) -> tuple[Identity, int] | None:
@@ -46,16 +46,16 @@ def read_identity(directory: Path) -> tuple[Identity, int] | None:
 
     Raises INTERNAL if the file is corrupt.
     """
-    found = read_sealed(directory / IDENTITY, _File)
+    found = read_checksummed(directory / IDENTITY, _IdentityFile)
     if found is None:
         return None
-    if isinstance(found, _File) and found.version != VERSION:
+    if isinstance(found, _IdentityFile) and found.version != VERSION:
         found = f"unknown format version {found.version} (this program writes {VERSION})"
     if isinstance(found, str):
         raise BlixardError(
             Code.INTERNAL,
             f"the identity file of this member is damaged: {directory / IDENTITY}, offset 0: "
-            f"{found}. {REMEDY}",
+            f"{found}. {RECOVERY_ADVICE}",
         )
     return found.identity, int(found.log_id, 16)
 
@@ -69,7 +69,7 @@ def change_role(directory: Path, *, agent: bool) -> None:
     found = read_identity(directory)
     assert found is not None, "changing the role requires an identity file"
     identity, log_id = found
-    with translated(directory):
+    with translate_write_errors(directory):
         write_identity(directory, msgspec.structs.replace(identity, agent=agent), log_id)
 
 

@@ -21,7 +21,7 @@ from enum import Enum
 from pathlib import Path
 
 from blixard.consensus.storage.files import write_all
-from blixard.consensus.storage.syncing import publishing, sync_names
+from blixard.consensus.storage.syncing import atomic_write, sync_directory_entries
 from blixard.model.errors import BlixardError, Code
 
 IDENTITY = "identity"
@@ -41,7 +41,7 @@ An older version must not be started on this directory: it would begin an empty 
 class DirectoryState(Enum):
     """The kind of log that a data directory contains."""
 
-    EMPTY = "no log"  # for `create_founder` and `create_joiner`
+    EMPTY = "no log"  # for `create_for_bootstrap` and `create_for_join`
     SINGLE_NODE = "the log of the single-node engine"  # for `upgrade_single_node`
     MEMBER = "the log of a member"  # for `RaftStore.open`
 
@@ -54,7 +54,7 @@ def state_of(directory: Path) -> DirectoryState:
 
 
 @contextmanager
-def unusable(directory: Path) -> Iterator[None]:
+def translate_directory_errors(directory: Path) -> Iterator[None]:
     """Convert an OSError from using the directory into FAILED_PRECONDITION."""
     try:
         yield
@@ -69,18 +69,18 @@ def old_segments(directory: Path) -> list[Path]:
     return sorted(path for path in (directory / OLD_LOG).glob("*.log") if path.stem.isdigit())
 
 
-def put_guard(directory: Path) -> None:
-    """Write the guard file that stops the single-node engine. Raises like `publishing`."""
-    with publishing(directory / OLD_LOG / _GUARD) as fd:
+def write_guard(directory: Path) -> None:
+    """Write the guard file that stops the single-node engine. Raises like `atomic_write`."""
+    with atomic_write(directory / OLD_LOG / _GUARD) as fd:
         write_all(fd, _GUARD_TEXT)
 
 
-def lift_guard(directory: Path) -> None:
+def remove_guard(directory: Path) -> None:
     """Remove an interrupted upgrade's guard file, so that the old log can be opened again."""
     (directory / OLD_LOG / _GUARD).unlink(missing_ok=True)
 
 
-def remove_old(directory: Path) -> None:
+def remove_old_files(directory: Path) -> None:
     """Delete the single-node engine's files. Raises OSError."""
     for part, old in (
         (OLD_SNAPSHOTS, list((directory / OLD_SNAPSHOTS).glob("*"))),
@@ -89,4 +89,4 @@ def remove_old(directory: Path) -> None:
         for path in old:
             path.unlink()
         if old:
-            sync_names(directory / part)
+            sync_directory_entries(directory / part)

@@ -15,7 +15,7 @@ import structlog
 from blixard.consensus.core.errors import Compacted, Unavailable
 from blixard.consensus.core.messages import Entry, HardState, SnapshotMeta
 from blixard.consensus.storage.log import SEGMENT_BYTES, Log
-from blixard.consensus.storage.raft.cache import Recent
+from blixard.consensus.storage.raft.cache import ReadCache
 from blixard.consensus.storage.raft.extent import Extent, read_extent
 from blixard.consensus.storage.raft.record import (
     Checkpoint,
@@ -23,9 +23,9 @@ from blixard.consensus.storage.raft.record import (
     decode_payload,
     encode_checkpoint,
 )
-from blixard.consensus.storage.raft.view import LogView, encode_batch, objection
+from blixard.consensus.storage.raft.view import LogView, encode_batch, write_blocker
 from blixard.consensus.storage.record import Record
-from blixard.consensus.storage.segment import REMEDY, Segment, corrupt
+from blixard.consensus.storage.segment import RECOVERY_ADVICE, Segment, corruption_error
 from blixard.model.errors import BlixardError, Code
 
 TAIL_BYTES = 16 * 1024 * 1024
@@ -41,8 +41,8 @@ class RaftLog:
     def __init__(self, log: Log, view: LogView, recent_bytes: int) -> None:
         self._log = log
         self._view = view
-        self._recent = Recent(recent_bytes)
-        self._generation = 0  # incremented when entries that may be in `_recent` are replaced
+        self._read_cache = ReadCache(recent_bytes)
+        self._generation = 0  # incremented when entries that may be in `_read_cache` are replaced
         self._lock = Lock()
 
     @classmethod
@@ -57,7 +57,7 @@ class RaftLog:
     ) -> RaftLog:
         """Create an empty log that continues after ``start``, in a directory without segments."""
         view = LogView(log_id, TAIL_BYTES)
-        view.begin(Checkpoint(log_id, hard_state, start.index, start.term))
+        view.initialize(Checkpoint(log_id, hard_state, start.index, start.term))
         log = Log.open(
             directory,
             segment_bytes=segment_bytes,
@@ -85,23 +85,23 @@ class RaftLog:
         if not any(directory.glob("*.log")):
             raise BlixardError(
                 Code.INTERNAL,
-                f"the log is damaged: there is no segment in {directory}, offset 0. {REMEDY}",
+                f"the log is damaged: there is no segment in {directory}, offset 0. {RECOVERY_ADVICE}",
             )
         view = LogView(log_id, tail_bytes)
 
         def visit(segment: Segment, offset: int, record: Record) -> None:
             payload = decode_payload(record.payload)
             if isinstance(payload, str):
-                raise corrupt(segment.path, offset, payload)
+                raise corruption_error(segment.path, offset, payload)
             if isinstance(payload, Checkpoint) != (record.index == segment.first_index):
-                raise corrupt(
+                raise corruption_error(
                     segment.path,
                     offset,
                     "a checkpoint must be the first record of each segment, and must appear "
                     "nowhere else",
                 )
-            if wrong := view.follow(payload, segment, offset):
-                raise corrupt(segment.path, offset, wrong)
+            if wrong := view.apply_record(payload, segment, offset):
+                raise corruption_error(segment.path, offset, wrong)
 
         log = Log.open(
             directory,
@@ -112,20 +112,20 @@ class RaftLog:
         )
         opened = cls(log, view, recent_bytes)
         try:
-            opened._join(directory, newest)
+            opened._align_with_snapshot(directory, newest)
         except BaseException:
             log.close()
             raise
         return opened
 
-    def _join(self, directory: Path, newest: SnapshotMeta) -> None:
+    def _align_with_snapshot(self, directory: Path, newest: SnapshotMeta) -> None:
         """Align the log with the snapshot ``newest``, and the hard state with both."""
         entries = self._view.entries
         if newest.index < entries.base:
             raise BlixardError(
                 Code.INTERNAL,
                 f"the log is damaged: {directory}: no readable snapshot covers the entries "
-                f"{newest.index + 1} to {entries.base}, and the log begins after them. {REMEDY}",
+                f"{newest.index + 1} to {entries.base}, and the log begins after them. {RECOVERY_ADVICE}",
             )
         reset: Reset | None = None
         if newest.index == entries.base:
@@ -134,7 +134,7 @@ class RaftLog:
                     Code.INTERNAL,
                     f"the log is damaged: {directory}: entry {newest.index} has term "
                     f"{entries.base_term} in the log, but term {newest.term} in the snapshot. "
-                    f"{REMEDY}",
+                    f"{RECOVERY_ADVICE}",
                 )
             entries.base_term = newest.term
         elif newest.index > entries.last or entries.term(newest.index) != newest.term:
@@ -147,9 +147,9 @@ class RaftLog:
             # The term of the entry before the first is unknown. The snapshot also covers the first
             # entry, so make that entry the base.
             self._view.compact(entries.base + 1)
-        self._settle(directory, newest, reset)
+        self._align_hard_state(directory, newest, reset)
 
-    def _settle(self, directory: Path, newest: SnapshotMeta, reset: Reset | None) -> None:
+    def _align_hard_state(self, directory: Path, newest: SnapshotMeta, reset: Reset | None) -> None:
         """Advance the hard state to the term and commit index implied by snapshot and entries."""
         view = self._view
         state = view.hard_state
@@ -162,7 +162,7 @@ class RaftLog:
             raise BlixardError(
                 Code.INTERNAL,
                 f"the log is damaged: {directory}: entries up to {state.commit} are committed, "
-                f"but the log ends at {last}. {REMEDY}",
+                f"but the log ends at {last}. {RECOVERY_ADVICE}",
             )
         term = max(state.term, last_term, newest.term)
         # A torn write may have left entries without their hard state. Clearing the vote in that
@@ -201,11 +201,11 @@ class RaftLog:
         *,
         must_sync: bool,
         reset: Reset | None = None,
-        held_by_others: bool = False,
+        stored_by_quorum: bool = False,
     ) -> None:
         """Write the changes as one batch with at most one fdatasync. See `RaftStore.save`.
 
-        :param held_by_others: other nodes store this data, so entries, term and vote do not force a
+        :param stored_by_quorum: other nodes store this data, so entries, term and vote do not force a
             sync. A reset is always synced.
 
         Raises ValueError, without writing anything, for changes that a correct core never makes.
@@ -215,7 +215,7 @@ class RaftLog:
         if entries and entries[0].index <= base:
             entries = [entry for entry in entries if entry.index > base]
         state = hard_state or view.hard_state
-        if wrong := objection(view, reset, entries, state):
+        if wrong := write_blocker(view, reset, entries, state):
             raise ValueError(f"invalid write to the log: {wrong}")
         if state == view.hard_state:
             hard_state = None
@@ -226,14 +226,14 @@ class RaftLog:
             encode_batch(reset, entries, hard_state),
             sync=must_sync
             or reset is not None
-            or (not held_by_others and bool(entries))
-            or (not held_by_others and (state.term, state.vote) != (old.term, old.vote)),
+            or (not stored_by_quorum and bool(entries))
+            or (not stored_by_quorum and (state.term, state.vote) != (old.term, old.vote)),
         )
         with self._lock:
             if reset is not None or (entries and entries[0].index <= view.entries.last):
                 self._generation += 1
-                self._recent.clear()
-            view.follow_batch(reset, entries, hard_state, written)
+                self._read_cache.clear()
+            view.apply_batch(reset, entries, hard_state, written)
 
     def compact(self, index: int) -> None:
         """Drop the entries up to ``index``, which a durable snapshot must cover.
@@ -258,10 +258,10 @@ class RaftLog:
         Raises INTERNAL if those entries are corrupt and `StorageError` if they cannot be read.
         """
         with self._lock:
-            hi = self._within(lo, hi, max_bytes)
-            tail_first = self._view.tail.first
+            hi = self._fitting_end(lo, hi, max_bytes)
+            tail_first = self._view.tail.first_index
             middle = hi if tail_first is None else max(lo, min(hi, tail_first))
-            found = self._recent.run(lo, middle)
+            found = self._read_cache.get_range(lo, middle)
             extents: list[Extent] = []
             at = lo + len(found)
             while at < middle:
@@ -273,17 +273,17 @@ class RaftLog:
         if read:
             with self._lock:
                 if generation == self._generation:
-                    self._recent.put(read)
+                    self._read_cache.put(read)
         return [*found, *read, *newer]
 
-    def _within(self, lo: int, hi: int, max_bytes: int) -> int:
+    def _fitting_end(self, lo: int, hi: int, max_bytes: int) -> int:
         """Return ``hi``, lowered if the entries would exceed ``max_bytes``."""
         index = self._view.entries
         if lo <= index.base:
             raise Compacted(lo)
         if hi > index.last + 1:
             raise Unavailable(hi)
-        return index.within(lo, hi, max_bytes)
+        return index.fitting_end(lo, hi, max_bytes)
 
     def close(self) -> None:
         """Close the files. Everything that `save` had to sync is already on disk."""

@@ -18,7 +18,7 @@ import structlog
 
 from blixard.consensus.core.messages import SnapshotMeta
 from blixard.consensus.storage.files import FILE_MODE, remove_temporaries, write_all
-from blixard.consensus.storage.raft.sealed import read_sealed, write_sealed
+from blixard.consensus.storage.raft.sealed import read_checksummed, write_checksummed
 from blixard.consensus.storage.raft.snapshot_file import (
     DIGEST_BYTES,
     PIECE_BYTES,
@@ -27,17 +27,17 @@ from blixard.consensus.storage.raft.snapshot_file import (
     SnapshotRef,
     read_snapshot,
 )
-from blixard.consensus.storage.syncing import make_directory, sync_data, sync_names, translated
+from blixard.consensus.storage.syncing import make_directory, sync_data, sync_directory_entries, translate_write_errors
 from blixard.model.errors import BlixardError, Code, invalid
 
-_PART = "incoming.part"
-_PROGRESS = "progress"
-_WHOLE_SUFFIX = ".whole"
+_PARTIAL_FILE = "incoming.part"
+_PROGRESS_FILE = "progress"
+_COMPLETE_SUFFIX = ".whole"
 
 _log = structlog.get_logger(__name__)
 
 
-class Offer(msgspec.Struct, frozen=True, kw_only=True):
+class SnapshotOffer(msgspec.Struct, frozen=True, kw_only=True):
     """A snapshot offered by the leader: its metadata, size and checksum."""
 
     meta: SnapshotMeta
@@ -47,15 +47,15 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
 class _Progress(msgspec.Struct, frozen=True, kw_only=True):
     """The first ``offset`` bytes are durable and have the checksum ``sha256``."""
 
-    offer: Offer
+    offer: SnapshotOffer
     offset: int
     sha256: bytes
 
 
-class Receiver:
+class SnapshotReceiver:
     """Receives one snapshot. Methods block and must be called from one thread at a time."""
 
-    def __init__(self, directory: Path, offer: Offer) -> None:
+    def __init__(self, directory: Path, offer: SnapshotOffer) -> None:
         """Resume an earlier transfer of the same offer, or start a new transfer.
 
         Raises INVALID_ARGUMENT for a malformed offer and UNAVAILABLE if the disk is full.
@@ -64,10 +64,10 @@ class Receiver:
             raise invalid("ref", f"invalid snapshot size ({offer.ref.size} bytes) or checksum")
         self.offer = offer
         self._directory = directory
-        self._part = directory / _PART
-        self._whole = whole_path(directory, offer)
+        self._partial_path = directory / _PARTIAL_FILE
+        self._complete_path = complete_path(directory, offer)
         self._fd = -1
-        with translated(directory):
+        with translate_write_errors(directory):
             make_directory(directory)
             remove_temporaries(directory)
             self._resume()
@@ -98,14 +98,14 @@ class Receiver:
         if not piece:
             # An already complete snapshot accepts only an empty piece, and has no open file.
             return
-        with translated(self._directory):
+        with translate_write_errors(self._directory):
             try:
                 write_all(self._fd, piece)
                 self._hash(piece)
                 if self._offset - self._saved >= SYNC_BYTES:
                     self._save_progress()
             except OSError:
-                self._go_back()
+                self._roll_back()
                 raise
 
     def finish(self) -> SnapshotFile:
@@ -120,11 +120,11 @@ class Receiver:
                 f"only {self._offset} of {self.offer.ref.size} bytes of the snapshot have been "
                 "received",
             )
-        with translated(self._directory):
-            found = self._verified()
+        with translate_write_errors(self._directory):
+            found = self._verify_and_publish()
         if isinstance(found, str):
             self.discard()
-            self._whole.unlink(missing_ok=True)
+            self._complete_path.unlink(missing_ok=True)
             raise BlixardError(
                 Code.INTERNAL,
                 f"the received snapshot at entry {self.offer.meta.index} failed verification "
@@ -137,79 +137,79 @@ class Receiver:
         if self._fd < 0:
             return
         try:
-            with translated(self._directory):
+            with translate_write_errors(self._directory):
                 self._save_progress()
         finally:
-            self._let_go()
+            self._close_file()
 
     def discard(self) -> None:
         """Discard the partial data of this transfer."""
-        self._let_go()
-        progress = read_sealed(self._directory / _PROGRESS, _Progress)
+        self._close_file()
+        progress = read_checksummed(self._directory / _PROGRESS_FILE, _Progress)
         if isinstance(progress, _Progress) and progress.offer == self.offer:
-            _discard_part(self._directory)
+            _discard_partial(self._directory)
 
-    def _verified(self) -> SnapshotFile | str:
+    def _verify_and_publish(self) -> SnapshotFile | str:
         """Verify and publish the snapshot. Return it, or a description of the problem."""
         if self._fd < 0:
-            return received(self._directory, self.offer)
+            return find_received(self._directory, self.offer)
         self._save_progress()
-        found = _as_offered(self._part, self.offer)
+        found = _check_against_offer(self._partial_path, self.offer)
         if isinstance(found, SnapshotFile):
-            found = replace(found, path=self._part.replace(self._whole))
-            sync_names(self._directory)
-            (self._directory / _PROGRESS).unlink(missing_ok=True)
-        self._let_go()
+            found = replace(found, path=self._partial_path.replace(self._complete_path))
+            sync_directory_entries(self._directory)
+            (self._directory / _PROGRESS_FILE).unlink(missing_ok=True)
+        self._close_file()
         return found
 
     def _resume(self) -> None:
         """Open the partial file and position it after the bytes known to be durable."""
-        if self._whole.exists():
+        if self._complete_path.exists():
             # An earlier transfer already completed.
             self._offset = self.offer.ref.size
             return
-        progress = read_sealed(self._directory / _PROGRESS, _Progress)
+        progress = read_checksummed(self._directory / _PROGRESS_FILE, _Progress)
         keep = 0
         if isinstance(progress, _Progress) and progress.offer == self.offer:
             keep = progress.offset
         elif progress is not None:
-            _discard_part(self._directory)
-        self._fd = os.open(self._part, os.O_RDWR | os.O_CREAT, FILE_MODE)
+            _discard_partial(self._directory)
+        self._fd = os.open(self._partial_path, os.O_RDWR | os.O_CREAT, FILE_MODE)
         try:
-            self._begin()
+            self._reset()
             if isinstance(progress, _Progress) and not self._rehash(keep, progress.sha256):
-                _log.warning("partial_snapshot_damaged", file=str(self._part), bytes=keep)
-                self._begin()
-            self._mark()
-            self._go_back()
+                _log.warning("partial_snapshot_damaged", file=str(self._partial_path), bytes=keep)
+                self._reset()
+            self._set_rollback_point()
+            self._roll_back()
             self._save_progress()
-            sync_names(self._directory)
+            sync_directory_entries(self._directory)
         except BaseException:
-            self._let_go()
+            self._close_file()
             raise
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self._offset = 0
         self._digest = hashlib.sha256()
 
-    def _mark(self) -> None:
+    def _set_rollback_point(self) -> None:
         """Set the current offset as the rollback point for a failed write."""
         self._saved, self._saved_digest = self._offset, self._digest.copy()
 
-    def _go_back(self) -> None:
+    def _roll_back(self) -> None:
         """Truncate the data that may not be durable."""
         self._offset, self._digest = self._saved, self._saved_digest.copy()
         os.ftruncate(self._fd, self._offset)
         os.lseek(self._fd, self._offset, os.SEEK_SET)
 
-    def _rehash(self, keep: int, expected: bytes) -> bool:
-        """Return whether the first ``keep`` bytes match the checksum in the progress file."""
+    def _rehash(self, length: int, expected: bytes) -> bool:
+        """Return whether the first ``length`` bytes match the checksum in the progress file."""
         os.lseek(self._fd, 0, os.SEEK_SET)
-        while self._offset < keep and (
-            piece := os.read(self._fd, min(PIECE_BYTES, keep - self._offset))
+        while self._offset < length and (
+            piece := os.read(self._fd, min(PIECE_BYTES, length - self._offset))
         ):
             self._hash(piece)
-        return self._offset == keep and (not keep or self._digest.digest() == expected)
+        return self._offset == length and (not length or self._digest.digest() == expected)
 
     def _hash(self, piece: bytes) -> None:
         self._digest.update(piece)
@@ -217,12 +217,12 @@ class Receiver:
 
     def _save_progress(self) -> None:
         """Sync the data first and then write the progress file that describes it."""
-        sync_data(self._fd, self._part)
+        sync_data(self._fd, self._partial_path)
         progress = _Progress(offer=self.offer, offset=self._offset, sha256=self._digest.digest())
-        write_sealed(self._directory / _PROGRESS, progress)
-        self._mark()
+        write_checksummed(self._directory / _PROGRESS_FILE, progress)
+        self._set_rollback_point()
 
-    def _let_go(self) -> None:
+    def _close_file(self) -> None:
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
@@ -233,41 +233,41 @@ def discard_stale(directory: Path, index: int) -> None:
 
     No receiver may be active.
     """
-    progress = read_sealed(directory / _PROGRESS, _Progress)
+    progress = read_checksummed(directory / _PROGRESS_FILE, _Progress)
     if not isinstance(progress, _Progress) or progress.offer.meta.index <= index:
-        _discard_part(directory)
-    discard_whole(directory, index)
+        _discard_partial(directory)
+    discard_complete(directory, index)
 
 
-def discard_whole(directory: Path, index: int) -> None:
+def discard_complete(directory: Path, index: int) -> None:
     """Delete complete snapshots at or below ``index``, which will never be installed.
 
     A transfer in progress is not affected.
     """
-    for path in directory.glob(f"*{_WHOLE_SUFFIX}"):
+    for path in directory.glob(f"*{_COMPLETE_SUFFIX}"):
         if int(path.name.partition("-")[0]) <= index:
             path.unlink(missing_ok=True)
 
 
-def _discard_part(directory: Path) -> None:
-    (directory / _PROGRESS).unlink(missing_ok=True)
-    (directory / _PART).unlink(missing_ok=True)
+def _discard_partial(directory: Path) -> None:
+    (directory / _PROGRESS_FILE).unlink(missing_ok=True)
+    (directory / _PARTIAL_FILE).unlink(missing_ok=True)
 
 
-def whole_path(directory: Path, offer: Offer) -> Path:
+def complete_path(directory: Path, offer: SnapshotOffer) -> Path:
     """Return the path of the offered snapshot after it has been completely received."""
-    return directory / f"{offer.meta.index:020d}-{offer.ref.sha256.hex()}{_WHOLE_SUFFIX}"
+    return directory / f"{offer.meta.index:020d}-{offer.ref.sha256.hex()}{_COMPLETE_SUFFIX}"
 
 
-def received(directory: Path, offer: Offer) -> SnapshotFile | str:
+def find_received(directory: Path, offer: SnapshotOffer) -> SnapshotFile | str:
     """Return the offered snapshot if it is complete and valid, else a description of the problem.
 
     Raises OSError if the file cannot be read.
     """
-    return _as_offered(whole_path(directory, offer), offer)
+    return _check_against_offer(complete_path(directory, offer), offer)
 
 
-def _as_offered(path: Path, offer: Offer) -> SnapshotFile | str:
+def _check_against_offer(path: Path, offer: SnapshotOffer) -> SnapshotFile | str:
     try:
         found = read_snapshot(path)
     except FileNotFoundError:

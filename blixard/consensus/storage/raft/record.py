@@ -83,12 +83,12 @@ def encode_reset(reset: Reset) -> bytes:
     return _RESET.pack(_RESET_TAG, reset.index, reset.term)
 
 
-def encode_checkpoint(point: Checkpoint) -> bytes:
+def encode_checkpoint(checkpoint: Checkpoint) -> bytes:
     """Return the record payload of a checkpoint, the first record of a segment."""
-    state = point.hard_state
+    state = checkpoint.hard_state
     return _CHECKPOINT.pack(
-        _CHECKPOINT_TAG, point.log_id, state.term, state.vote, state.commit,
-        point.last_index, point.last_term,
+        _CHECKPOINT_TAG, checkpoint.log_id, state.term, state.vote, state.commit,
+        checkpoint.last_index, checkpoint.last_term,
     )  # fmt: skip
 
 

@@ -10,18 +10,18 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from blixard.consensus.core.messages import (
-    NOBODY,
+    NO_NODE,
     ConfState,
     Entry,
     HardState,
     SnapshotMeta,
 )
 from blixard.consensus.storage.lock import DirectoryLock
-from blixard.consensus.storage.raft.creating import build
+from blixard.consensus.storage.raft.creating import write_initial_files
 from blixard.consensus.storage.raft.identity import Identity
-from blixard.consensus.storage.raft.layout import DirectoryState, state_of, unusable
+from blixard.consensus.storage.raft.layout import DirectoryState, state_of, translate_directory_errors
 from blixard.consensus.storage.raft.store import RaftStore
-from blixard.consensus.storage.syncing import make_directory, sync_names, translated
+from blixard.consensus.storage.syncing import make_directory, sync_directory_entries, translate_write_errors
 
 _READ_BYTES = 16 * 1024 * 1024
 
@@ -31,7 +31,7 @@ def all_entries(store: RaftStore) -> Iterator[Entry]:
 
     An entry that this member acknowledged may have been committed without its knowledge.
     """
-    newest, last = store.newest, store.last_index()
+    newest, last = store.newest_snapshot, store.last_index()
     index = store.first_index() if newest is None else newest.meta.index + 1
     while index <= last:
         entries = store.entries(index, last + 1, _READ_BYTES)
@@ -39,7 +39,7 @@ def all_entries(store: RaftStore) -> Iterator[Entry]:
         index = entries[-1].index + 1
 
 
-def create_alone(
+def create_sole_voter(
     directory: Path, identity: Identity, *, after: SnapshotMeta, state: Iterable[bytes]
 ) -> None:
     """Initialize ``directory`` for the only voter of a new incarnation of the cluster.
@@ -52,30 +52,30 @@ def create_alone(
     """
     voters = ConfState(voters=(identity.node_id,))
     first = SnapshotMeta(after.index + 1, after.term + 1, voters)
-    with unusable(directory):
+    with translate_directory_errors(directory):
         make_directory(directory)
         lock = DirectoryLock.acquire(directory)
         try:
-            hard_state = HardState(first.term, NOBODY, first.index)
-            build(directory, identity, first, state, hard_state, ())
+            hard_state = HardState(first.term, NO_NODE, first.index)
+            write_initial_files(directory, identity, first, state, hard_state, ())
         finally:
             lock.release()
 
 
-def put_in_place(fresh: Path, directory: Path, kept: Path) -> None:
-    """Rename ``directory`` to ``kept`` and then ``fresh`` to ``directory``.
+def replace_directory(replacement: Path, directory: Path, backup: Path) -> None:
+    """Rename ``directory`` to ``backup`` and then ``replacement`` to ``directory``.
 
     Can be repeated after a crash between the two renames. Raises FAILED_PRECONDITION if the
     directory is in use, and UNAVAILABLE or `StorageError` if a rename or sync fails.
     """
-    assert state_of(fresh) is DirectoryState.MEMBER, "the new directory is complete"
-    with translated(directory):
+    assert state_of(replacement) is DirectoryState.MEMBER, "the new directory is complete"
+    with translate_write_errors(directory):
         if directory.exists():
             lock = DirectoryLock.acquire(directory)
             try:
-                directory.rename(kept)
-                sync_names(directory.parent)
+                directory.rename(backup)
+                sync_directory_entries(directory.parent)
             finally:
                 lock.release()
-        fresh.rename(directory)
-        sync_names(directory.parent)
+        replacement.rename(directory)
+        sync_directory_entries(directory.parent)

@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 
-class Runs(Generic[T]):
+class RunLengthMap(Generic[T]):
     """Maps each index, from the first that was set, to a value. Stores one item per run."""
 
     __slots__ = ("_starts", "_values")
@@ -19,7 +19,7 @@ class Runs(Generic[T]):
 
     def set_from(self, index: int, value: T) -> None:
         """Map ``index`` and all higher indexes to ``value``, leaving lower indexes unchanged."""
-        self.cut(index)
+        self.truncate(index)
         if self._values and (self._values[-1] is value or self._values[-1] == value):
             return
         self._starts.append(index)
@@ -32,7 +32,7 @@ class Runs(Generic[T]):
             raise IndexError(index)
         return self._values[place]
 
-    def cut(self, index: int) -> None:
+    def truncate(self, index: int) -> None:
         """Remove the runs that start at or after ``index``."""
         while self._starts and self._starts[-1] >= index:
             self._starts.pop()

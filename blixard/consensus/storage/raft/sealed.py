@@ -9,19 +9,19 @@ from typing import TypeVar
 import msgspec
 
 from blixard.consensus.storage.files import write_all
-from blixard.consensus.storage.syncing import publishing
+from blixard.consensus.storage.syncing import atomic_write
 
 T = TypeVar("T")
 
 
-def write_sealed(path: Path, value: msgspec.Struct) -> None:
-    """Write ``value`` to ``path`` atomically and durably. Raises like `publishing`."""
+def write_checksummed(path: Path, value: msgspec.Struct) -> None:
+    """Write ``value`` to ``path`` atomically and durably. Raises like `atomic_write`."""
     line = msgspec.json.encode(value) + b"\n"
-    with publishing(path) as fd:
+    with atomic_write(path) as fd:
         write_all(fd, line + f"sha256 {hashlib.sha256(line).hexdigest()}\n".encode())
 
 
-def read_sealed(path: Path, kind: type[T]) -> T | str | None:
+def read_checksummed(path: Path, kind: type[T]) -> T | str | None:
     """Return the file's value, None if the file is missing, or a description of the problem.
 
     Raises OSError if the file cannot be read.

@@ -17,7 +17,7 @@ import msgspec
 
 from blixard.consensus.core.messages import Snapshot, SnapshotMeta
 from blixard.consensus.storage.files import write_all
-from blixard.consensus.storage.syncing import publishing, sync_data
+from blixard.consensus.storage.syncing import atomic_write, sync_data
 
 MAGIC = b"BLXDSNP\n"
 VERSION = 2
@@ -52,19 +52,19 @@ class SnapshotFile:
     data_offset: int
 
     @property
-    def described(self) -> Snapshot:
+    def descriptor(self) -> Snapshot:
         """The `Snapshot` for a SNAP message, with an encoded `SnapshotRef` instead of the state."""
         return Snapshot(self.meta, _encoder.encode(self.ref))
 
-    def data(self) -> Iterator[bytes]:
+    def read_data(self) -> Iterator[bytes]:
         """Yield the state machine's data in pieces. Raises OSError."""
-        return self._pieces(self.data_offset, self.ref.size - DIGEST_BYTES)
+        return self._read_pieces(self.data_offset, self.ref.size - DIGEST_BYTES)
 
-    def raw(self, offset: int = 0) -> Iterator[bytes]:
+    def read_raw(self, offset: int = 0) -> Iterator[bytes]:
         """Yield the file's bytes from ``offset`` in pieces, for a follower. Raises OSError."""
-        return self._pieces(offset, self.ref.size)
+        return self._read_pieces(offset, self.ref.size)
 
-    def _pieces(self, start: int, end: int) -> Iterator[bytes]:
+    def _read_pieces(self, start: int, end: int) -> Iterator[bytes]:
         with self.path.open("rb", buffering=0) as file:
             file.seek(start)
             while start < end and (piece := file.read(min(PIECE_BYTES, end - start))):
@@ -89,13 +89,13 @@ def write_snapshot(
 ) -> SnapshotFile:
     """Publish a snapshot at ``path``, holding one chunk in memory at a time.
 
-    Errors from `publishing`, ``chunks`` or ``before_publishing`` propagate and leave any existing
+    Errors from `atomic_write`, ``chunks`` or ``before_publishing`` propagate and leave any existing
     file in place.
     """
     head = encode_head(meta)
     digest = hashlib.sha256(head)
     size, unsynced = len(head) + DIGEST_BYTES, 0
-    with publishing(path) as fd:
+    with atomic_write(path) as fd:
         write_all(fd, head)
         for chunk in chunks:
             write_all(fd, chunk)

@@ -25,11 +25,11 @@ from blixard.consensus.storage.raft.snapshot_file import (
     read_snapshot,
     write_snapshot,
 )
-from blixard.consensus.storage.segment import REMEDY
-from blixard.consensus.storage.syncing import make_directory, sync_names
+from blixard.consensus.storage.segment import RECOVERY_ADVICE
+from blixard.consensus.storage.syncing import make_directory, sync_directory_entries
 from blixard.model.errors import BlixardError, Code
 
-KEPT = 2
+RETAINED_SNAPSHOTS = 2
 
 _SUFFIX = ".snapshot"
 _DAMAGED_SUFFIX = ".damaged"
@@ -37,7 +37,7 @@ _DAMAGED_SUFFIX = ".damaged"
 _log = structlog.get_logger(__name__)
 
 
-class Snapshots:
+class SnapshotDirectory:
     """An open snapshot directory. `save` and `adopt` may run concurrently in two threads."""
 
     def __init__(self, directory: Path, newest: SnapshotFile) -> None:
@@ -47,13 +47,13 @@ class Snapshots:
         self._lock = Lock()
 
     @classmethod
-    def create(cls, directory: Path, first: SnapshotMeta, chunks: Iterable[bytes]) -> Snapshots:
+    def create(cls, directory: Path, first: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotDirectory:
         """Create the directory and write the first snapshot."""
         make_directory(directory)
         return cls(directory, write_snapshot(snapshot_path(directory, first), first, chunks))
 
     @classmethod
-    def open(cls, directory: Path) -> Snapshots:
+    def open(cls, directory: Path) -> SnapshotDirectory:
         """Find the newest valid snapshot and remove the files of an interrupted save.
 
         A corrupt snapshot is renamed and kept for inspection until the next save, and the previous
@@ -70,15 +70,15 @@ class Snapshots:
             _log.error("snapshot_damaged", file=str(path), reason=found)
             reasons.append(f"{path}, offset 0: {found}")
             path.replace(path.with_name(path.name + _DAMAGED_SUFFIX))
-            sync_names(directory)
+            sync_directory_entries(directory)
         raise BlixardError(
             Code.INTERNAL,
             f"there is no intact snapshot in {directory} "
-            f"({'; '.join(reasons) or 'no snapshot files'}). {REMEDY}",
+            f"({'; '.join(reasons) or 'no snapshot files'}). {RECOVERY_ADVICE}",
         )
 
     def save(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
-        """Save the state after ``meta.index`` durably and keep only the newest `KEPT` snapshots.
+        """Save the state after ``meta.index`` durably and keep only the newest `RETAINED_SNAPSHOTS` snapshots.
 
         Raises like `write_snapshot`, or `Compacted` if a newer snapshot exists by the time the
         write finishes. Existing snapshots are then unchanged.
@@ -97,7 +97,7 @@ class Snapshots:
                 before_publishing=begin_publishing,
             )
             self.newest = saved
-            self._prune(KEPT)
+            self._prune(RETAINED_SNAPSHOTS)
         return saved
 
     def adopt(self, received: SnapshotFile) -> None:
@@ -109,11 +109,11 @@ class Snapshots:
         path = snapshot_path(self._directory, received.meta)
         with self._lock:
             received.path.replace(path)
-            sync_names(self._directory)
-            sync_names(received.path.parent)
+            sync_directory_entries(self._directory)
+            sync_directory_entries(received.path.parent)
             self.newest = SnapshotFile(path, received.meta, received.ref, received.data_offset)
 
-    def forget_older(self) -> None:
+    def delete_older(self) -> None:
         """Delete all snapshots but the newest. Call only after the log has been reset to it."""
         with self._lock:
             self._prune(1)
@@ -124,8 +124,8 @@ class Snapshots:
         with self._lock:
             return int(_paths(self._directory)[0].stem)
 
-    def _prune(self, kept: int) -> None:
-        for path in _paths(self._directory)[:-kept]:
+    def _prune(self, keep: int) -> None:
+        for path in _paths(self._directory)[:-keep]:
             path.unlink(missing_ok=True)
         for path in self._directory.glob(f"*{_DAMAGED_SUFFIX}"):
             path.unlink(missing_ok=True)

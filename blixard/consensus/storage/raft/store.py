@@ -2,7 +2,7 @@
 
 The driver writes to the store, and the core reads from it through `LogStorage`. Methods block on
 disk I/O. `RaftStore.save` and `RaftStore.compact` must be called from the log thread.
-`RaftStore.save_snapshot` and a `Receiver` may run concurrently in one other thread. `LogStorage`
+`RaftStore.save_snapshot` and a `SnapshotReceiver` may run concurrently in one other thread. `LogStorage`
 reads may come from any thread at any time and see a `save` once it has returned.
 
 After a `StorageError` from any method, the disk's contents are unknown. The process must exit
@@ -30,20 +30,20 @@ from blixard.consensus.storage.raft.identity import (
     check_identity,
     read_identity,
 )
-from blixard.consensus.storage.raft.layout import ENTRIES, INCOMING, STATES, remove_old, unusable
+from blixard.consensus.storage.raft.layout import ENTRIES, INCOMING, STATES, remove_old_files, translate_directory_errors
 from blixard.consensus.storage.raft.log import RaftLog
 from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.receiving import (
-    Offer,
-    Receiver,
+    SnapshotOffer,
+    SnapshotReceiver,
     discard_stale,
-    discard_whole,
-    received,
+    discard_complete,
+    find_received,
 )
 from blixard.consensus.storage.raft.record import Reset
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, SnapshotRef
-from blixard.consensus.storage.raft.snapshots import Snapshots
-from blixard.consensus.storage.syncing import make_directory, translated
+from blixard.consensus.storage.raft.snapshots import SnapshotDirectory
+from blixard.consensus.storage.syncing import make_directory, translate_write_errors
 from blixard.model.errors import BlixardError, Code
 
 _ref_decoder = msgspec.msgpack.Decoder(SnapshotRef)
@@ -61,7 +61,7 @@ class RaftStore:
         lock: DirectoryLock,
         identity: tuple[Identity, int],
         log: RaftLog,
-        snapshots: Snapshots,
+        snapshots: SnapshotDirectory,
     ) -> None:
         self._directory = directory
         self._lock = lock
@@ -87,7 +87,7 @@ class RaftStore:
         Raises FAILED_PRECONDITION if the directory is in use, unusable, uninitialized or another
         member's, INTERNAL if it is corrupt, and UNAVAILABLE if the disk is full.
         """
-        with unusable(directory):
+        with translate_directory_errors(directory):
             make_directory(directory)
             lock = DirectoryLock.acquire(directory)
             try:
@@ -113,9 +113,9 @@ class RaftStore:
             )
         if expected is not None:
             check_identity(directory, identity[0], expected)
-        with translated(directory):
-            remove_old(directory)
-        snapshots = Snapshots.open(directory / STATES)
+        with translate_write_errors(directory):
+            remove_old_files(directory)
+        snapshots = SnapshotDirectory.open(directory / STATES)
         newest = snapshots.newest.meta
         discard_stale(directory / INCOMING, newest.index)
         log = RaftLog.open(
@@ -161,16 +161,16 @@ class RaftStore:
     def snapshot(self) -> Snapshot:
         """See `LogStorage`. The data is an encoded `SnapshotRef`, not the state.
 
-        The driver sends the bytes of `newest` separately. The recipient stores them with `receive`
+        The driver sends the bytes of `newest` separately. The recipient stores them with `receive_snapshot`
         before it passes the message to its core.
         """
-        newest = self.newest
+        newest = self.newest_snapshot
         if newest is None:
             raise SnapshotUnavailable
-        return newest.described
+        return newest.descriptor
 
     @property
-    def newest(self) -> SnapshotFile | None:
+    def newest_snapshot(self) -> SnapshotFile | None:
         """The newest snapshot, or None if there is none with data.
 
         Only a node that has joined or was upgraded without a snapshot can have none.
@@ -190,7 +190,7 @@ class RaftStore:
     ) -> None:
         """Store the contents of a `Ready` durably, with one fdatasync of the log.
 
-        ``snapshot``, which must have been stored by `receive`, replaces the log first. ``entries``
+        ``snapshot``, which must have been stored by `receive_snapshot`, replaces the log first. ``entries``
         then replace existing entries from their first index onwards; entries that a snapshot covers
         are skipped. Without ``must_sync``, a change of only the commit index is not synced.
 
@@ -212,16 +212,16 @@ class RaftStore:
             reset = Reset(snapshot.meta.index, snapshot.meta.term)
         self._log.save(hard_state, entries, must_sync=must_sync, reset=reset)
         if snapshot is not None:
-            with translated(self._directory):
-                self._snapshots.forget_older()
-                discard_whole(self._directory / INCOMING, snapshot.meta.index)
+            with translate_write_errors(self._directory):
+                self._snapshots.delete_older()
+                discard_complete(self._directory / INCOMING, snapshot.meta.index)
 
-    def follow(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
+    def save_committed(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
         """Store committed entries on an agent, without a sync because a quorum stores them.
 
         Entries lost in a power failure are fetched again. Raises the same errors as `save`.
         """
-        self._log.save(hard_state, entries, must_sync=False, held_by_others=True)
+        self._log.save(hard_state, entries, must_sync=False, stored_by_quorum=True)
 
     def compact(self, index: int) -> None:
         """Drop the entries up to ``index``, but not beyond the oldest retained snapshot.
@@ -229,7 +229,7 @@ class RaftStore:
         Keeping the log since the older snapshot allows recovery if the newer snapshot is corrupt.
         Raises UNAVAILABLE if a file cannot be deleted. The log is then still valid, only longer.
         """
-        with translated(self._directory):
+        with translate_write_errors(self._directory):
             self._log.compact(min(index, self._snapshots.oldest_index))
 
     def save_snapshot(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
@@ -242,10 +242,10 @@ class RaftStore:
         if meta.index < self._snapshots.newest.meta.index:
             raise Compacted(meta.index)
         self._check_term(meta)
-        with translated(self._directory):
+        with translate_write_errors(self._directory):
             saved = self._snapshots.save(meta, chunks)
             # The core only installs snapshots that are ahead of the applied index.
-            discard_whole(self._directory / INCOMING, meta.index)
+            discard_complete(self._directory / INCOMING, meta.index)
         return saved
 
     def _check_term(self, meta: SnapshotMeta) -> None:
@@ -261,14 +261,14 @@ class RaftStore:
                 "snapshot"
             )
 
-    def receive(self, offer: Offer) -> Receiver:
+    def receive_snapshot(self, offer: SnapshotOffer) -> SnapshotReceiver:
         """Start or resume receiving the snapshot that a leader offers.
 
         Partial data of another snapshot is discarded. Complete snapshots are kept because the core
         may be about to install them. Pass the SNAP message to the core only after
-        `Receiver.finish`. Raises the same errors as `Receiver`.
+        `SnapshotReceiver.finish`. Raises the same errors as `SnapshotReceiver`.
         """
-        return Receiver(self._directory / INCOMING, offer)
+        return SnapshotReceiver(self._directory / INCOMING, offer)
 
     def close(self) -> None:
         """Close the log and unlock the directory. A second call does nothing."""
@@ -279,12 +279,12 @@ class RaftStore:
 
     def _adopt(self, snapshot: Snapshot) -> None:
         """Move the received snapshot into place, unless an earlier attempt already did."""
-        offer = Offer(meta=snapshot.meta, ref=_ref_decoder.decode(snapshot.data))
+        offer = SnapshotOffer(meta=snapshot.meta, ref=_ref_decoder.decode(snapshot.data))
         newest = self._snapshots.newest
         if (newest.meta, newest.ref) == (offer.meta, offer.ref):
             return
-        with translated(self._directory):
-            found = received(self._directory / INCOMING, offer)
+        with translate_write_errors(self._directory):
+            found = find_received(self._directory / INCOMING, offer)
             if isinstance(found, str):
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,

@@ -37,21 +37,21 @@ from blixard.consensus.core.messages import (
 )
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.log import Log
-from blixard.consensus.storage.raft.creating import build
+from blixard.consensus.storage.raft.creating import write_initial_files
 from blixard.consensus.storage.raft.identity import Identity, check_identity, read_identity
 from blixard.consensus.storage.raft.layout import (
     OLD_LOG,
     OLD_SNAPSHOTS,
     DirectoryState,
-    lift_guard,
-    put_guard,
-    remove_old,
+    remove_guard,
+    write_guard,
+    remove_old_files,
     state_of,
-    unusable,
+    translate_directory_errors,
 )
-from blixard.consensus.storage.segment import REMEDY
+from blixard.consensus.storage.segment import RECOVERY_ADVICE
 from blixard.consensus.storage.snapshot import Snapshot, newest_snapshot
-from blixard.consensus.storage.syncing import make_directory, translated
+from blixard.consensus.storage.syncing import make_directory, translate_write_errors
 from blixard.model.errors import BlixardError, Code
 
 TERM = 1
@@ -69,7 +69,7 @@ def upgrade_single_node(directory: Path, identity: Identity) -> None:
     the upgrade needs about as much free space as the old files occupy. The call can be repeated
     after any error or crash.
     """
-    with unusable(directory):
+    with translate_directory_errors(directory):
         make_directory(directory)
         lock = DirectoryLock.acquire(directory)
         try:
@@ -77,21 +77,21 @@ def upgrade_single_node(directory: Path, identity: Identity) -> None:
             if done is not None:
                 check_identity(directory, done[0], identity)
             elif state_of(directory) is DirectoryState.SINGLE_NODE:
-                _take_over(directory, identity)
+                _convert(directory, identity)
             else:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
                     f"{directory} contains no log of the single-node engine: there is nothing to "
                     "upgrade",
                 )
-            with translated(directory):
-                remove_old(directory)
+            with translate_write_errors(directory):
+                remove_old_files(directory)
         finally:
             lock.release()
 
 
-def _take_over(directory: Path, identity: Identity) -> None:
-    lift_guard(directory)
+def _convert(directory: Path, identity: Identity) -> None:
+    remove_guard(directory)
     newest = newest_snapshot(directory / OLD_SNAPSHOTS) or Snapshot(index=0, data=b"")
     log = Log.open(directory / OLD_LOG)
     try:
@@ -99,18 +99,18 @@ def _take_over(directory: Path, identity: Identity) -> None:
             raise BlixardError(
                 Code.INTERNAL,
                 f"{directory}: no readable snapshot covers the entries {newest.index + 1} to "
-                f"{log.first_index - 1}, and the log begins after them. {REMEDY}",
+                f"{log.first_index - 1}, and the log begins after them. {RECOVERY_ADVICE}",
             )
         term = TERM if newest.index else 0
         voter = ConfState(voters=(identity.node_id,))
-        build(
+        write_initial_files(
             directory,
             identity,
             SnapshotMeta(newest.index, term, voter),
             (newest.data,),
             HardState(TERM, identity.node_id, newest.index),
             _batches(log, newest.index, identity.node_id),
-            before_identity=lambda: put_guard(directory),
+            before_identity=lambda: write_guard(directory),
         )
         _log.info(
             "single_node_log_taken_over",

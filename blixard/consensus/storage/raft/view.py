@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from blixard.consensus.core.messages import Entry, HardState
-from blixard.consensus.storage.log import Written
-from blixard.consensus.storage.raft.cache import Tail
+from blixard.consensus.storage.log import WriteLocation
+from blixard.consensus.storage.raft.cache import TailCache
 from blixard.consensus.storage.raft.entry_index import EntryIndex
 from blixard.consensus.storage.raft.record import (
     RESET_BYTES,
@@ -32,10 +32,10 @@ class LogView:
         self.log_id = log_id
         self.hard_state = HardState()
         self.entries = EntryIndex(0, 0)
-        self.tail = Tail(tail_bytes)
-        self._begun = False
+        self.tail = TailCache(tail_bytes)
+        self._initialized = False
 
-    def follow(self, payload: Payload, segment: Segment, offset: int) -> str:
+    def apply_record(self, payload: Payload, segment: Segment, offset: int) -> str:
         """Apply one record. Return a description of the problem, or '' if the record is valid.
 
         The checksum has already passed, so an invalid record was written incorrectly or belongs to
@@ -51,59 +51,59 @@ class LogView:
                 self.entries.extend((payload,), segment, offset)
                 self.tail.extend((payload,))
             case HardState():
-                if objection := goes_back(self.hard_state, payload):
+                if objection := hard_state_regression(self.hard_state, payload):
                     return objection
                 self.hard_state = payload
             case Reset():
                 self.entries.reset(payload.index, payload.term)
-                self.tail.cut(0)
+                self.tail.truncate(0)
             case Checkpoint():
-                return self._checkpoint(payload)
+                return self._apply_checkpoint(payload)
         return ""
 
-    def follow_batch(
+    def apply_batch(
         self,
         reset: Reset | None,
         entries: Sequence[Entry],
         state: HardState | None,
-        written: Written,
+        location: WriteLocation,
     ) -> None:
-        """Apply the records of one write, which must have passed `objection`."""
-        offset = written.offset
+        """Apply the records of one write, which must have passed `write_blocker`."""
+        offset = location.offset
         if reset is not None:
-            self.follow(reset, written.segment, offset)
+            self.apply_record(reset, location.segment, offset)
             offset += RECORD_HEADER_BYTES + RESET_BYTES
         if entries:
-            self.entries.extend(entries, written.segment, offset)
+            self.entries.extend(entries, location.segment, offset)
             self.tail.extend(entries)
         if state is not None:
             self.hard_state = state
 
-    def _checkpoint(self, point: Checkpoint) -> str:
-        if point.log_id != self.log_id:
+    def _apply_checkpoint(self, checkpoint: Checkpoint) -> str:
+        if checkpoint.log_id != self.log_id:
             return (
-                f"the log has ID {point.log_id:016x}, but the identity file has ID "
+                f"the log has ID {checkpoint.log_id:016x}, but the identity file has ID "
                 f"{self.log_id:016x}"
             )
-        if not self._begun:
-            self.begin(point)
+        if not self._initialized:
+            self.initialize(checkpoint)
             return ""
         replayed = self.checkpoint()
-        if (point.last_index, point.last_term) != (replayed.last_index, replayed.last_term):
+        if (checkpoint.last_index, checkpoint.last_term) != (replayed.last_index, replayed.last_term):
             return (
-                f"the checkpoint is {point}, but replaying the preceding records gives {replayed}"
+                f"the checkpoint is {checkpoint}, but replaying the preceding records gives {replayed}"
             )
         # The checkpoint's hard state may be ahead if unsynced records before it were rolled back.
-        if wrong := goes_back(self.hard_state, point.hard_state):
+        if wrong := hard_state_regression(self.hard_state, checkpoint.hard_state):
             return wrong
-        self.hard_state = point.hard_state
+        self.hard_state = checkpoint.hard_state
         return ""
 
-    def begin(self, point: Checkpoint) -> None:
-        """Initialize the view from ``point``, which replaces all earlier records."""
-        self._begun = True
-        self.hard_state = point.hard_state
-        self.entries.reset(point.last_index, point.last_term)
+    def initialize(self, checkpoint: Checkpoint) -> None:
+        """Initialize the view from ``checkpoint``, which replaces all earlier records."""
+        self._initialized = True
+        self.hard_state = checkpoint.hard_state
+        self.entries.reset(checkpoint.last_index, checkpoint.last_term)
 
     def checkpoint(self) -> Checkpoint:
         """Return the checkpoint with which to start a new segment."""
@@ -116,7 +116,7 @@ class LogView:
         self.tail.drop_through(index)
 
 
-def goes_back(old: HardState, new: HardState) -> str:
+def hard_state_regression(old: HardState, new: HardState) -> str:
     """Return the reason why ``new`` must not replace ``old``, or '' if it may.
 
     The term and commit index never decrease, and a node votes once per term (Raft paper, 5.2).
@@ -130,20 +130,20 @@ def goes_back(old: HardState, new: HardState) -> str:
     return ""
 
 
-def objection(
+def write_blocker(
     view: LogView, reset: Reset | None, entries: Sequence[Entry], state: HardState
 ) -> str:
     """Return the reason why these changes must not be written to the log, or '' if they may."""
-    if wrong := goes_back(view.hard_state, state):
+    if wrong := hard_state_regression(view.hard_state, state):
         return wrong
     last = reset.index if reset else view.entries.last
     if entries:
         first = entries[0].index
-        if len(entries) > 1 and (wrong := _disordered(entries)):
+        if len(entries) > 1 and (wrong := _ordering_error(entries)):
             return wrong
         if first > last + 1:
             return f"entry {first} would leave a gap after {last}"
-        if reset is None and (wrong := _overwrites(view, entries)):
+        if reset is None and (wrong := _overwrite_error(view, entries)):
             return wrong
         last = entries[-1].index
     if state.commit > last:
@@ -151,7 +151,7 @@ def objection(
     return ""
 
 
-def _disordered(entries: Sequence[Entry]) -> str:
+def _ordering_error(entries: Sequence[Entry]) -> str:
     """Describe a gap or a decreasing term within the entries, or return ''."""
     first = entries[0].index
     if [entry.index for entry in entries] != list(range(first, first + len(entries))):
@@ -162,7 +162,7 @@ def _disordered(entries: Sequence[Entry]) -> str:
     )
 
 
-def _overwrites(view: LogView, entries: Sequence[Entry]) -> str:
+def _overwrite_error(view: LogView, entries: Sequence[Entry]) -> str:
     """Describe the committed entry that would be replaced or truncated, or return ''."""
     for entry in entries:
         if entry.index > view.hard_state.commit:

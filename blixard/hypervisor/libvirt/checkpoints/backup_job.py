@@ -23,23 +23,23 @@ import libvirt
 import libvirt_qemu
 import structlog
 
-from blixard.hypervisor.contract.clone_source import Original
-from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED, THAW_FAILED, why_slow
-from blixard.hypervisor.disks.clone import no_snapshot
-from blixard.hypervisor.disks.copy import IS_SAVED, not_to_copy
+from blixard.hypervisor.contract.clone_source import CloneSource
+from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED, THAW_FAILED, slow_freeze_problem
+from blixard.hypervisor.disks.clone import missing_snapshot_error
+from blixard.hypervisor.disks.copy import PROBLEM_SAVED, cannot_copy_error
 from blixard.hypervisor.host.files import PARTIAL_SUFFIX, file_errors
 from blixard.hypervisor.libvirt.checkpoints import pull_job
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import Survey, ask_qemu, went_off
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, qmp_command, power_changed_error
 from blixard.hypervisor.libvirt.connection.errors import (
     is_no_domain,
     is_no_metadata,
     is_no_snapshot,
     is_wrong_state,
 )
-from blixard.hypervisor.libvirt.definitions import mark_of
-from blixard.hypervisor.libvirt.domain.lookup import definition_of, look_up
+from blixard.hypervisor.libvirt.definitions import query_mark
+from blixard.hypervisor.libvirt.domain.lookup import read_persistent_definition, look_up
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
-from blixard.hypervisor.libvirt.guest.agent import ANSWER_SECONDS
+from blixard.hypervisor.libvirt.guest.agent import REPLY_TIMEOUT_SECONDS
 from blixard.hypervisor.libvirt.xml.disks import target
 from blixard.hypervisor.libvirt.xml.domain import agent_state
 from blixard.model.errors import BlixardError, Code
@@ -52,28 +52,28 @@ TIMEOUT_SECONDS = 300.0
 
 _ELEMENT = libvirt.VIR_DOMAIN_METADATA_ELEMENT
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
-_HALTED_BY_A_DISK = [libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERROR]
-_END_SECONDS = 30.0
-_ASK_AGAIN_SECONDS = 0.05
+_PAUSED_BY_IO_ERROR = [libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERROR]
+_ABORT_TIMEOUT_SECONDS = 30.0
+_POLL_SECONDS = 0.05
 
 _log = structlog.get_logger(__name__)
 
 
-class Source(NamedTuple):
+class SourceState(NamedTuple):
     """The observed state of a domain whose disks are to be copied.
 
-    `boot` is the libvirt domain ID, or None if the domain is off. `written` maps the path of each
+    `domain_id` is the libvirt domain ID, or None if the domain is off. `writable_disks` maps the path of each
     writable disk, in the guest or the requested snapshot, to its target name. `snapshots` has the
     names of all of the domain's snapshots.
     """
 
     root: str
-    boot: int | None
-    written: Mapping[str, str]
+    domain_id: int | None
+    writable_disks: Mapping[str, str]
     snapshots: frozenset[str]
 
 
-class Began(NamedTuple):
+class FreezeResult(NamedTuple):
     """Whether the guest's file systems were frozen for the job's start, and then thawed.
 
     `problem` describes a slow freeze, or a failed freeze or thaw; otherwise it is ''.
@@ -84,92 +84,92 @@ class Began(NamedTuple):
     problem: str = ""
 
 
-def look(connect: Any, /, *, original: Original, owner: str) -> Source:
+def inspect_source(connect: Any, /, *, clone_source: CloneSource, owner: str) -> SourceState:
     """Inspect a clone source.
 
     Raises FAILED_PRECONDITION if the domain or snapshot is missing, or the domain is saved.
     """
-    domain = _domain(connect, original.uuid, owner)
+    domain = _managed_domain(connect, clone_source.uuid, owner)
     if domain is None:
-        raise not_to_copy(original.uuid, "does not exist")
+        raise cannot_copy_error(clone_source.uuid, "does not exist")
     on = domain.isActive()
-    if original.snapshot:
+    if clone_source.snapshot:
         try:
-            snapshot = _parsed(domain.snapshotLookupByName(original.snapshot).getXMLDesc())
+            snapshot = _parse_xml(domain.snapshotLookupByName(clone_source.snapshot).getXMLDesc())
         except libvirt.libvirtError as error:
             if is_no_snapshot(error):
-                raise no_snapshot(original) from error
+                raise missing_snapshot_error(clone_source) from error
             raise
-        written = _written(snapshot, "domain/")
+        written = _writable_disks(snapshot, "domain/")
     elif not on and is_saved(domain):
-        raise not_to_copy(original.uuid, IS_SAVED)
+        raise cannot_copy_error(clone_source.uuid, PROBLEM_SAVED)
     else:
-        written = _written(_parsed(domain.XMLDesc()))
-    return Source(
-        root=definition_of(domain).disk_path,
-        boot=domain.ID() if on else None,
-        written=written,
+        written = _writable_disks(_parse_xml(domain.XMLDesc()))
+    return SourceState(
+        root=read_persistent_definition(domain).disk_path,
+        domain_id=domain.ID() if on else None,
+        writable_disks=written,
         snapshots=frozenset(domain.snapshotListNames()),
     )
 
 
-def is_on(connect: Any, /, *, uuid: str, owner: str) -> bool:
+def is_active(connect: Any, /, *, uuid: str, owner: str) -> bool:
     """Return whether the domain exists and has a QEMU process."""
-    domain = _domain(connect, uuid, owner)
+    domain = _managed_domain(connect, uuid, owner)
     return domain is not None and bool(domain.isActive())
 
 
-def begin(connect: Any, /, *, uuid: str, owner: str, boot: int, files: Mapping[str, str]) -> Began:
+def begin(connect: Any, /, *, uuid: str, owner: str, domain_id: int, files: Mapping[str, str]) -> FreezeResult:
     """Start copying disks, given by target name, into new standalone files.
 
-    The guest is thawed before this returns if its agent responds, and otherwise by `settle`. Raises
+    The guest is thawed before this returns if its agent responds, and otherwise by `clean_up`. Raises
     CONFLICT if the guest has stopped or restarted since it was inspected.
     """
-    domain = _running(connect, uuid, owner, boot)
+    domain = _require_running(connect, uuid, owner, domain_id)
     return _while_frozen(domain, lambda: domain.backupBegin(backup_xml(files), None, 0))
 
 
-def checkpoint(
+def take_checkpoint(
     connect: Any,
     /,
     *,
     owner: str,
-    found: Survey,
-    place: pull_job.Place,
+    domain_disks: DomainDisks,
+    paths: pull_job.JobPaths,
     name: str,
     since: str,
     incremental: Collection[str],
     quiesce: bool,
-) -> Began:
+) -> FreezeResult:
     """Take a checkpoint and export the disks with
     `blixard.hypervisor.libvirt.checkpoints.pull_job`, like `begin`.
     """
-    domain = _running(connect, place.uuid, owner, place.boot)
-    actions = pull_job.actions(found, name, since, incremental)
+    domain = _require_running(connect, paths.uuid, owner, paths.domain_id)
+    actions = pull_job.transaction_actions(domain_disks, name, since, incremental)
     try:
-        _note(domain, ran=domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING)
-        pull_job.prepare(domain, found, place)
+        _write_cleanup_flags(domain, ran=domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING)
+        pull_job.prepare(domain, domain_disks, paths)
         began = _while_frozen(
-            domain, lambda: ask_qemu(domain, "transaction", actions=actions), quiesce=quiesce
+            domain, lambda: qmp_command(domain, "transaction", actions=actions), quiesce=quiesce
         )
-        pull_job.serve(domain, found, incremental)
+        pull_job.export_disks(domain, domain_disks, incremental)
     except libvirt.libvirtError as error:
         if domain.isActive():
             raise
-        raise went_off(place.uuid) from error
+        raise power_changed_error(paths.uuid) from error
     return began
 
 
-def _while_frozen(domain: Any, act: Callable[[], object], *, quiesce: bool = True) -> Began:
-    """Freeze the guest's file systems, call only `act`, and thaw them."""
-    frozen = bool(_noted(domain))
+def _while_frozen(domain: Any, action: Callable[[], object], *, quiesce: bool = True) -> FreezeResult:
+    """Freeze the guest's file systems, call only `action`, and thaw them."""
+    frozen = bool(_read_cleanup_flag(domain))
     freeze = quiesce and not frozen and _is_thawed(domain)
-    _note(domain, frozen=frozen or freeze)
+    _write_cleanup_flags(domain, frozen=frozen or freeze)
     thawed, started = True, time.monotonic()
     try:
         quiesced = freeze and _freeze(domain)
-        problem = why_slow(time.monotonic() - started) if quiesced else ""
-        act()
+        problem = slow_freeze_problem(time.monotonic() - started) if quiesced else ""
+        action()
     finally:
         if frozen or freeze:
             try:
@@ -184,7 +184,7 @@ def _while_frozen(domain: Any, act: Callable[[], object], *, quiesce: bool = Tru
     elif not thawed:
         problem = THAW_FAILED
     # Windows releases writes after 10 s, and reports that only as a failure of the thaw.
-    return Began(quiesced and thawed, thawed, problem)
+    return FreezeResult(quiesced and thawed, thawed, problem)
 
 
 def backup_xml(files: Mapping[str, str]) -> str:
@@ -198,25 +198,25 @@ def backup_xml(files: Mapping[str, str]) -> str:
     return tostring(root, encoding="unicode")
 
 
-def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int, int] | None:
+def progress(connect: Any, /, *, uuid: str, owner: str, domain_id: int) -> tuple[int, int] | None:
     """Return the job's bytes done and total bytes; None once the copies are complete.
 
     Raises CONFLICT if the guest stopped or the job was aborted, and FAILED_PRECONDITION if the job
     failed.
     """
-    domain = _running(connect, uuid, owner, boot)
+    domain = _require_running(connect, uuid, owner, domain_id)
     try:
         job = domain.jobStats()
         if job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP:
             return job.get("disk_processed", 0), job.get("disk_total", 0)
         job = domain.jobStats(libvirt.VIR_DOMAIN_JOB_STATS_COMPLETED)
     except libvirt.libvirtError:
-        _running(connect, uuid, owner, boot)  # prefer the clearer error for a stopped guest
+        _require_running(connect, uuid, owner, domain_id)  # prefer the clearer error for a stopped guest
         raise
     is_backup = job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP
     if is_backup and job["type"] == libvirt.VIR_DOMAIN_JOB_COMPLETED:
         return None
-    _running(connect, uuid, owner, boot)
+    _require_running(connect, uuid, owner, domain_id)
     if is_backup and job["type"] == libvirt.VIR_DOMAIN_JOB_FAILED:
         why = job.get("errmsg", "no reason given")
         raise BlixardError(
@@ -227,7 +227,7 @@ def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int,
     )
 
 
-def unsettled(connect: Any, /, *, owner: str, directory: Path) -> list[str]:
+def domains_needing_cleanup(connect: Any, /, *, owner: str, directory: Path) -> list[str]:
     """Return the UUIDs of managed domains that have a cleanup note or a scratch file.
 
     :param directory: the path of ``/var/lib/libvirt`` in this process.
@@ -235,11 +235,11 @@ def unsettled(connect: Any, /, *, owner: str, directory: Path) -> list[str]:
     found = []
     for domain in connect.listAllDomains():
         try:
-            mark = mark_of(domain)
+            mark = query_mark(domain)
             if mark is None or mark.owner != owner:
                 continue
             uuid = domain.UUIDString()
-            if _noted(domain) is not None or any(pull_job.scratch_files(directory, uuid)):
+            if _read_cleanup_flag(domain) is not None or any(pull_job.scratch_files(directory, uuid)):
                 found.append(uuid)
         except libvirt.libvirtError as error:
             if not is_no_domain(error):
@@ -247,15 +247,15 @@ def unsettled(connect: Any, /, *, owner: str, directory: Path) -> list[str]:
     return found
 
 
-def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path) -> bool:
-    """Thaw a guest that Blixard froze, and with `end` stop the job. Return whether it is thawed.
+def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directory: Path) -> bool:
+    """Thaw a guest that Blixard froze, and with `abort_job` stop the job. Return whether it is thawed.
 
     Raises UNAVAILABLE if the job does not stop.
     """
-    domain = _domain(connect, uuid, owner)
+    domain = _managed_domain(connect, uuid, owner)
     if domain is None:
         return True
-    frozen = noted = _noted(domain)
+    frozen = noted = _read_cleanup_flag(domain)
     try:
         if frozen:
             _thaw(domain)
@@ -263,12 +263,12 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path
     except libvirt.libvirtError as error:
         _log.warning("failed to thaw the file systems of domain %s: %s", uuid, error)
     try:
-        if end and noted is not None:
-            _end_job(domain)
-            pull_job.end(domain, pull_job.Place(uuid, domain.ID(), domain.name(), directory))
+        if abort_job and noted is not None:
+            _abort_job(domain)
+            pull_job.tear_down(domain, pull_job.JobPaths(uuid, domain.ID(), domain.name(), directory))
             # A full scratch file may have paused the guest. If the guest's own disk is full
             # instead, the guest pauses again.
-            if _noted(domain, "ran") and domain.state() == _HALTED_BY_A_DISK:
+            if _read_cleanup_flag(domain, "ran") and domain.state() == _PAUSED_BY_IO_ERROR:
                 domain.resume()
             if not frozen:
                 domain.setMetadata(_ELEMENT, None, None, NAMESPACE, _LIVE)
@@ -276,65 +276,65 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path
         if domain.isActive():
             raise
         frozen = False
-    if end:
+    if abort_job:
         with file_errors("removing a scratch file"):
             for file in pull_job.scratch_files(directory, uuid):
                 file.unlink(missing_ok=True)
     return not frozen
 
 
-def _domain(connect: Any, uuid: str, owner: str) -> Any:
+def _managed_domain(connect: Any, uuid: str, owner: str) -> Any:
     found = look_up(connect, uuid, owner)
     return None if found is None or found.mark is None else found.domain
 
 
-def _running(connect: Any, uuid: str, owner: str, boot: int) -> Any:
-    domain = _domain(connect, uuid, owner)
-    if domain is None or domain.ID() != boot:
+def _require_running(connect: Any, uuid: str, owner: str, domain_id: int) -> Any:
+    domain = _managed_domain(connect, uuid, owner)
+    if domain is None or domain.ID() != domain_id:
         raise BlixardError(
             Code.CONFLICT, f"domain {uuid} stopped while its disks were being copied"
         )
     return domain
 
 
-def _written(root: Element, below: str = "") -> dict[str, str]:
+def _writable_disks(root: Element, path_prefix: str = "") -> dict[str, str]:
     found = {}
-    for disk in root.iterfind(f"{below}devices/disk"):
+    for disk in root.iterfind(f"{path_prefix}devices/disk"):
         source = disk.find("source")
         if source is not None and disk.find("readonly") is None:
             found[source.get("file", "")] = target(disk)
     return found
 
 
-def _parsed(xml: str) -> Element:
+def _parse_xml(xml: str) -> Element:
     return fromstring(xml)  # noqa: S314 - trusted XML from libvirtd
 
 
-def _notes(domain: Any) -> dict[str, str] | None:
+def _read_cleanup_flags(domain: Any) -> dict[str, str] | None:
     try:
         text = domain.metadata(_ELEMENT, NAMESPACE, _LIVE)
     except libvirt.libvirtError as error:
         if is_no_metadata(error) or is_wrong_state(error):
             return None
         raise
-    return _parsed(text).attrib
+    return _parse_xml(text).attrib
 
 
-def _noted(domain: Any, what: str = "frozen") -> bool | None:
+def _read_cleanup_flag(domain: Any, flag_name: str = "frozen") -> bool | None:
     """Return a flag of the note ("frozen" or "ran"); None if there is no note."""
-    notes = _notes(domain)
-    return None if notes is None else notes.get(what) == "yes"
+    notes = _read_cleanup_flags(domain)
+    return None if notes is None else notes.get(flag_name) == "yes"
 
 
-def _note(domain: Any, **news: bool) -> None:
-    notes = (_notes(domain) or {}) | {
+def _write_cleanup_flags(domain: Any, **news: bool) -> None:
+    notes = (_read_cleanup_flags(domain) or {}) | {
         flag: "yes" if value else "no" for flag, value in news.items()
     }
     text = tostring(Element("copy", notes), encoding="unicode")
     domain.setMetadata(_ELEMENT, text, "blixard-copy", NAMESPACE, _LIVE)
 
 
-def _ask(domain: Any, command: str, seconds: int) -> str:
+def _agent_command(domain: Any, command: str, seconds: int) -> str:
     reply: str = libvirt_qemu.qemuAgentCommand(domain, json.dumps({"execute": command}), seconds, 0)
     return reply
 
@@ -346,7 +346,7 @@ def _is_thawed(domain: Any) -> bool:
     if agent_state(domain.XMLDesc()) != "connected":  # libvirtd would log an error each time
         return False
     try:
-        return '"thawed"' in _ask(domain, "guest-fsfreeze-status", ANSWER_SECONDS)
+        return '"thawed"' in _agent_command(domain, "guest-fsfreeze-status", REPLY_TIMEOUT_SECONDS)
     except libvirt.libvirtError as error:
         _log.info(
             "copying domain %s without a file system freeze, because its guest agent is "
@@ -359,7 +359,7 @@ def _is_thawed(domain: Any) -> bool:
 
 def _freeze(domain: Any) -> bool:
     try:
-        _ask(domain, "guest-fsfreeze-freeze", FREEZE_SECONDS)
+        _agent_command(domain, "guest-fsfreeze-freeze", FREEZE_SECONDS)
     except libvirt.libvirtError as error:
         _log.warning(
             "failed to freeze the file systems of domain %s, so the copy is only "
@@ -372,13 +372,13 @@ def _freeze(domain: Any) -> bool:
 
 
 def _thaw(domain: Any) -> None:
-    _ask(domain, "guest-fsfreeze-thaw", ANSWER_SECONDS)
-    _note(domain, frozen=False)
+    _agent_command(domain, "guest-fsfreeze-thaw", REPLY_TIMEOUT_SECONDS)
+    _write_cleanup_flags(domain, frozen=False)
 
 
-def _has_our_job(domain: Any) -> bool:
+def _has_blixard_job(domain: Any) -> bool:
     try:
-        job = _parsed(domain.backupGetXMLDesc())
+        job = _parse_xml(domain.backupGetXMLDesc())
     except libvirt.libvirtError as error:
         if error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN_BACKUP:
             return False
@@ -387,9 +387,9 @@ def _has_our_job(domain: Any) -> bool:
     return any(file.endswith(f".qcow2{PARTIAL_SUFFIX}") for file in files)
 
 
-def _end_job(domain: Any) -> None:
+def _abort_job(domain: Any) -> None:
     """Abort Blixard's job and wait until libvirt has released and removed the job's files."""
-    if domain.jobInfo()[0] == libvirt.VIR_DOMAIN_JOB_NONE or not _has_our_job(domain):
+    if domain.jobInfo()[0] == libvirt.VIR_DOMAIN_JOB_NONE or not _has_blixard_job(domain):
         return
     try:
         domain.abortJob()
@@ -399,10 +399,10 @@ def _end_job(domain: Any) -> None:
             domain.name(),
             error,
         )
-    until = time.monotonic() + _END_SECONDS
-    while _has_our_job(domain):
+    until = time.monotonic() + _ABORT_TIMEOUT_SECONDS
+    while _has_blixard_job(domain):
         if time.monotonic() > until:
             raise BlixardError(
                 Code.UNAVAILABLE, f"timed out waiting for the backup job of {domain.name()} to stop"
             )
-        time.sleep(_ASK_AGAIN_SECONDS)  # this dedicated connection receives no events
+        time.sleep(_POLL_SECONDS)  # this dedicated connection receives no events

@@ -16,17 +16,17 @@ from xml.etree.ElementTree import Element
 import libvirt
 import libvirt_qemu
 
-from blixard.hypervisor.disks.bitmap_files import Which, bitmaps_in
+from blixard.hypervisor.disks.bitmap_files import BitmapSelector, list_bitmaps
 from blixard.hypervisor.libvirt.connection.errors import is_no_snapshot
 from blixard.hypervisor.libvirt.definitions import definition_xml
-from blixard.hypervisor.libvirt.domain.lookup import our_domain
+from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.xml.disks import is_volume, target
-from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, parsed
+from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, parse_xml
 from blixard.model.errors import BlixardError, Code
 
 
-class SeenDisk(NamedTuple):
+class ObservedDisk(NamedTuple):
     """The root disk or a volume, with its target name, file path and QEMU node name.
 
     `size_bytes` is 0 while the domain is off. `bitmaps` maps each bitmap to whether it has recorded
@@ -41,18 +41,18 @@ class SeenDisk(NamedTuple):
     bitmaps: Mapping[str, bool]
 
 
-class Survey(NamedTuple):
+class DomainDisks(NamedTuple):
     """The observed state of a domain and its disks, root disk first.
 
-    `boot` is the libvirt domain ID, or None if the domain is off. `variables` is the path of the
+    `domain_id` is the libvirt domain ID, or None if the domain is off. `nvram_path` is the path of the
     firmware variables, or ''.
     """
 
     name: str
-    boot: int | None
+    domain_id: int | None
     saved: bool
-    variables: str
-    disks: tuple[SeenDisk, ...]
+    nvram_path: str
+    disks: tuple[ObservedDisk, ...]
 
     @property
     def directory(self) -> Path:
@@ -60,73 +60,73 @@ class Survey(NamedTuple):
         return Path(self.disks[0].path).parent
 
     @property
-    def written(self) -> list[SeenDisk]:
+    def writable(self) -> list[ObservedDisk]:
         """The disks that the guest can write."""
         return [disk for disk in self.disks if not disk.read_only]
 
 
-def survey(connect: Any, /, *, uuid: str, owner: str) -> Survey:
+def inspect_disks(connect: Any, /, *, uuid: str, owner: str) -> DomainDisks:
     """Inspect a domain's disks.
 
     Raises NOT_FOUND, UNAVAILABLE if QEMU hangs, and CONFLICT if the domain starts or stops.
     """
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     boot = domain.ID() if domain.isActive() else None
-    root = parsed(definition_xml(domain, live=True))
+    root = parse_xml(definition_xml(domain, live=True))
     if root.get("id") != (None if boot is None else str(boot)):
-        raise went_off(uuid)
+        raise power_changed_error(uuid)
     nodes = {}
     if boot is not None:
         try:
-            listed = ask_qemu(domain, "query-named-block-nodes", flat=True)
+            listed = qmp_command(domain, "query-named-block-nodes", flat=True)
         except libvirt.libvirtError as error:
             if domain.isActive():
                 raise
-            raise went_off(uuid) from error
+            raise power_changed_error(uuid) from error
         nodes = {node["node-name"]: node for node in listed}
     disks = []
     for name, path, node, read_only in _disks(root):
         if boot is None:
-            size, bitmaps = 0, {} if read_only else bitmaps_in(Path(path))
+            size, bitmaps = 0, {} if read_only else list_bitmaps(Path(path))
         else:
             size = nodes[node]["image"]["virtual-size"]
             reported = () if read_only else nodes[node].get("dirty-bitmaps", ())
-            bitmaps = {bitmap["name"]: _is_whole(bitmap) for bitmap in reported if "name" in bitmap}
-        disks.append(SeenDisk(name, path, node, read_only, size, bitmaps))
-    return Survey(
+            bitmaps = {bitmap["name"]: _is_consistent(bitmap) for bitmap in reported if "name" in bitmap}
+        disks.append(ObservedDisk(name, path, node, read_only, size, bitmaps))
+    return DomainDisks(
         name=domain.name(),
-        boot=boot,
+        domain_id=boot,
         saved=boot is None and is_saved(domain),
-        variables=root.findtext("os/nvram", ""),
+        nvram_path=root.findtext("os/nvram", ""),
         disks=tuple(sorted(disks, key=lambda disk: disk.name != ROOT_DISK)),
     )
 
 
-def drop_live(connect: Any, /, *, uuid: str, owner: str, which: Which) -> Survey:
+def drop_live(connect: Any, /, *, uuid: str, owner: str, selector: BitmapSelector) -> DomainDisks:
     """Remove the selected bitmaps of a running guest. Return the survey from before."""
-    found = survey(connect, uuid=uuid, owner=owner)
-    if found.boot is not None:
-        domain = our_domain(connect, uuid, owner)
+    found = inspect_disks(connect, uuid=uuid, owner=owner)
+    if found.domain_id is not None:
+        domain = require_managed(connect, uuid, owner)
         for disk in found.disks:
             for name, consistent in disk.bitmaps.items():
-                if which(name, consistent):
-                    ask_qemu(domain, "block-dirty-bitmap-remove", node=disk.node, name=name)
+                if selector(name, consistent):
+                    qmp_command(domain, "block-dirty-bitmap-remove", node=disk.node, name=name)
     return found
 
 
-def written_in(connect: Any, /, *, uuid: str, owner: str, snapshot: str) -> list[str] | None:
+def files_in_snapshot(connect: Any, /, *, uuid: str, owner: str, snapshot: str) -> list[str] | None:
     """Return the files that a revert to the snapshot changes; None if it does not exist."""
     try:
-        xml = our_domain(connect, uuid, owner).snapshotLookupByName(snapshot).getXMLDesc()
+        xml = require_managed(connect, uuid, owner).snapshotLookupByName(snapshot).getXMLDesc()
     except libvirt.libvirtError as error:
         if is_no_snapshot(error):
             return None
         raise
-    domain = parsed(xml).find("domain")
+    domain = parse_xml(xml).find("domain")
     return [] if domain is None else [path for _, path, _, read in _disks(domain) if not read]
 
 
-def ask_qemu(domain: Any, command: str, **arguments: object) -> Any:
+def qmp_command(domain: Any, command: str, **arguments: object) -> Any:
     """Run a QMP command and return its result. Raises FAILED_PRECONDITION if QEMU rejects it."""
     named = {name.replace("_", "-"): value for name, value in arguments.items()}
     request = json.dumps({"execute": command, "arguments": named})
@@ -138,19 +138,19 @@ def ask_qemu(domain: Any, command: str, **arguments: object) -> Any:
     return answer["return"]
 
 
-def node_of(source: Element) -> str:
+def block_node_name(source: Element) -> str:
     """Return libvirt's QEMU node name for the qcow2 layer of a running guest's ``<source>``."""
     return f"libvirt-{source.get('index')}-format"
 
 
-def went_off(uuid: str) -> BlixardError:
+def power_changed_error(uuid: str) -> BlixardError:
     """Return the error for a domain that started or stopped after it was inspected."""
     return BlixardError(
         Code.CONFLICT, f"domain {uuid} started or stopped while its disks were being read"
     )
 
 
-def _is_whole(bitmap: Mapping[str, object]) -> bool:
+def _is_consistent(bitmap: Mapping[str, object]) -> bool:
     return bool(bitmap["recording"] and bitmap["persistent"] and not bitmap.get("inconsistent"))
 
 
@@ -160,5 +160,5 @@ def _disks(root: Element) -> list[tuple[str, str, str, bool]]:
         source = disk.find("source")
         if source is not None and (is_volume(disk) or target(disk) == ROOT_DISK):
             read_only = disk.find("readonly") is not None
-            found.append((target(disk), source.get("file", ""), node_of(source), read_only))
+            found.append((target(disk), source.get("file", ""), block_node_name(source), read_only))
     return found

@@ -7,171 +7,171 @@ from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
-from blixard.hypervisor.contract.backend import Domain, Overlay, Proceed
-from blixard.hypervisor.contract.clone_source import Original
+from blixard.hypervisor.contract.backend import Domain, Overlay, ProgressCallback
+from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.disks import bitmap_files, rewrite
-from blixard.hypervisor.disks import clone as cloning
-from blixard.hypervisor.disks.clone import Step, check_room, taken_bytes
+from blixard.hypervisor.disks import clone as disk_clone
+from blixard.hypervisor.disks.clone import CloneStep, check_free_space, allocated_bytes
 from blixard.hypervisor.disks.copy import copy_file
 from blixard.hypervisor.disks.overlay import inspect_overlay
-from blixard.hypervisor.disks.reader_lock import Turn
+from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host.files import PRIVATE_MODE, commit_partial, partial_path
-from blixard.hypervisor.host.keyed_queue import SerialWork
+from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.libvirt.checkpoints import backup_job
-from blixard.hypervisor.libvirt.checkpoints.backup_job import Source
-from blixard.hypervisor.libvirt.checkpoints.jobs import Jobs
-from blixard.hypervisor.libvirt.connection.dedicated import Apart
+from blixard.hypervisor.libvirt.checkpoints.backup_job import SourceState
+from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
+from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.model.errors import BlixardError, Code
 
 POLL_SECONDS = 0.25
-LAST_BYTES = 256 << 20
+FREE_BYTES_MIN = 256 << 20
 """Abort a job below this much free space: guest writes wait until the old block is copied."""
 
 _SCRATCH = "copy.qcow2"
 
 
-class Clones:
+class DiskCloner:
     """Copies disks for clones, serialized per source domain and with checkpoint readers.
 
     :param serial: the per-domain locks. A stopped source stays locked during the copy, so a start
         waits. A running source is locked only while it is frozen, and can be stopped afterwards.
     """
 
-    def __init__(self, jobs: Jobs, guests: Apart, serial: SerialWork, owner: str) -> None:
+    def __init__(self, jobs: BackupJobs, guest_pool: DedicatedPool, serial: KeyedQueue, owner: str) -> None:
         self._jobs = jobs
-        self._guests = guests
+        self._guest_pool = guest_pool
         self._serial = serial
         self._owner = owner
-        self._copies = SerialWork()
+        self._copies = KeyedQueue()
 
-    async def clone(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+    async def clone(self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback) -> bool:
         """Implement Backend.clone_disks."""
-        return await self._copies.run(original.uuid, self._clone(domain, original, proceed))
+        return await self._copies.run(clone_source.uuid, self._clone(domain, clone_source, on_progress))
 
-    async def _clone(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
-        if await cloning.is_made(domain, inspect_overlay):
+    async def _clone(self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback) -> bool:
+        if await disk_clone.clone_exists(domain, inspect_overlay):
             return True
         # End any earlier job, which would keep writing to these files.
-        await self._serial.run(original.uuid, self._jobs.settle(original.uuid), cut=True)
-        found = await self._look(original)
+        await self._serial.run(clone_source.uuid, self._jobs.clean_up(clone_source.uuid), cancellable=True)
+        found = await self._inspect_source(clone_source)
         root = Path(found.root)
-        await asyncio.to_thread(cloning.check_files, root, domain, original, inspect_overlay)
-        at_rest = original.snapshot or found.boot is None
+        await asyncio.to_thread(disk_clone.check_files, root, domain, clone_source, inspect_overlay)
+        at_rest = clone_source.snapshot or found.domain_id is None
         copy_disks = partial(
-            self._at_rest if at_rest else self._running, domain, original, found, proceed
+            self._copy_from_files if at_rest else self._copy_running, domain, clone_source, found, on_progress
         )
         if not at_rest:
-            return await cloning.all_or_none(domain, original, copy_disks)
-        async with self._jobs.turns.take(original.uuid):  # a checkpoint writes to the files
-            work = cloning.all_or_none(domain, original, copy_disks)
-            return await (work if original.snapshot else self._serial.run(original.uuid, work))
+            return await disk_clone.create_atomically(domain, clone_source, copy_disks)
+        async with self._jobs.reader_lock.acquire(clone_source.uuid):  # a checkpoint writes to the files
+            work = disk_clone.create_atomically(domain, clone_source, copy_disks)
+            return await (work if clone_source.snapshot else self._serial.run(clone_source.uuid, work))
 
-    async def _look(self, original: Original) -> Source:
-        inspect = partial(backup_job.look, original=original, owner=self._owner)
-        return await self._guests.call(f"inspect the disks of domain {original.uuid}", inspect)
+    async def _inspect_source(self, clone_source: CloneSource) -> SourceState:
+        inspect = partial(backup_job.inspect_source, clone_source=clone_source, owner=self._owner)
+        return await self._guest_pool.call(f"inspect the disks of domain {clone_source.uuid}", inspect)
 
-    async def _at_rest(
-        self, domain: Domain, original: Original, found: Source, proceed: Proceed
+    async def _copy_from_files(
+        self, domain: Domain, clone_source: CloneSource, source_state: SourceState, on_progress: ProgressCallback
     ) -> bool:
         """Copy the disks of a stopped domain, or an immutable snapshot from files still in use."""
         scratch = Path(domain.directory, _SCRATCH)
 
-        async def unchanged() -> None:
-            now = await self._look(original)
-            if now.snapshots != found.snapshots or not (original.snapshot or now.boot is None):
-                message = f"domain {original.uuid} changed while its disks were being copied"
+        async def check_unchanged() -> None:
+            now = await self._inspect_source(clone_source)
+            if now.snapshots != source_state.snapshots or not (clone_source.snapshot or now.domain_id is None):
+                message = f"domain {clone_source.uuid} changed while its disks were being copied"
                 raise BlixardError(Code.CONFLICT, message)
 
-        async def extract(copy: Path, on: Overlay | None, told: Proceed) -> bool:
-            await unchanged()
-            return await rewrite.extract(scratch, copy, told, snapshot=original.snapshot, on=on)
+        async def extract(copy: Path, base: Overlay | None, on_step_progress: ProgressCallback) -> bool:
+            await check_unchanged()
+            return await rewrite.extract(scratch, copy, on_step_progress, snapshot=clone_source.snapshot, base_path=base)
 
-        await unchanged()
-        files = {**original.volumes, found.root: domain.overlay.path}
-        sizes = await asyncio.to_thread(lambda: {path: taken_bytes(Path(path)) for path in files})
-        steps: list[tuple[int, Step]] = []
+        await check_unchanged()
+        files = {**clone_source.volumes, source_state.root: domain.overlay.path}
+        sizes = await asyncio.to_thread(lambda: {path: allocated_bytes(Path(path)) for path in files})
+        steps: list[tuple[int, CloneStep]] = []
         twice = 0
         for path, copy in files.items():
             size = sizes[path]
-            if found.snapshots and path in found.written:
-                on = domain.overlay if path == found.root else None
-                quiet = not original.snapshot
-                steps.append((size, partial(copy_file, Path(path), scratch, quiet=quiet)))
+            if source_state.snapshots and path in source_state.writable_disks:
+                on = domain.overlay if path == source_state.root else None
+                quiet = not clone_source.snapshot
+                steps.append((size, partial(copy_file, Path(path), scratch, expect_unchanged=quiet)))
                 steps.append((size, partial(extract, Path(copy), on)))
                 twice = max(twice, size)
             else:
-                steps.append((size, partial(_copy_anew, Path(path), Path(copy))))
+                steps.append((size, partial(_copy_without_bitmaps, Path(path), Path(copy))))
         needed = sum(sizes.values()) + twice
-        await asyncio.to_thread(check_room, scratch.parent, needed, original.spare_bytes)
-        return await cloning.in_turn(steps, proceed)
+        await asyncio.to_thread(check_free_space, scratch.parent, needed, clone_source.spare_bytes)
+        return await disk_clone.run_steps(steps, on_progress)
 
-    async def _running(
-        self, domain: Domain, original: Original, found: Source, proceed: Proceed
+    async def _copy_running(
+        self, domain: Domain, clone_source: CloneSource, source_state: SourceState, on_progress: ProgressCallback
     ) -> bool:
         """Copy with a backup job. The job flattens the root disk, so it is rebased afterwards."""
         scratch = Path(domain.directory, _SCRATCH)
-        paths = (found.root, domain.overlay.base_path, *original.volumes)
-        sizes = await asyncio.to_thread(lambda: {path: taken_bytes(Path(path)) for path in paths})
-        needed = sum(sizes.values()) + sizes[found.root]
-        await asyncio.to_thread(check_room, scratch.parent, needed, original.spare_bytes)
-        if found.root not in found.written:
-            message = f"domain {original.uuid} is running, but is not using its disk {found.root}"
+        paths = (source_state.root, domain.overlay.base_path, *clone_source.volumes)
+        sizes = await asyncio.to_thread(lambda: {path: allocated_bytes(Path(path)) for path in paths})
+        needed = sum(sizes.values()) + sizes[source_state.root]
+        await asyncio.to_thread(check_free_space, scratch.parent, needed, clone_source.spare_bytes)
+        if source_state.root not in source_state.writable_disks:
+            message = f"domain {clone_source.uuid} is running, but is not using its disk {source_state.root}"
             raise BlixardError(Code.FAILED_PRECONDITION, message)
-        files = {found.written[found.root]: scratch}
-        others: list[tuple[int, Step]] = []
-        for path, copy in original.volumes.items():
-            if path in found.written:
-                files[found.written[path]] = Path(copy)
+        files = {source_state.writable_disks[source_state.root]: scratch}
+        others: list[tuple[int, CloneStep]] = []
+        for path, copy in clone_source.volumes.items():
+            if path in source_state.writable_disks:
+                files[source_state.writable_disks[path]] = Path(copy)
             else:
-                others.append((sizes[path], partial(_copy_anew, Path(path), Path(copy))))
-        assert found.boot is not None
-        job = partial(self._job, original.uuid, found.boot, files)
-        steps: list[tuple[int, Step]] = [
+                others.append((sizes[path], partial(_copy_without_bitmaps, Path(path), Path(copy))))
+        assert source_state.domain_id is not None
+        job = partial(self._run_backup_job, clone_source.uuid, source_state.domain_id, files)
+        steps: list[tuple[int, CloneStep]] = [
             (sum(sizes.values()) - sum(size for size, _ in others), job),
             *others,
-            (sizes[found.root], partial(rewrite.thin, scratch, domain.overlay)),
+            (sizes[source_state.root], partial(rewrite.create_thin_overlay, scratch, domain.overlay)),
         ]
-        return await cloning.in_turn(steps, proceed)
+        return await disk_clone.run_steps(steps, on_progress)
 
-    async def _job(self, uuid: str, boot: int, files: dict[str, Path], proceed: Proceed) -> bool:
+    async def _run_backup_job(self, uuid: str, domain_id: int, files: dict[str, Path], on_progress: ProgressCallback) -> bool:
         partials = {name: str(partial_path(path)) for name, path in files.items()}
         operation = f"copy the disks of domain {uuid}"
-        begin = partial(backup_job.begin, uuid=uuid, owner=self._owner, boot=boot, files=partials)
-        progress = partial(backup_job.progress, uuid=uuid, owner=self._owner, boot=boot)
+        begin = partial(backup_job.begin, uuid=uuid, owner=self._owner, domain_id=domain_id, files=partials)
+        progress = partial(backup_job.progress, uuid=uuid, owner=self._owner, domain_id=domain_id)
 
-        async def in_its_turn(turn: Turn) -> None:
+        async def start_locked(hold: ReaderHold) -> None:
             try:
-                await self._jobs.prepare(uuid, turn)
-                began = await self._guests.call(
+                await self._jobs.prepare(uuid, hold)
+                began = await self._guest_pool.call(
                     operation, begin, timeout_seconds=backup_job.TIMEOUT_SECONDS
                 )
             finally:
-                self._jobs.turns.begin(uuid, turn, gives_way=False)
+                self._jobs.reader_lock.begin(uuid, hold, preemptible=False)
             if not began.thawed:
-                self._jobs.settle_soon()
+                self._jobs.schedule_cleanup()
 
-        async with self._jobs.turns.take(uuid) as turn:
-            await self._serial.run(uuid, in_its_turn(turn))
-            while job_progress := await self._guests.call(operation, progress):
+        async with self._jobs.reader_lock.acquire(uuid) as turn:
+            await self._serial.run(uuid, start_locked(turn))
+            while job_progress := await self._guest_pool.call(operation, progress):
                 turn.check()
-                if not await proceed(*job_progress):
+                if not await on_progress(*job_progress):
                     return False
                 for directory in {path.parent for path in files.values()}:
-                    await asyncio.to_thread(check_room, directory, 0, LAST_BYTES)
+                    await asyncio.to_thread(check_free_space, directory, 0, FREE_BYTES_MIN)
                 await asyncio.sleep(POLL_SECONDS)  # libvirt has no progress events
             turn.check()  # otherwise the finished job could be another reader's
         for path in files.values():
-            await in_thread(partial(_take, path))
+            await in_thread(partial(_commit_copy, path))
         return True
 
 
-async def _copy_anew(source: Path, copy: Path, proceed: Proceed) -> bool:
+async def _copy_without_bitmaps(source: Path, copy: Path, on_progress: ProgressCallback) -> bool:
     """Copy a disk file and drop the bitmaps of the source's checkpoints from the copy."""
-    if complete := await copy_file(source, copy, proceed):
-        await bitmap_files.drop(copy, bitmap_files.ours)
+    if complete := await copy_file(source, copy, on_progress):
+        await bitmap_files.drop(copy, bitmap_files.is_checkpoint_bitmap)
     return complete
 
 
-def _take(path: Path) -> None:
+def _commit_copy(path: Path) -> None:
     partial_path(path).chmod(PRIVATE_MODE)
     commit_partial(path)

@@ -9,18 +9,18 @@ from pathlib import Path
 
 from blixard.hypervisor.contract.checkpoints import Extent
 from blixard.hypervisor.disks import extents
-from blixard.hypervisor.disks.checkpoint_names import chain_of, check_part
-from blixard.hypervisor.disks.reader_lock import Turn
+from blixard.hypervisor.disks.checkpoint_names import chain_of, check_range
+from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host.files import file_errors, write_private
-from blixard.hypervisor.libvirt.checkpoints.nbd import READS_AS_ZERO, Nbd
+from blixard.hypervisor.libvirt.checkpoints.nbd import READS_AS_ZERO, NbdClient
 from blixard.model.errors import BlixardError
 
-_ASK_FROM_BYTES = 1 << 20
+_ZERO_CHECK_BYTES_MIN = 1 << 20
 """Shorter extents are not checked for zeros, because reading them is about as fast."""
-_STAMPS = "read-only.json"
+_STAMP_FILE = "read-only.json"
 
 
-class Naming(Enum):
+class ExtentSelection(Enum):
     """Selects which blocks of a disk a read session reports as extents."""
 
     CHANGED = "blocks that are dirty in a bitmap"
@@ -32,47 +32,47 @@ class Naming(Enum):
 class NbdReader:
     """An implementation of blixard.hypervisor.contract.checkpoints.DiskReader.
 
-    :param link: the NBD connection for data and allocation status.
-    :param marks: the NBD connection for the bitmap or allocation depth, if `naming` needs one.
+    :param connection: the NBD connection for data and allocation status.
+    :param status_connection: the NBD connection for the bitmap or allocation depth, if `naming` needs one.
     """
 
-    def __init__(self, link: Nbd, marks: Nbd | None, naming: Naming, turn: Turn) -> None:
-        self.link = link
-        self.size_bytes = link.size_bytes
-        self.incremental = naming in {Naming.CHANGED, Naming.NONE}
+    def __init__(self, connection: NbdClient, status_connection: NbdClient | None, selection: ExtentSelection, hold: ReaderHold) -> None:
+        self.connection = connection
+        self.size_bytes = connection.size_bytes
+        self.incremental = selection in {ExtentSelection.CHANGED, ExtentSelection.NONE}
         self.extents: Sequence[Extent] = ()
-        self._marks = marks
-        self._naming = naming
-        self._turn = turn
+        self._status_connection = status_connection
+        self._selection = selection
+        self._hold = hold
 
     async def find_extents(self) -> None:
         """Query the extents from QEMU. Call this once, before any read."""
         size = self.size_bytes
-        if self._naming is Naming.DATA:
+        if self._selection is ExtentSelection.DATA:
             entire_disk = [Extent(0, size)]
-            named = extents.without(entire_disk, await self._zeros(entire_disk))
-        elif self._marks is not None:
-            runs = await self._marks.status(0, size)
-            await self._marks.close()
+            named = extents.subtract(entire_disk, await self._zero_extents(entire_disk))
+        elif self._status_connection is not None:
+            runs = await self._status_connection.block_status(0, size)
+            await self._status_connection.close()
             # The value 1 is both a bitmap's dirty flag and the allocation depth of the top file.
-            marked = extents.joined(Extent(at, count) for at, count, flags in runs if flags == 1)
-            long = (extent for extent in marked if extent.length >= _ASK_FROM_BYTES)
-            named = extents.union(marked, await self._zeros(long))
+            marked = extents.merge(Extent(at, count) for at, count, flags in runs if flags == 1)
+            long = (extent for extent in marked if extent.length >= _ZERO_CHECK_BYTES_MIN)
+            named = extents.union(marked, await self._zero_extents(long))
         else:
             named = []
-        self.extents = extents.in_blocks(named, size)
+        self.extents = extents.align_to_blocks(named, size)
 
     async def read(self, offset: int, length: int) -> bytes:
         """Implement DiskReader.read."""
-        check_part(offset, length, self.size_bytes)
-        self._turn.check()
+        check_range(offset, length, self.size_bytes)
+        self._hold.check()
         try:
-            return await self.link.read(offset, length)
+            return await self.connection.read(offset, length)
         except BlixardError:
-            self._turn.check()  # prefer the clearer error for an ended session
+            self._hold.check()  # prefer the clearer error for an ended session
             raise
 
-    async def _zeros(self, parts: Iterable[Extent]) -> list[Extent]:
+    async def _zero_extents(self, parts: Iterable[Extent]) -> list[Extent]:
         """Return the ranges within `parts` that read as zeros.
 
         The status is queried twice. QEMU checks the scratch file and then the disk, so a block that
@@ -80,23 +80,23 @@ class NbdReader:
         in the scratch file.
         """
         for _ in range(2):
-            parts = extents.joined(
+            parts = extents.merge(
                 [
                     Extent(run.offset, run.length, zero=True)
                     for part in parts
-                    for run in await self.link.status(part.offset, part.length)
+                    for run in await self.connection.block_status(part.offset, part.length)
                     if run.flags & READS_AS_ZERO
                 ]
             )
         return list(parts)
 
 
-def unchanged(directory: Path, paths: Sequence[str], since: str, checkpoint: str) -> set[str]:
+def find_unchanged_files(directory: Path, paths: Sequence[str], since: str, checkpoint: str) -> set[str]:
     """Return the files that are unchanged since `since`, and record their state. Blocks.
 
     This is for read-only volumes, which cannot store a bitmap.
     """
-    file = directory / _STAMPS
+    file = directory / _STAMP_FILE
     with file_errors(f"writing to {directory}"):
         if not paths:
             file.unlink(missing_ok=True)

@@ -9,92 +9,92 @@ from pathlib import Path
 import structlog
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
-from blixard.hypervisor.disks.reader_lock import Turn, Turns
-from blixard.hypervisor.host.keyed_queue import SerialWork
+from blixard.hypervisor.disks.reader_lock import ReaderHold, ReaderLock
+from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.libvirt.checkpoints import backup_job
-from blixard.hypervisor.libvirt.connection.dedicated import Apart
+from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.hypervisor.libvirt.connection.main import Connection
 from blixard.model.errors import BlixardError, Code
 
-SETTLE_AGAIN_SECONDS = 5.0
+CLEANUP_RETRY_SECONDS = 5.0
 
 _log = structlog.get_logger(__name__)
 
 
-class Jobs:
+class BackupJobs:
     """Allows one backup job per domain, and ensures that no guest stays frozen.
 
     `directory` is the path of libvirtd's ``/var/lib/libvirt`` in this process.
     """
 
     def __init__(
-        self, connection: Connection, guests: Apart, serial: SerialWork, owner: str, directory: Path
+        self, connection: Connection, guest_pool: DedicatedPool, serial: KeyedQueue, owner: str, directory: Path
     ) -> None:
-        self.turns = Turns()
+        self.reader_lock = ReaderLock()
         self.directory = directory
         self._connection = connection
-        self._guests = guests
+        self._guest_pool = guest_pool
         self._serial = serial
         self._owner = owner
-        self._wanted: set[str] = set()
-        self._undoing = SerialWork()
-        self._settling: asyncio.Task[None] | None = None
-        self._again = False
+        self._active_uuids: set[str] = set()
+        self._cleanup_queue = KeyedQueue()
+        self._cleanup_task: asyncio.Task[None] | None = None
+        self._cleanup_requested = False
         self._closed = False
 
     def open(self) -> None:
         """Start cleaning up after a previous daemon."""
         self._closed = False
-        self.settle_soon()
+        self.schedule_cleanup()
 
     async def close(self) -> None:
         """End all read sessions, and leave any remaining cleanup to the next daemon."""
         self._closed = True
-        await cancel_and_wait(self._settling)
-        await self.turns.end_all("the daemon is shutting down")
+        await cancel_and_wait(self._cleanup_task)
+        await self.reader_lock.end_all("the daemon is shutting down")
 
-    async def prepare(self, uuid: str, turn: Turn) -> None:
-        """Prepare for a job and register its cleanup on `turn`. Needs the domain's serial lock."""
-        await self.settle(uuid)
-        self._wanted.add(uuid)
-        turn.undo.push_async_callback(self._undo, uuid)
+    async def prepare(self, uuid: str, hold: ReaderHold) -> None:
+        """Prepare for a job and register its cleanup on `hold`. Needs the domain's serial lock."""
+        await self.clean_up(uuid)
+        self._active_uuids.add(uuid)
+        hold.cleanup.push_async_callback(self._release, uuid)
 
-    async def make_way(self, uuid: str, why: str) -> None:
+    async def interrupt(self, uuid: str, reason: str) -> None:
         """End the domain's read session and job. Needs its serial lock, so that none starts."""
-        await self.turns.end(uuid, why)
-        await self.settle(uuid)
+        await self.reader_lock.end(uuid, reason)
+        await self.clean_up(uuid)
 
-    async def settle(self, uuid: str) -> bool:
+    async def clean_up(self, uuid: str) -> bool:
         """Thaw the guest and end any abandoned job. Return whether the guest is thawed."""
-        return await self._undoing.run(uuid, self._settle(uuid), cut=True)
+        return await self._cleanup_queue.run(uuid, self._clean_up(uuid), cancellable=True)
 
-    def settle_soon(self) -> None:
+    def schedule_cleanup(self) -> None:
         """Start cleaning up the freezes and jobs left by a daemon or libvirtd that exited."""
-        self._again = True
-        if not self._closed and (self._settling is None or self._settling.done()):
-            self._settling = spawn(self._settle_all(), name="thaw", on_failure=_defect)
+        self._cleanup_requested = True
+        if not self._closed and (self._cleanup_task is None or self._cleanup_task.done()):
+            self._cleanup_task = spawn(self._clean_up_all(), name="thaw", on_failure=_log_unexpected_error)
 
-    async def _settle(self, uuid: str) -> bool:
+    async def _clean_up(self, uuid: str) -> bool:
         settle = partial(
-            backup_job.settle,
+            backup_job.clean_up,
             uuid=uuid,
             owner=self._owner,
-            end=uuid not in self._wanted,
+            abort_job=uuid not in self._active_uuids,
             directory=self.directory,
         )
-        return await self._guests.call(
+        return await self._guest_pool.call(
             f"thaw domain {uuid}", settle, timeout_seconds=backup_job.TIMEOUT_SECONDS
         )
 
-    async def _undo(self, uuid: str) -> None:
-        self._wanted.discard(uuid)
-        if not await self._try_to_settle(uuid):
-            self.settle_soon()
+    async def _release(self, uuid: str) -> None:
+        self._active_uuids.discard(uuid)
+        if not await self._try_clean_up(uuid):
+            self.schedule_cleanup()
 
-    async def _settle_all(self) -> None:
-        find = partial(backup_job.unsettled, owner=self._owner, directory=self.directory)
-        while self._again:
-            self._again = False
+    async def _clean_up_all(self) -> None:
+        find = partial(backup_job.domains_needing_cleanup, owner=self._owner, directory=self.directory)
+        while self._cleanup_requested:
+            self._cleanup_requested = False
             try:
                 uuids = await self._connection.call("list the frozen guests", find)
             except BlixardError as error:
@@ -102,19 +102,19 @@ class Jobs:
                     _log.warning("failed to list the frozen guests: %s", error)
                 continue  # this runs again after libvirtd reconnects
             in_turn = (
-                self._serial.run(uuid, self._try_to_settle(uuid), cut=True) for uuid in uuids
+                self._serial.run(uuid, self._try_clean_up(uuid), cancellable=True) for uuid in uuids
             )
             if not all(await asyncio.gather(*in_turn)):
-                self._again = True
-                await asyncio.sleep(SETTLE_AGAIN_SECONDS)
+                self._cleanup_requested = True
+                await asyncio.sleep(CLEANUP_RETRY_SECONDS)
 
-    async def _try_to_settle(self, uuid: str) -> bool:
+    async def _try_clean_up(self, uuid: str) -> bool:
         try:
-            return await self.settle(uuid)
+            return await self.clean_up(uuid)
         except BlixardError as error:
             _log.warning("failed to clean up after a backup job of domain %s: %s", uuid, error)
             return False
 
 
-def _defect(error: BaseException) -> None:
+def _log_unexpected_error(error: BaseException) -> None:
     _log.error("unexpected error while thawing guests", exc_info=error)

@@ -40,7 +40,7 @@ _GO, _STRUCTURED_REPLY, _SET_META_CONTEXT = 7, 8, 10
 _ACK, _INFO, _META_CONTEXT, _REFUSED = 1, 3, 4, 1 << 31
 _REQUEST_MAGIC, _SIMPLE_MAGIC, _CHUNK_MAGIC = 0x25609513, 0x67446698, 0x668E33EF
 _READ, _WRITE, _DISCONNECT, _FLUSH, _WRITE_ZEROES, _BLOCK_STATUS = 0, 1, 2, 3, 6, 7
-_IN_ONE_CHUNK = 4
+_DONT_FRAGMENT = 4
 _DONE = 1
 _DATA_CHUNK, _STATUS_CHUNK, _ERROR_CHUNK = 1, 5, 1 << 15
 _CHUNK_BYTES_MAX = 32 << 20
@@ -48,12 +48,12 @@ _SPAN_BYTES_MAX = 1 << 30
 _BUFFER_BYTES = 4 << 20
 
 
-def dirty_in(bitmap: str) -> str:
+def dirty_bitmap_context(bitmap: str) -> str:
     """Return the name of the metadata context whose lowest flag marks a bitmap's dirty blocks."""
     return f"qemu:dirty-bitmap:{bitmap}"
 
 
-class Run(NamedTuple):
+class BlockStatus(NamedTuple):
     """A range of a disk that has the same flags throughout in a metadata context."""
 
     offset: int
@@ -61,35 +61,35 @@ class Run(NamedTuple):
     flags: int
 
 
-class Nbd:
+class NbdClient:
     """A connection to one export. Calls may run concurrently. The caller closes it.
 
     Calls raise CONFLICT once the connection is lost, which also sets `lost`. They raise
     RESOURCE_EXHAUSTED for a full disk, and FAILED_PRECONDITION for any other server error.
 
-    :param way: a connected socket, which this object then owns.
-    :param what: the disk's name for messages.
+    :param sock: a connected socket, which this object then owns.
+    :param description: the disk's name for messages.
     """
 
-    def __init__(self, way: socket.socket, what: str) -> None:
+    def __init__(self, sock: socket.socket, description: str) -> None:
         self.size_bytes = 0
         self.lost = asyncio.Event()
-        self._way = way
-        self._what = what
+        self._socket = sock
+        self._description = description
         self._loop = asyncio.get_running_loop()
         self._sender = CallThreads("nbd-send", 1)
         self._receiver = CallThreads("nbd-receive", 1)
         self._handles = itertools.count(1)
-        self._waiting: dict[int, asyncio.Future[bytes]] = {}
+        self._pending: dict[int, asyncio.Future[bytes]] = {}
         self._closed = False
 
     async def open(self, export: str, context: str = "") -> None:
-        """Perform the handshake. `context` is the metadata context that `status` reports."""
+        """Perform the handshake. `context` is the metadata context that `block_status` reports."""
         try:
-            shake = partial(_shake_hands, self._way, export, context)
+            shake = partial(_handshake, self._socket, export, context)
             self.size_bytes = await asyncio.wrap_future(self._receiver.submit(shake))
         except (OSError, EOFError) as error:
-            raise self._gone(str(error)) from error
+            raise self._disconnected_error(str(error)) from error
         self._receiver.submit(self._receive)
 
     async def close(self) -> None:
@@ -97,17 +97,17 @@ class Nbd:
         if self._closed:
             return
         self._closed = True
-        if not self._waiting:  # QEMU logs clients that leave without NBD_CMD_DISC
+        if not self._pending:  # QEMU logs clients that leave without NBD_CMD_DISC
             with suppress(OSError):
                 disconnect = _REQUEST.pack(_REQUEST_MAGIC, 0, _DISCONNECT, 0, 0, 0)
-                self._way.send(disconnect, socket.MSG_DONTWAIT)
+                self._socket.send(disconnect, socket.MSG_DONTWAIT)
         with suppress(OSError):
-            self._way.shutdown(socket.SHUT_RDWR)
-        self._lose("the connection was closed")
+            self._socket.shutdown(socket.SHUT_RDWR)
+        self._fail_connection("the connection was closed")
         # Close the socket only after both threads are done, since its descriptor may be reused.
         sent = self._sender.submit(lambda: None)
         self._receiver.submit(sent.result)
-        self._receiver.submit(self._way.close)
+        self._receiver.submit(self._socket.close)
         self._sender.stop()
         self._receiver.stop()
 
@@ -115,106 +115,106 @@ class Nbd:
         """Read a range as a single chunk, which saves QEMU from looking for holes first."""
         if not length:
             return b""
-        data = await self._ask(_READ, offset, length, flags=_IN_ONE_CHUNK)
+        data = await self._request(_READ, offset, length, flags=_DONT_FRAGMENT)
         if len(data) != length:
-            raise self._gone(f"received {len(data)} bytes instead of {length}")
+            raise self._disconnected_error(f"received {len(data)} bytes instead of {length}")
         return data
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write data, which is durable after `flush`."""
         if len(data):
-            await self._ask(_WRITE, offset, len(data), data=data)
+            await self._request(_WRITE, offset, len(data), data=data)
 
     async def zero(self, offset: int, length: int) -> None:
         """Write zeros, which are durable after `flush`."""
         end = offset + length
         for start in range(offset, end, _SPAN_BYTES_MAX):
-            await self._ask(_WRITE_ZEROES, start, min(end - start, _SPAN_BYTES_MAX))
+            await self._request(_WRITE_ZEROES, start, min(end - start, _SPAN_BYTES_MAX))
 
     async def flush(self) -> None:
         """Flush all writes to stable storage."""
-        await self._ask(_FLUSH, 0, 0)
+        await self._request(_FLUSH, 0, 0)
 
-    async def status(self, offset: int, length: int) -> list[Run]:
+    async def block_status(self, offset: int, length: int) -> list[BlockStatus]:
         """Return the metadata context's flags for the entire range."""
         runs, end = [], offset + length
         while offset < end:
-            payload = await self._ask(_BLOCK_STATUS, offset, min(end - offset, _SPAN_BYTES_MAX))
+            payload = await self._request(_BLOCK_STATUS, offset, min(end - offset, _SPAN_BYTES_MAX))
             before = offset
             for count, flags in _STATUS.iter_unpack(payload[4:]):
                 if offset < end:
-                    runs.append(Run(offset, min(count, end - offset), flags))
+                    runs.append(BlockStatus(offset, min(count, end - offset), flags))
                     offset += count
             if offset == before:
-                raise self._gone("the server returned no block status")
+                raise self._disconnected_error("the server returned no block status")
         return runs
 
-    async def _ask(
+    async def _request(
         self, kind: int, offset: int, length: int, *, flags: int = 0, data: bytes | memoryview = b""
     ) -> bytes:
         if self.lost.is_set():
-            raise self._gone("the connection was closed")
+            raise self._disconnected_error("the connection was closed")
         handle = next(self._handles)
         answer: asyncio.Future[bytes] = self._loop.create_future()
-        self._waiting[handle] = answer
+        self._pending[handle] = answer
         head = _REQUEST.pack(_REQUEST_MAGIC, flags, kind, handle, offset, length)
         self._sender.submit(partial(self._send, head, data))
         return await answer
 
     def _send(self, head: bytes, data: bytes | memoryview) -> None:
         try:
-            self._way.sendall(head)
+            self._socket.sendall(head)
             if len(data):
-                self._way.sendall(data)
+                self._socket.sendall(data)
         except OSError as error:
-            self._tell(self._lose, str(error))
+            self._call_on_loop(self._fail_connection, str(error))
 
     def _receive(self) -> None:
         unfinished: dict[int, bytes | OSError] = {}
         try:
             while True:
-                handle, done, outcome = _next_reply(self._way)
+                handle, done, outcome = _read_reply(self._socket)
                 before = unfinished.pop(handle, b"")
                 if isinstance(before, OSError) or not outcome:
                     outcome = before
                 if done:
-                    self._tell(self._answer, handle, outcome)
+                    self._call_on_loop(self._complete_request, handle, outcome)
                 else:
                     unfinished[handle] = outcome
         except (OSError, EOFError, struct.error) as error:
-            self._tell(self._lose, str(error))
+            self._call_on_loop(self._fail_connection, str(error))
 
-    def _tell(self, function: Callable[..., None], *arguments: object) -> None:
+    def _call_on_loop(self, function: Callable[..., None], *arguments: object) -> None:
         with suppress(RuntimeError):  # the event loop has ended
             self._loop.call_soon_threadsafe(function, *arguments)
 
-    def _answer(self, handle: int, outcome: bytes | OSError) -> None:
-        answer = self._waiting.pop(handle, None)
+    def _complete_request(self, handle: int, outcome: bytes | OSError) -> None:
+        answer = self._pending.pop(handle, None)
         if answer is None or answer.done():
             return
         if not isinstance(outcome, OSError):
             answer.set_result(outcome)
         elif outcome.errno == errno.ESHUTDOWN:
-            answer.set_exception(self._gone("the server is shutting down"))
+            answer.set_exception(self._disconnected_error("the server is shutting down"))
         else:
             code = Code.RESOURCE_EXHAUSTED if outcome.errno == errno.ENOSPC else None
-            message = f"{self._what}: {outcome.strerror}"
+            message = f"{self._description}: {outcome.strerror}"
             answer.set_exception(BlixardError(code or Code.FAILED_PRECONDITION, message))
 
-    def _lose(self, why: str) -> None:
+    def _fail_connection(self, reason: str) -> None:
         self.lost.set()
-        waiting, self._waiting = self._waiting, {}
+        waiting, self._pending = self._pending, {}
         for answer in waiting.values():
             if not answer.done():
-                answer.set_exception(self._gone(why))
+                answer.set_exception(self._disconnected_error(reason))
 
-    def _gone(self, why: str) -> BlixardError:
+    def _disconnected_error(self, reason: str) -> BlixardError:
         return BlixardError(
-            Code.CONFLICT, f"lost the NBD connection to QEMU for {self._what}: {why}"
+            Code.CONFLICT, f"lost the NBD connection to QEMU for {self._description}: {reason}"
         )
 
 
-def dial(path: Path) -> socket.socket:
+def connect_unix(path: Path) -> socket.socket:
     """Connect to a Unix socket. Raises OSError."""
     path_fd = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
     connection = socket.socket(socket.AF_UNIX)
@@ -231,29 +231,29 @@ def dial(path: Path) -> socket.socket:
     return connection
 
 
-def _shake_hands(way: socket.socket, export: str, context: str) -> int:
+def _handshake(sock: socket.socket, export: str, context: str) -> int:
     """Negotiate the export and context, and return the export's size."""
-    if _GREETING.unpack(_exactly(way, _GREETING.size))[:2] != (b"NBDMAGIC", b"IHAVEOPT"):
+    if _GREETING.unpack(_receive_exactly(sock, _GREETING.size))[:2] != (b"NBDMAGIC", b"IHAVEOPT"):
         raise EOFError("the server does not use the NBD protocol")
-    way.sendall(struct.pack(">I", _FIXED_NEWSTYLE))
-    _option(way, _STRUCTURED_REPLY, b"")
+    sock.sendall(struct.pack(">I", _FIXED_NEWSTYLE))
+    _negotiate_option(sock, _STRUCTURED_REPLY, b"")
     if context:
-        request = _counted(export) + struct.pack(">I", 1) + _counted(context)
-        if not any(kind == _META_CONTEXT for kind, _ in _option(way, _SET_META_CONTEXT, request)):
+        request = _length_prefixed(export) + struct.pack(">I", 1) + _length_prefixed(context)
+        if not any(kind == _META_CONTEXT for kind, _ in _negotiate_option(sock, _SET_META_CONTEXT, request)):
             raise EOFError(f"the server does not support the metadata context {context}")
-    for kind, payload in _option(way, _GO, _counted(export) + b"\0\0"):
+    for kind, payload in _negotiate_option(sock, _GO, _length_prefixed(export) + b"\0\0"):
         if kind == _INFO and payload[:2] == b"\0\0":
-            way.settimeout(None)
+            sock.settimeout(None)
             return int.from_bytes(payload[2:10], "big")
     raise EOFError("the server did not report the export size")
 
 
-def _option(way: socket.socket, option: int, data: bytes) -> list[tuple[int, bytes]]:
-    way.sendall(_OPTION.pack(b"IHAVEOPT", option, len(data)) + data)
+def _negotiate_option(sock: socket.socket, option: int, data: bytes) -> list[tuple[int, bytes]]:
+    sock.sendall(_OPTION.pack(b"IHAVEOPT", option, len(data)) + data)
     replies: list[tuple[int, bytes]] = []
     while True:
-        _, _, kind, length = _OPTION_REPLY.unpack(_exactly(way, _OPTION_REPLY.size))
-        payload = _exactly(way, length)
+        _, _, kind, length = _OPTION_REPLY.unpack(_receive_exactly(sock, _OPTION_REPLY.size))
+        payload = _receive_exactly(sock, length)
         if kind & _REFUSED:
             raise EOFError(
                 payload.decode(errors="replace") or f"the server rejected option {option}"
@@ -263,9 +263,9 @@ def _option(way: socket.socket, option: int, data: bytes) -> list[tuple[int, byt
         replies.append((kind, payload))
 
 
-def _next_reply(way: socket.socket) -> tuple[int, bool, bytes | OSError]:
+def _read_reply(sock: socket.socket) -> tuple[int, bool, bytes | OSError]:
     """Read a reply. Return its handle, whether it is the final chunk, and its payload or error."""
-    magic, error_or_flags, handle = _REPLY.unpack(_exactly(way, _REPLY.size))
+    magic, error_or_flags, handle = _REPLY.unpack(_receive_exactly(sock, _REPLY.size))
     if magic == _SIMPLE_MAGIC:
         return (
             handle,
@@ -275,28 +275,28 @@ def _next_reply(way: socket.socket) -> tuple[int, bool, bytes | OSError]:
     if magic != _CHUNK_MAGIC:
         raise EOFError("the server does not use the NBD protocol")
     done, kind = bool(error_or_flags >> 16 & _DONE), error_or_flags & 0xFFFF
-    length = int.from_bytes(_exactly(way, 4), "big")
+    length = int.from_bytes(_receive_exactly(sock, 4), "big")
     if kind == _DATA_CHUNK:
-        _exactly(way, 8)  # the offset, which equals the requested offset
-        return handle, done, _exactly(way, length - 8)
-    payload = _exactly(way, length)
+        _receive_exactly(sock, 8)  # the offset, which equals the requested offset
+        return handle, done, _receive_exactly(sock, length - 8)
+    payload = _receive_exactly(sock, length)
     if kind & _ERROR_CHUNK:
         number = int.from_bytes(payload[:4], "big")
         return handle, done, OSError(number, os.strerror(number))
     return handle, done, payload if kind == _STATUS_CHUNK else b""
 
 
-def _exactly(way: socket.socket, count: int) -> bytes:
+def _receive_exactly(sock: socket.socket, count: int) -> bytes:
     if not 0 <= count <= _CHUNK_BYTES_MAX:
         raise EOFError(f"the server announced an invalid length of {count} bytes")
     data = b""
     while len(data) < count:
-        more = way.recv(count - len(data), socket.MSG_WAITALL)
+        more = sock.recv(count - len(data), socket.MSG_WAITALL)
         if not more:
             raise EOFError("the server closed the connection")
         data += more
     return data
 
 
-def _counted(text: str) -> bytes:
+def _length_prefixed(text: str) -> bytes:
     return struct.pack(">I", len(text.encode())) + text.encode()

@@ -25,76 +25,76 @@ from blixard.fileio.qcow2 import Qcow2Header
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import DiskWriter
 from blixard.hypervisor.disks import bitmap_files, volume_files
-from blixard.hypervisor.disks.checkpoint_names import check_part
+from blixard.hypervisor.disks.checkpoint_names import check_range
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
-from blixard.hypervisor.disks.qemu_img import METADATA_BYTES, failed, lent
+from blixard.hypervisor.disks.qemu_img import METADATA_BYTES, exit_error, lend_to_sandbox
 from blixard.hypervisor.host.files import (
     file_errors,
     fsync_path,
     make_directory,
     translate_os_error,
 )
-from blixard.hypervisor.host.keyed_queue import uninterrupted
-from blixard.hypervisor.libvirt.checkpoints.nbd import Nbd, dial
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
+from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient, connect_unix
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Ended, Limits, fd_path, image_sandbox
+from blixard.security.sandbox import RunResult, Limits, fd_path, image_sandbox
 
 QEMU_NBD = "qemu-nbd"
 
-_SECONDS = 7 * 86_400  # only a backstop: the caller controls the lifetime
-_END_SECONDS = 60.0
+_TIMEOUT_SECONDS = 7 * 86_400  # only a backstop: the caller controls the lifetime
+_EXIT_TIMEOUT_SECONDS = 60.0
 _FIRST_FREE_FD = 10
 # qemu-nbd inherits a socket only by socket activation: descriptor 3, and its pid in LISTEN_PID.
-_ACTIVATED = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@" 3<&0 </dev/null'
+_SOCKET_ACTIVATION_SCRIPT = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@" 3<&0 </dev/null'
 
 
 @asynccontextmanager
-async def served(
+async def serve_disk(
     path: Path, contexts: Sequence[str], *options: str
-) -> AsyncIterator[tuple[Nbd, ...]]:
+) -> AsyncIterator[tuple[NbdClient, ...]]:
     """Serve a qcow2 file with its base image, and yield one connection per metadata context.
 
-    Raises as blixard.hypervisor.disks.qemu_img.run_on.
+    Raises as blixard.hypervisor.disks.qemu_img.run_on_file.
     """
-    header = await _header(path)
+    header = await _require_header(path)
     program = shutil.which(QEMU_NBD)
     if program is None:
         message = f"{QEMU_NBD} is not installed on this host: install the package qemu-utils"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     async with AsyncExitStack() as stack:
         with file_errors(f"opening {path}"):
-            listener, connections = _door(len(contexts))
+            listener, connections = _listen_and_connect(len(contexts))
             stack.callback(listener.close)
-            links = tuple(Nbd(connection, str(path)) for connection in connections)
+            links = tuple(NbdClient(connection, str(path)) for connection in connections)
             for link in links:
                 stack.push_async_callback(link.close)
-            base = _base(stack, header)
+            base = _open_base(stack, header)
         # The sandbox user owns the file only until qemu-nbd has opened it.
-        async with lent(path, image_sandbox()) as low:
-            fd = _kept(stack, low)
+        async with lend_to_sandbox(path, image_sandbox()) as low:
+            fd = _duplicate_fd(stack, low)
             arguments = (
                 f"--shared={len(links)}",
                 *options,
-                _named(fd, base, header.backing_format),
+                _json_filename(fd, base, header.backing_format),
             )
             server = _start(program, arguments, listener, [fd, *base], header.size_bytes)
-            stack.push_async_callback(lambda: uninterrupted(_end(server, links)))
+            stack.push_async_callback(lambda: run_uninterrupted(_stop_server(server, links)))
             try:
                 for link, context in zip(links, contexts, strict=True):
                     await link.open("", context)
             except BlixardError:
-                await _check(server, links, fd, path)
+                await _stop_and_check(server, links, fd, path)
                 raise
         yield links
-        await _check(server, links, fd, path)
+        await _stop_and_check(server, links, fd, path)
 
 
 @asynccontextmanager
-async def written(path: Path, size_bytes: int, base: Overlay | None) -> AsyncIterator[DiskWriter]:
+async def open_writer(path: Path, size_bytes: int, base: Overlay | None) -> AsyncIterator[DiskWriter]:
     """Implement Checkpoints.write_disk. Bitmaps in the file record the writes."""
     try:
-        await uninterrupted(_make(path, size_bytes, base))
-        async with served(path, ("",), "--discard=unmap") as (link,):
+        await run_uninterrupted(_create_disk(path, size_bytes, base))
+        async with serve_disk(path, ("",), "--discard=unmap") as (link,):
             yield _Writer(link)
             await link.flush()
         await in_thread(lambda: fsync_path(path))
@@ -105,22 +105,22 @@ async def written(path: Path, size_bytes: int, base: Overlay | None) -> AsyncIte
 
 
 class _Writer:
-    def __init__(self, link: Nbd) -> None:
-        self._link = link
+    def __init__(self, connection: NbdClient) -> None:
+        self._connection = connection
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
-        check_part(offset, len(data), self._link.size_bytes)
-        await self._link.write(offset, data)
+        check_range(offset, len(data), self._connection.size_bytes)
+        await self._connection.write(offset, data)
 
     async def zero(self, offset: int, length: int) -> None:
-        check_part(offset, length, self._link.size_bytes, most=self._link.size_bytes)
-        await self._link.zero(offset, length)
+        check_range(offset, length, self._connection.size_bytes, max_length=self._connection.size_bytes)
+        await self._connection.zero(offset, length)
 
 
-async def _make(path: Path, size_bytes: int, base: Overlay | None) -> None:
+async def _create_disk(path: Path, size_bytes: int, base: Overlay | None) -> None:
     if base is None:
         await volume_files.create_volume(path, size_bytes)
-        had = await asyncio.to_thread(volume_files.usable_size, path)
+        had = await asyncio.to_thread(volume_files.require_size, path)
     else:
         with file_errors(f"creating {path}"):
             await asyncio.to_thread(make_directory, path.parent)
@@ -128,11 +128,11 @@ async def _make(path: Path, size_bytes: int, base: Overlay | None) -> None:
             had = size_bytes if header is None else header.size_bytes
             await ensure_overlay(replace(base, path=str(path), size_bytes=max(had, size_bytes)))
     if had < size_bytes:
-        await bitmap_files.drop(path, bitmap_files.broken)
+        await bitmap_files.drop(path, bitmap_files.is_inconsistent)
         await grow_overlay(path, size_bytes)
 
 
-async def _header(path: Path) -> Qcow2Header:
+async def _require_header(path: Path) -> Qcow2Header:
     header = await asyncio.to_thread(read_header, path)
     if header is None:
         raise BlixardError(Code.FAILED_PRECONDITION, f"the disk {path} is missing")
@@ -144,7 +144,7 @@ async def _header(path: Path) -> Qcow2Header:
     return header
 
 
-def _door(count: int) -> tuple[socket.socket, list[socket.socket]]:
+def _listen_and_connect(count: int) -> tuple[socket.socket, list[socket.socket]]:
     """Return a listening socket and `count` connections that wait in its backlog."""
     listener = socket.socket(socket.AF_UNIX)
     with tempfile.TemporaryDirectory(prefix="blixard-nbd-") as directory:
@@ -153,29 +153,29 @@ def _door(count: int) -> tuple[socket.socket, list[socket.socket]]:
         try:
             listener.bind(f"/proc/self/fd/{fd}/door")
             listener.listen(count)
-            return listener, [dial(Path(directory, "door")) for _ in range(count)]
+            return listener, [connect_unix(Path(directory, "door")) for _ in range(count)]
         finally:
             os.close(fd)
 
 
-def _kept(stack: AsyncExitStack, fd: int) -> int:
+def _duplicate_fd(stack: AsyncExitStack, fd: int) -> int:
     """Duplicate `fd` for the stack's lifetime, at a number clear of the activation socket's."""
     high = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _FIRST_FREE_FD)
     stack.callback(os.close, high)
     return high
 
 
-def _base(stack: AsyncExitStack, header: Qcow2Header) -> list[int]:
+def _open_base(stack: AsyncExitStack, header: Qcow2Header) -> list[int]:
     if not header.backing_path:
         return []
     fd = os.open(header.backing_path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
-        return [_kept(stack, fd)]
+        return [_duplicate_fd(stack, fd)]
     finally:
         os.close(fd)
 
 
-def _named(fd: int, base: Sequence[int], base_format: str) -> str:
+def _json_filename(fd: int, base: Sequence[int], base_format: str) -> str:
     """Return a QEMU file name that opens these descriptors and ignores paths in their headers."""
 
     def node(fd: int, format_: str, backing: object) -> dict[str, object]:
@@ -187,33 +187,33 @@ def _named(fd: int, base: Sequence[int], base_format: str) -> str:
 
 
 def _start(
-    program: str, words: Sequence[str], door: socket.socket, fds: Sequence[int], size_bytes: int
-) -> asyncio.Task[Ended]:
+    program: str, extra_arguments: Sequence[str], listener: socket.socket, fds: Sequence[int], size_bytes: int
+) -> asyncio.Task[RunResult]:
     max_file_bytes = os.fstat(fds[0]).st_size + size_bytes + size_bytes // 64 + METADATA_BYTES
-    limits = Limits(wall_seconds=_SECONDS, cpu_seconds=_SECONDS, file_bytes=max_file_bytes)
-    arguments = ("-c", _ACTIVATED, program, *words)
-    run = image_sandbox().run("sh", arguments, fds=fds, limits=limits, stdin=door.fileno())
+    limits = Limits(wall_seconds=_TIMEOUT_SECONDS, cpu_seconds=_TIMEOUT_SECONDS, file_bytes=max_file_bytes)
+    arguments = ("-c", _SOCKET_ACTIVATION_SCRIPT, program, *extra_arguments)
+    run = image_sandbox().run("sh", arguments, fds=fds, limits=limits, stdin=listener.fileno())
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
     server = asyncio.get_running_loop().create_task(run)
-    server.add_done_callback(lambda _: door.close())  # else a handshake would hang
+    server.add_done_callback(lambda _: listener.close())  # else a handshake would hang
     return server
 
 
-async def _end(server: asyncio.Task[Ended], links: Sequence[Nbd]) -> None:
+async def _stop_server(server: asyncio.Task[RunResult], connections: Sequence[NbdClient]) -> None:
     """Disconnect and wait for qemu-nbd, which then closes the file and stores its bitmaps."""
-    for link in links:
+    for link in connections:
         await link.close()
-    await asyncio.wait({server}, timeout=_END_SECONDS)
+    await asyncio.wait({server}, timeout=_EXIT_TIMEOUT_SECONDS)
     await cancel_and_wait(server)
 
 
-async def _check(server: asyncio.Task[Ended], links: Sequence[Nbd], fd: int, path: Path) -> None:
+async def _stop_and_check(server: asyncio.Task[RunResult], connections: Sequence[NbdClient], fd: int, path: Path) -> None:
     """Stop qemu-nbd, and raise its error if it failed."""
-    await uninterrupted(_end(server, links))
+    await run_uninterrupted(_stop_server(server, connections))
     if server.cancelled() or isinstance(server.exception(), TimeoutError):
         raise BlixardError(Code.UNAVAILABLE, f"{QEMU_NBD} did not release {path} in time")
     if isinstance(error := server.exception(), OSError):
         raise translate_os_error(error, f"starting {QEMU_NBD}") from error
     if (ended := server.result()).status:
-        stderr = ended.errors.decode("utf-8", "replace").replace(fd_path(fd), str(path))
-        raise failed(QEMU_NBD, ended.status, stderr)
+        stderr = ended.stderr.decode("utf-8", "replace").replace(fd_path(fd), str(path))
+        raise exit_error(QEMU_NBD, ended.status, stderr)

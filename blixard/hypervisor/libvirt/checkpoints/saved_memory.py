@@ -8,34 +8,34 @@ from pathlib import Path
 from typing import Any
 
 from blixard.hypervisor.disks import saved_memory
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import ask_qemu, survey
-from blixard.hypervisor.libvirt.connection.dedicated import Apart
-from blixard.hypervisor.libvirt.domain.lookup import our_domain
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import qmp_command, inspect_disks
+from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
+from blixard.hypervisor.libvirt.domain.lookup import require_managed
 
 
-async def erase(guests: Apart, uuid: str, owner: str, path: str = "") -> None:
+async def erase(guest_pool: DedicatedPool, uuid: str, owner: str, path: str = "") -> None:
     """Erase saved memory in a volume or the root disk, if the guest has that disk open.
 
     Each command is a call of its own, because gigabytes would exceed the time limit of one call.
     """
     operation = f"erase saved memory in a disk of domain {uuid}"
-    found = await guests.call(operation, partial(survey, uuid=uuid, owner=owner))
+    found = await guest_pool.call(operation, partial(inspect_disks, uuid=uuid, owner=owner))
     disk = next((disk for disk in found.disks if disk.path == path or not path), None)
-    if found.boot is None or disk is None or disk.read_only:
+    if found.domain_id is None or disk is None or disk.read_only:
         return
     commands = await asyncio.to_thread(saved_memory.erase_commands, Path(disk.path))
     if not commands:
         return
     for command in (*commands, "flush"):
         run = partial(_qemu_io, uuid=uuid, owner=owner, node=disk.node, command=command)
-        await guests.call(operation, run)
+        await guest_pool.call(operation, run)
     await asyncio.to_thread(saved_memory.check_erased, Path(disk.path))
 
 
 def _qemu_io(connect: Any, /, *, uuid: str, owner: str, node: str, command: str) -> None:
     """Run a qemu-io command through the guest's device, which alone has write permission."""
-    domain = our_domain(connect, uuid, owner)
-    for block in ask_qemu(domain, "query-block"):
+    domain = require_managed(connect, uuid, owner)
+    for block in qmp_command(domain, "query-block"):
         if block.get("inserted", {}).get("node-name") == node:
             line = f'qemu-io -d {block["qdev"]} "{command}"'
-            ask_qemu(domain, "human-monitor-command", command_line=line)
+            qmp_command(domain, "human-monitor-command", command_line=line)

@@ -13,22 +13,22 @@ from pathlib import Path
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.disks.qemu_img import create_qcow2_in
 from blixard.hypervisor.host.files import PRIVATE_MODE, translate_os_error
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import Survey, went_off
-from blixard.hypervisor.libvirt.checkpoints.pull_job import Place
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, power_changed_error
+from blixard.hypervisor.libvirt.checkpoints.pull_job import JobPaths
 from blixard.model.errors import BlixardError, Code
 
-LAST_BYTES = 1 << 30
+FREE_BYTES_MIN = 1 << 30
 """The space that scratch files leave free, or a quarter of a small file system.
 
 This is usually the root file system, which the journal and the Raft log need too.
 """
-LOOK_SECONDS = 0.1
-_LOOKS_AHEAD = 10
+POLL_SECONDS = 0.1
+_LOOKAHEAD_POLLS = 10
 
 
-async def make_scratch_files(found: Survey, place: Place) -> None:
+async def make_scratch_files(domain_disks: DomainDisks, paths: JobPaths) -> None:
     """Create the files. Raises RESOURCE_EXHAUSTED without space, CONFLICT if the guest stopped."""
-    directory = place.here(place.directory)
+    directory = paths.local_path(paths.directory)
     try:
         if (lacking := -await asyncio.to_thread(_spare_bytes, directory)) > 0:
             raise BlixardError(
@@ -36,29 +36,29 @@ async def make_scratch_files(found: Survey, place: Place) -> None:
                 f"{directory} has too little free space for the blocks that the guest overwrites "
                 f"while its disks are read: free at least {(lacking >> 20) + 1} MiB there",
             )
-        for disk in found.written:
-            await _make(place.here(place.scratch(disk.name)), disk.size_bytes)
+        for disk in domain_disks.writable:
+            await _create_file(paths.local_path(paths.scratch(disk.name)), disk.size_bytes)
     except FileNotFoundError as error:
-        raise went_off(place.uuid) from error
+        raise power_changed_error(paths.uuid) from error
     except OSError as error:
         raise translate_os_error(error, f"creating a scratch file in {directory}") from error
 
 
-async def until_full(directory: Path, over: asyncio.Event) -> bool:
-    """Wait until space is about to run out and return True; False if `over` is set first."""
-    spare: deque[int] = deque(maxlen=_LOOKS_AHEAD)
-    while not over.is_set():
+async def wait_until_full(directory: Path, stop: asyncio.Event) -> bool:
+    """Wait until space is about to run out and return True; False if `stop` is set first."""
+    spare: deque[int] = deque(maxlen=_LOOKAHEAD_POLLS)
+    while not stop.is_set():
         try:
             spare.append(await asyncio.to_thread(_spare_bytes, directory))
         except FileNotFoundError:
             break
         if spare[-1] < max(0, spare[0] - spare[-1]):  # at this rate, full within one more window
             return True
-        await asyncio.sleep(LOOK_SECONDS)  # file systems have no free-space events
+        await asyncio.sleep(POLL_SECONDS)  # file systems have no free-space events
     return False
 
 
-async def _make(path: Path, size_bytes: int) -> None:
+async def _create_file(path: Path, size_bytes: int) -> None:
     """Create a file through its descriptor only, since QEMU could plant links in the directory."""
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     fd = await in_thread(lambda: os.open(path, flags, PRIVATE_MODE), undo=os.close)
@@ -73,4 +73,4 @@ async def _make(path: Path, size_bytes: int) -> None:
 def _spare_bytes(directory: Path) -> int:
     """Return the free space above the reserve; negative if the reserve is being used."""
     stats = os.statvfs(directory)
-    return stats.f_bavail * stats.f_frsize - min(LAST_BYTES, stats.f_blocks * stats.f_frsize // 4)
+    return stats.f_bavail * stats.f_frsize - min(FREE_BYTES_MIN, stats.f_blocks * stats.f_frsize // 4)

@@ -15,30 +15,30 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import Domain
-from blixard.hypervisor.contract.checkpoints import Reading
+from blixard.hypervisor.contract.checkpoints import CheckpointExport
 from blixard.hypervisor.contract.freeze_backoff import FreezeBackoff
 from blixard.hypervisor.disks import bitmap_files
-from blixard.hypervisor.disks.bitmap_files import Which
-from blixard.hypervisor.disks.check import QUICK_CHECK_BYTES, damaged, find_damage
-from blixard.hypervisor.disks.checkpoint_names import Taken, chain_of, new_checkpoint
-from blixard.hypervisor.disks.copy import IS_SAVED, not_to_copy
-from blixard.hypervisor.disks.reader_lock import Turn
+from blixard.hypervisor.disks.bitmap_files import BitmapSelector
+from blixard.hypervisor.disks.check import QUICK_CHECK_BYTES, damaged_disk_error, find_damage
+from blixard.hypervisor.disks.checkpoint_names import OpenCheckpoint, chain_of, new_checkpoint_name
+from blixard.hypervisor.disks.copy import PROBLEM_SAVED, cannot_copy_error
+from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host import nvram_tpm
-from blixard.hypervisor.host.keyed_queue import SerialWork
+from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.libvirt.checkpoints import backup_job, bitmaps, nbd, pull_job, qemu_nbd
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import SeenDisk, Survey
-from blixard.hypervisor.libvirt.checkpoints.disk_readers import Naming, NbdReader, unchanged
-from blixard.hypervisor.libvirt.checkpoints.jobs import Jobs
-from blixard.hypervisor.libvirt.checkpoints.nbd import Nbd
-from blixard.hypervisor.libvirt.checkpoints.scratch import make_scratch_files, until_full
-from blixard.hypervisor.libvirt.connection.dedicated import Apart
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import ObservedDisk, DomainDisks
+from blixard.hypervisor.libvirt.checkpoints.disk_readers import ExtentSelection, NbdReader, find_unchanged_files
+from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
+from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient
+from blixard.hypervisor.libvirt.checkpoints.scratch import make_scratch_files, wait_until_full
+from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError
 
 _log = structlog.get_logger(__name__)
 
 
-class Readings:
+class CheckpointExports:
     """Takes checkpoints, and keeps their bitmaps valid across other operations on a domain.
 
     :param tpm_file: returns the path of a domain's TPM state, given its uuid.
@@ -46,29 +46,29 @@ class Readings:
 
     def __init__(
         self,
-        jobs: Jobs,
-        guests: Apart,
-        serial: SerialWork,
+        jobs: BackupJobs,
+        guest_pool: DedicatedPool,
+        serial: KeyedQueue,
         owner: str,
         tpm_file: Callable[[str], Path],
     ) -> None:
         self._jobs = jobs
-        self._guests = guests
+        self._guest_pool = guest_pool
         self._serial = serial
         self._owner = owner
         self._tpm_file = tpm_file
-        self._read: dict[str, Survey] = {}
-        self._freezes = FreezeBackoff()
+        self._exported_disks: dict[str, DomainDisks] = {}
+        self._freeze_backoff = FreezeBackoff()
 
     @asynccontextmanager
     async def checkpoint(
         self, uuid: str, chain: str, since: str, quiesce: bool
-    ) -> AsyncIterator[Reading]:
+    ) -> AsyncIterator[CheckpointExport]:
         """Implement Checkpoints.checkpoint."""
         since = since if chain_of(since) == chain else ""
-        async with self._jobs.turns.take(uuid) as turn:
+        async with self._jobs.reader_lock.acquire(uuid) as turn:
             taken, readers = await self._serial.run(
-                uuid, self._take(uuid, chain, since, quiesce, turn)
+                uuid, self._take_checkpoint(uuid, chain, since, quiesce, turn)
             )
             try:
                 for reader in readers:
@@ -80,126 +80,126 @@ class Readings:
 
     async def chains(self, uuid: str) -> frozenset[str]:
         """Implement Checkpoints.chains."""
-        query = partial(bitmaps.survey, uuid=uuid, owner=self._owner)
+        query = partial(bitmaps.inspect_disks, uuid=uuid, owner=self._owner)
         found = await self._serial.run(
-            uuid, self._guests.call(f"inspect the disks of domain {uuid}", query), cut=True
+            uuid, self._guest_pool.call(f"inspect the disks of domain {uuid}", query), cancellable=True
         )
         return frozenset(chain_of(name) for disk in found.disks for name in disk.bitmaps) - {""}
 
-    async def end_chain(self, uuid: str, chain: str) -> None:
+    async def delete_chain(self, uuid: str, chain: str) -> None:
         """Implement Checkpoints.end_chain."""
 
         async def end() -> None:
-            await self._jobs.settle(uuid)
-            await self._drop(uuid, lambda name, _: chain_of(name) == chain)
+            await self._jobs.clean_up(uuid)
+            await self._drop_bitmaps(uuid, lambda name, _: chain_of(name) == chain)
 
         if chain in await self.chains(uuid):
-            async with self._jobs.turns.take(uuid):
+            async with self._jobs.reader_lock.acquire(uuid):
                 await self._serial.run(uuid, end())
 
     async def check_disk(self, uuid: str, path: Path, base_path: str) -> str:
         """Implement Checkpoints.check_disk for a disk of this domain."""
 
         async def check() -> str:
-            query = partial(backup_job.is_on, uuid=uuid, owner=self._owner)
-            in_use = await self._guests.call(f"inspect domain {uuid}", query)
+            query = partial(backup_job.is_active, uuid=uuid, owner=self._owner)
+            in_use = await self._guest_pool.call(f"inspect domain {uuid}", query)
             return await find_damage(path, base_path=base_path, in_use=in_use)
 
-        return await self._serial.run(uuid, check(), cut=True)
+        return await self._serial.run(uuid, check(), cancellable=True)
 
-    async def before_change(self, uuid: str, why: str) -> None:
+    async def before_disk_change(self, uuid: str, reason: str) -> None:
         """End readers and drop inconsistent bitmaps before disks are migrated or grown.
 
         The caller holds the domain's serial lock, as for the next three methods.
         """
-        await self._jobs.make_way(uuid, why)
-        await self._drop(uuid, bitmap_files.broken)
+        await self._jobs.interrupt(uuid, reason)
+        await self._drop_bitmaps(uuid, bitmap_files.is_inconsistent)
 
     async def before_revert(self, uuid: str, snapshot: str) -> None:
         """Drop all checkpoint bitmaps, because they do not record a revert's changes.
 
         The root disk's bitmaps are dropped first. Without them, the volumes' bitmaps are ignored.
         """
-        query = partial(bitmaps.written_in, uuid=uuid, owner=self._owner, snapshot=snapshot)
-        written = await self._guests.call(f"inspect snapshot {snapshot!r} of domain {uuid}", query)
+        query = partial(bitmaps.files_in_snapshot, uuid=uuid, owner=self._owner, snapshot=snapshot)
+        written = await self._guest_pool.call(f"inspect snapshot {snapshot!r} of domain {uuid}", query)
         if written is None:
             return
-        await self._jobs.make_way(uuid, "the domain is being reverted to a snapshot")
-        found = await self._drop(uuid, bitmap_files.ours)
+        await self._jobs.interrupt(uuid, "the domain is being reverted to a snapshot")
+        found = await self._drop_bitmaps(uuid, bitmap_files.is_checkpoint_bitmap)
         for path in set(written) - {disk.path for disk in found.disks}:
-            await bitmap_files.drop(Path(path), bitmap_files.ours)
+            await bitmap_files.drop(Path(path), bitmap_files.is_checkpoint_bitmap)
 
-    async def free_files(self, uuid: str, why: str) -> None:
+    async def release_files(self, uuid: str, reason: str) -> None:
         """End the read session of a stopped domain, because qemu-nbd blocks other writers."""
-        if (found := self._read.get(uuid)) is not None and found.boot is None:
-            await self._jobs.turns.end(uuid, why)
+        if (found := self._exported_disks.get(uuid)) is not None and found.domain_id is None:
+            await self._jobs.reader_lock.end(uuid, reason)
 
-    async def before_plugs(self, domain: Domain, *, on: bool) -> None:
-        """End the session if the volumes of a running (`on`) or stopped domain are changing."""
-        found = self._read.get(domain.uuid)
-        if found is None or on != (found.boot is not None):
+    async def before_volume_change(self, domain: Domain, *, running: bool) -> None:
+        """End the session if the volumes of a running (`running`) or stopped domain are changing."""
+        found = self._exported_disks.get(domain.uuid)
+        if found is None or running != (found.domain_id is not None):
             return
         if {disk.path for disk in found.disks[1:]} != {disk.path for disk in domain.disks}:
-            await self._jobs.make_way(domain.uuid, "a volume is being attached or detached")
+            await self._jobs.interrupt(domain.uuid, "a volume is being attached or detached")
 
     async def before_writing(self, path: str) -> None:
         """End any session of a stopped domain that reads this file, before the file changes."""
-        for uuid, found in tuple(self._read.items()):
-            if found.boot is None and any(disk.path == path for disk in found.disks):
-                await self._jobs.turns.end(uuid, "one of the disks is being modified")
+        for uuid, found in tuple(self._exported_disks.items()):
+            if found.domain_id is None and any(disk.path == path for disk in found.disks):
+                await self._jobs.reader_lock.end(uuid, "one of the disks is being modified")
 
-    async def _drop(
-        self, uuid: str, which: Which, check: Callable[[Survey], Awaitable[None]] | None = None
-    ) -> Survey:
-        drop = partial(bitmaps.drop_live, uuid=uuid, owner=self._owner, which=which)
-        found = await self._guests.call(f"drop bitmaps of domain {uuid}", drop)
-        if found.boot is None and check is not None:
+    async def _drop_bitmaps(
+        self, uuid: str, selector: BitmapSelector, check: Callable[[DomainDisks], Awaitable[None]] | None = None
+    ) -> DomainDisks:
+        drop = partial(bitmaps.drop_live, uuid=uuid, owner=self._owner, selector=selector)
+        found = await self._guest_pool.call(f"drop bitmaps of domain {uuid}", drop)
+        if found.domain_id is None and check is not None:
             await check(found)
-        for disk in found.disks if found.boot is None else ():
-            if any(which(*bitmap) for bitmap in disk.bitmaps.items()):
-                await bitmap_files.drop(Path(disk.path), which)
+        for disk in found.disks if found.domain_id is None else ():
+            if any(selector(*bitmap) for bitmap in disk.bitmaps.items()):
+                await bitmap_files.drop(Path(disk.path), selector)
         return found
 
-    async def _take(
-        self, uuid: str, chain: str, since: str, quiesce: bool, turn: Turn
-    ) -> tuple[Reading, list[NbdReader]]:
-        name = new_checkpoint(chain)
+    async def _take_checkpoint(
+        self, uuid: str, chain: str, since: str, quiesce: bool, hold: ReaderHold
+    ) -> tuple[CheckpointExport, list[NbdReader]]:
+        name = new_checkpoint_name(chain)
 
-        def outdated(bitmap: str, whole: bool) -> bool:
+        def is_outdated(bitmap: str, consistent: bool) -> bool:
             return chain_of(bitmap) == chain and bitmap not in {since, name}
 
-        turn.undo.callback(self._read.pop, uuid, None)  # runs last, once the files are released
+        hold.cleanup.callback(self._exported_disks.pop, uuid, None)  # runs last, once the files are released
         try:
-            await self._jobs.prepare(uuid, turn)
-            found = await self._drop(uuid, bitmap_files.broken, partial(_check_at_rest, since))
+            await self._jobs.prepare(uuid, hold)
+            found = await self._drop_bitmaps(uuid, bitmap_files.is_inconsistent, partial(_check_stopped_disks, since))
             if found.saved:
-                raise not_to_copy(uuid, IS_SAVED)
-            namings = await asyncio.to_thread(_namings, found, since, name)
-            if found.boot is None:
-                for disk in found.written:
-                    await bitmap_files.drop(Path(disk.path), outdated)
-                began = backup_job.Began(quiesced=True, thawed=True)
-                readers = await _at_rest(found, name, since, namings, turn)
+                raise cannot_copy_error(uuid, PROBLEM_SAVED)
+            namings = await asyncio.to_thread(_choose_selections, found, since, name)
+            if found.domain_id is None:
+                for disk in found.writable:
+                    await bitmap_files.drop(Path(disk.path), is_outdated)
+                began = backup_job.FreezeResult(quiesced=True, thawed=True)
+                readers = await _export_stopped(found, name, since, namings, hold)
             else:
-                began, readers = await self._running(
-                    uuid, found, name, since, namings, turn, quiesce=quiesce
+                began, readers = await self._export_running(
+                    uuid, found, name, since, namings, hold, quiesce=quiesce
                 )
-                await self._drop(uuid, outdated)  # only now, so that a failure preserves the chain
-            state = await asyncio.to_thread(self._boot_state, uuid, found)
+                await self._drop_bitmaps(uuid, is_outdated)  # only now, so that a failure preserves the chain
+            state = await asyncio.to_thread(self._read_boot_state, uuid, found)
         except BaseException:
-            await turn.end(
+            await hold.end(
                 "the checkpoint export failed to start"
             )  # clean up before releasing the domain's lock
             raise
-        self._read[uuid] = found
-        self._jobs.turns.begin(uuid, turn)
+        self._exported_disks[uuid] = found
+        self._jobs.reader_lock.begin(uuid, hold)
         scratch = None
-        if found.boot is not None:
-            place = pull_job.Place(uuid, found.boot, found.name, self._jobs.directory)
-            scratch = place.here(place.directory)
-        watch = spawn(_watch(turn, readers[0].link, scratch), name="reading", on_failure=_defect)
-        turn.undo.callback(watch.cancel)
-        taken = Taken(
+        if found.domain_id is not None:
+            place = pull_job.JobPaths(uuid, found.domain_id, found.name, self._jobs.directory)
+            scratch = place.local_path(place.directory)
+        watch = spawn(_watch_export(hold, readers[0].connection, scratch), name="reading", on_failure=_log_unexpected_error)
+        hold.cleanup.callback(watch.cancel)
+        taken = OpenCheckpoint(
             checkpoint=name,
             quiesced=began.quiesced,
             freeze_problem=began.problem,
@@ -208,130 +208,130 @@ class Readings:
                 disk.path: reader for disk, reader in zip(found.disks[1:], readers[1:], strict=True)
             },
             boot_state=state,
-            wanted=turn.wanted,
+            stop_requested=hold.stop_requested,
         )
         return taken, readers
 
-    async def _running(
+    async def _export_running(
         self,
         uuid: str,
-        found: Survey,
+        domain_disks: DomainDisks,
         name: str,
         since: str,
-        namings: Mapping[str, Naming],
-        turn: Turn,
+        selections: Mapping[str, ExtentSelection],
+        hold: ReaderHold,
         *,
         quiesce: bool,
-    ) -> tuple[backup_job.Began, list[NbdReader]]:
-        assert found.boot is not None
-        place = pull_job.Place(uuid, found.boot, found.name, self._jobs.directory)
-        await make_scratch_files(found, place)
+    ) -> tuple[backup_job.FreezeResult, list[NbdReader]]:
+        assert domain_disks.domain_id is not None
+        place = pull_job.JobPaths(uuid, domain_disks.domain_id, domain_disks.name, self._jobs.directory)
+        await make_scratch_files(domain_disks, place)
         chain = chain_of(name)
-        paused = self._freezes.why_paused(uuid, chain, time.monotonic()) if quiesce else ""
+        paused = self._freeze_backoff.suspension_reason(uuid, chain, time.monotonic()) if quiesce else ""
         begin = partial(
-            backup_job.checkpoint,
+            backup_job.take_checkpoint,
             owner=self._owner,
-            found=found,
-            place=place,
+            domain_disks=domain_disks,
+            paths=place,
             name=name,
             since=since,
-            incremental={disk for disk, naming in namings.items() if naming is Naming.CHANGED},
+            incremental={disk for disk, naming in selections.items() if naming is ExtentSelection.CHANGED},
             quiesce=quiesce and not paused,
         )
-        began = await self._guests.call(
+        began = await self._guest_pool.call(
             f"take a checkpoint of domain {uuid}", begin, timeout_seconds=backup_job.TIMEOUT_SECONDS
         )
         if paused:
             began = began._replace(problem=began.problem or paused)
         elif quiesce and (began.quiesced or began.problem):
-            problem = self._freezes.record(uuid, chain, began.problem, time.monotonic())
+            problem = self._freeze_backoff.record(uuid, chain, began.problem, time.monotonic())
             began = began._replace(problem=problem)
         if not began.thawed:
-            self._jobs.settle_soon()
+            self._jobs.schedule_cleanup()
 
-        async def link(disk: SeenDisk, export: str, context: str) -> Nbd:
+        async def connect_export(disk: ObservedDisk, export: str, context: str) -> NbdClient:
             try:
-                connection = Nbd(
-                    await asyncio.to_thread(nbd.dial, place.here(place.socket)), disk.path
+                connection = NbdClient(
+                    await asyncio.to_thread(nbd.connect_unix, place.local_path(place.socket)), disk.path
                 )
             except OSError as error:
-                raise bitmaps.went_off(uuid) from error
-            turn.undo.push_async_callback(connection.close)
+                raise bitmaps.power_changed_error(uuid) from error
+            hold.cleanup.push_async_callback(connection.close)
             await connection.open(export, context)
             return connection
 
         readers = []
-        for disk in found.disks:
-            naming, marks = namings[disk.name], None
-            if naming is Naming.CHANGED:
-                marks = await link(disk, disk.name, nbd.dirty_in(pull_job.CHANGES))
-            elif naming is Naming.OWN:
-                marks = await link(disk, pull_job.OVERLAY, nbd.DEPTH)
-            data = await link(disk, disk.name, nbd.ALLOCATION)
-            readers.append(NbdReader(data, marks, naming, turn))
+        for disk in domain_disks.disks:
+            naming, marks = selections[disk.name], None
+            if naming is ExtentSelection.CHANGED:
+                marks = await connect_export(disk, disk.name, nbd.dirty_bitmap_context(pull_job.CHANGES_BITMAP))
+            elif naming is ExtentSelection.OWN:
+                marks = await connect_export(disk, pull_job.OVERLAY_EXPORT, nbd.DEPTH)
+            data = await connect_export(disk, disk.name, nbd.ALLOCATION)
+            readers.append(NbdReader(data, marks, naming, hold))
         return began, readers
 
-    def _boot_state(self, uuid: str, found: Survey) -> BootState:
-        variables = nvram_tpm.read(Path(found.variables) if found.variables else None)
+    def _read_boot_state(self, uuid: str, domain_disks: DomainDisks) -> BootState:
+        variables = nvram_tpm.read(Path(domain_disks.nvram_path) if domain_disks.nvram_path else None)
         return BootState(variables=variables, tpm=nvram_tpm.read(self._tpm_file(uuid)))
 
 
-async def _check_at_rest(since: str, found: Survey) -> None:
+async def _check_stopped_disks(since: str, domain_disks: DomainDisks) -> None:
     """Check the disks before any bitmap write, which can extend and so mask a truncated file."""
-    for disk in found.disks:
+    for disk in domain_disks.disks:
         path = Path(disk.path)
         # An intact bitmap shows that QEMU closed the file cleanly, and only changes are read.
-        if disk.bitmaps.get(since) and await asyncio.to_thread(_is_long, path):
+        if disk.bitmaps.get(since) and await asyncio.to_thread(_exceeds_quick_check, path):
             continue
         if problem := await find_damage(path):
-            raise damaged(path, problem)
+            raise damaged_disk_error(path, problem)
 
 
-def _is_long(path: Path) -> bool:
+def _exceeds_quick_check(path: Path) -> bool:
     try:
         return path.stat().st_size > QUICK_CHECK_BYTES
     except OSError:
         return False
 
 
-def _namings(found: Survey, since: str, checkpoint: str) -> dict[str, Naming]:
+def _choose_selections(domain_disks: DomainDisks, since: str, checkpoint: str) -> dict[str, ExtentSelection]:
     """Choose which blocks to report for each disk, by target name. Blocks."""
-    root, *volumes = found.disks
+    root, *volumes = domain_disks.disks
     incremental = root.bitmaps.get(since, False)
     read_only = [disk.path for disk in volumes if disk.read_only]
-    same = unchanged(found.directory, read_only, since, checkpoint)
-    namings = {root.name: Naming.CHANGED if incremental else Naming.OWN}
+    same = find_unchanged_files(domain_disks.directory, read_only, since, checkpoint)
+    namings = {root.name: ExtentSelection.CHANGED if incremental else ExtentSelection.OWN}
     for disk in volumes:
         if incremental and disk.bitmaps.get(since, False):
-            namings[disk.name] = Naming.CHANGED
+            namings[disk.name] = ExtentSelection.CHANGED
         else:
-            namings[disk.name] = Naming.NONE if incremental and disk.path in same else Naming.DATA
+            namings[disk.name] = ExtentSelection.NONE if incremental and disk.path in same else ExtentSelection.DATA
     return namings
 
 
-async def _at_rest(
-    found: Survey, name: str, since: str, namings: Mapping[str, Naming], turn: Turn
+async def _export_stopped(
+    domain_disks: DomainDisks, name: str, since: str, selections: Mapping[str, ExtentSelection], hold: ReaderHold
 ) -> list[NbdReader]:
     servers = AsyncExitStack()
-    turn.undo.push_async_callback(_stop, servers)
+    hold.cleanup.push_async_callback(_stop_servers, servers)
     readers = []
-    for disk in found.disks:
-        path, naming = Path(disk.path), namings[disk.name]
+    for disk in domain_disks.disks:
+        path, naming = Path(disk.path), selections[disk.name]
         if not disk.read_only:
             await bitmap_files.add(path, name)
         contexts, options = [nbd.ALLOCATION], ["--read-only"]
-        if naming is Naming.CHANGED:
-            contexts.append(nbd.dirty_in(since))
+        if naming is ExtentSelection.CHANGED:
+            contexts.append(nbd.dirty_bitmap_context(since))
             options.append(f"--bitmap={since}")
-        elif naming is Naming.OWN:
+        elif naming is ExtentSelection.OWN:
             contexts.append(nbd.DEPTH)
             options.append("--allocation-depth")
-        data, *marks = await servers.enter_async_context(qemu_nbd.served(path, contexts, *options))
-        readers.append(NbdReader(data, marks[0] if marks else None, naming, turn))
+        data, *marks = await servers.enter_async_context(qemu_nbd.serve_disk(path, contexts, *options))
+        readers.append(NbdReader(data, marks[0] if marks else None, naming, hold))
     return readers
 
 
-async def _stop(servers: AsyncExitStack) -> None:
+async def _stop_servers(servers: AsyncExitStack) -> None:
     try:
         await servers.aclose()
     except BlixardError as error:
@@ -340,14 +340,14 @@ async def _stop(servers: AsyncExitStack) -> None:
         )  # the data already read is still valid
 
 
-async def _watch(turn: Turn, link: Nbd, scratch: Path | None) -> None:
+async def _watch_export(hold: ReaderHold, connection: NbdClient, scratch: Path | None) -> None:
     """End a session when QEMU exits or the scratch files are about to fill their file system."""
     if scratch is None:
-        await link.lost.wait()
-    elif await until_full(scratch, link.lost):
-        await turn.end(f"{scratch} is running out of space")
-    await turn.end("QEMU stopped exporting the disks")
+        await connection.lost.wait()
+    elif await wait_until_full(scratch, connection.lost):
+        await hold.end(f"{scratch} is running out of space")
+    await hold.end("QEMU stopped exporting the disks")
 
 
-def _defect(error: BaseException) -> None:
+def _log_unexpected_error(error: BaseException) -> None:
     _log.error("unexpected error while monitoring a checkpoint export", exc_info=error)

@@ -10,7 +10,7 @@ _NAMES = ("virtqemud-sock", "libvirt-sock")
 """The modular QEMU daemon takes precedence over the monolithic daemon."""
 
 
-def socket_of(uri: str) -> str:
+def socket_path(uri: str) -> str:
     """Return the path of the Unix socket for `uri`."""
     if named := parse_qs(urlsplit(uri).query).get("socket"):
         return named[0]

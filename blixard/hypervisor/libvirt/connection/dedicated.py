@@ -16,14 +16,14 @@ import structlog
 
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
 from blixard.hypervisor.libvirt.connection.threads import CallThreads
-from blixard.hypervisor.libvirt.connection.timeouts import answer_of, unavailable
+from blixard.hypervisor.libvirt.connection.timeouts import await_call, unavailable_error
 
 T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)
 
 
-class Apart:
+class DedicatedPool:
     """A thread pool that runs each call on a dedicated connection. Excess calls are queued.
 
     :param name: the name prefix of the threads.
@@ -57,16 +57,16 @@ class Apart:
     ) -> T:
         """Run a call like `Connection.call`, but on a dedicated connection."""
         if self._threads is None:
-            raise unavailable(self._uri, "is not connected")
-        return await answer_of(
-            self._threads.submit(partial(over_its_own, self._uri, function)),
+            raise unavailable_error(self._uri, "is not connected")
+        return await await_call(
+            self._threads.submit(partial(call_on_new_connection, self._uri, function)),
             uri=self._uri,
             operation=operation,
-            seconds=timeout_seconds or self._timeout_seconds,
+            timeout_seconds=timeout_seconds or self._timeout_seconds,
         )
 
 
-def over_its_own(uri: str, function: Callable[[Any], T]) -> T:
+def call_on_new_connection(uri: str, function: Callable[[Any], T]) -> T:
     """Return `function(virConnect)`, using a connection opened for this call. Blocks."""
     ensure_event_loop()
     connect = libvirt.open(uri)

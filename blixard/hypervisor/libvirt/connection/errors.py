@@ -38,7 +38,7 @@ _CODES = {
 # libvirt's transport layers. Any error from them means that the connection failed.
 _CONNECTION_DOMAINS = (libvirt.VIR_FROM_RPC, libvirt.VIR_FROM_REMOTE)
 
-_LOST = {libvirt.VIR_ERR_NO_CONNECT, libvirt.VIR_ERR_INVALID_CONN, libvirt.VIR_ERR_RPC}
+_CONNECTION_LOST_CODES = {libvirt.VIR_ERR_NO_CONNECT, libvirt.VIR_ERR_INVALID_CONN, libvirt.VIR_ERR_RPC}
 
 # Generic codes, which indicate a problem with the host's state and not with the request.
 _GENERAL_CODES = {
@@ -46,15 +46,15 @@ _GENERAL_CODES = {
     libvirt.VIR_ERR_OPERATION_FAILED: Code.FAILED_PRECONDITION,
 }
 
-_EXHAUSTED = (errno.ENOMEM, errno.ENOSPC, errno.EDQUOT, errno.EMFILE)
+_EXHAUSTION_ERRORS = (errno.ENOMEM, errno.ENOSPC, errno.EDQUOT, errno.EMFILE)
 # QEMU reports why it could not start only as text, which is English because of how libvirt starts
 # QEMU. libvirt's own errors are localized, but carry the errno.
-_EXHAUSTED_TEXTS = tuple(os.strerror(number) for number in _EXHAUSTED)
+_EXHAUSTION_TEXTS = tuple(os.strerror(number) for number in _EXHAUSTION_ERRORS)
 
 
-def is_lost(error: libvirt.libvirtError) -> bool:
+def is_connection_lost(error: libvirt.libvirtError) -> bool:
     """Return whether the connection failed, as opposed to the specific call."""
-    return error.get_error_domain() in _CONNECTION_DOMAINS or error.get_error_code() in _LOST
+    return error.get_error_domain() in _CONNECTION_DOMAINS or error.get_error_code() in _CONNECTION_LOST_CODES
 
 
 def is_no_domain(error: libvirt.libvirtError) -> bool:
@@ -85,7 +85,7 @@ def is_wrong_state(error: libvirt.libvirtError) -> bool:
 def translate(error: libvirt.libvirtError, operation: str) -> BlixardError:
     """Return the BlixardError for a failed call. The caller chains the cause."""
     message = " ".join(str(error).split())[:_MESSAGE_CHARACTERS]
-    code = _code(error, message)
+    code = _error_code(error, message)
     return BlixardError(
         code,
         f"libvirt could not {operation}: {message}",
@@ -93,16 +93,16 @@ def translate(error: libvirt.libvirtError, operation: str) -> BlixardError:
     )
 
 
-def _code(error: libvirt.libvirtError, message: str) -> Code:
+def _error_code(error: libvirt.libvirtError, message: str) -> Code:
     number = error.get_error_code()
     failed_call = number == libvirt.VIR_ERR_SYSTEM_ERROR
-    if failed_call and error.get_int1() in _EXHAUSTED:
+    if failed_call and error.get_int1() in _EXHAUSTION_ERRORS:
         return Code.RESOURCE_EXHAUSTED
-    if any(text in message for text in _EXHAUSTED_TEXTS):
+    if any(text in message for text in _EXHAUSTION_TEXTS):
         return Code.RESOURCE_EXHAUSTED
     code = _CODES.get(number)
     if code is not None:
         return code
-    if is_lost(error):
+    if is_connection_lost(error):
         return Code.UNAVAILABLE
     return _GENERAL_CODES.get(number, Code.INTERNAL)

@@ -22,7 +22,7 @@ def ensure_event_loop() -> None:
     global _thread  # noqa: PLW0603
     with _lock:
         if _thread is None:
-            libvirt.registerErrorHandler(_ignore, None)
+            libvirt.registerErrorHandler(_ignore_error, None)
             libvirt.virEventRegisterDefaultImpl()
             _thread = threading.Thread(target=_run, name="libvirt-events", daemon=True)
             _thread.start()
@@ -35,5 +35,5 @@ def _run() -> None:
         libvirt.virEventRunDefaultImpl()
 
 
-def _ignore(context: None, error: list[Any]) -> None:
+def _ignore_error(context: None, error: list[Any]) -> None:
     """Suppress libvirt's default of printing errors to stderr. Each error is also raised."""

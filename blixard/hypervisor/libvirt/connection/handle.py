@@ -18,60 +18,60 @@ T = TypeVar("T")
 _log = structlog.get_logger(__name__)
 
 
-class Line:
+class ConnectionHandle:
     """An open virConnect and the IDs of its event callbacks. Every method blocks.
 
     virConnectClose frees memory that calls in other threads still use, and libvirt leaves the
     waiting to its caller. This matters when a dead connection is closed while calls on it are about
     to fail.
 
-    :param lost: called when a call finds the connection dead. libvirt's close callback is not
+    :param on_lost: called when a call finds the connection dead. libvirt's close callback is not
         enough: it may never fire if several calls are running when libvirtd stops responding.
     """
 
     def __init__(
-        self, connect: Any, callback_ids: tuple[int, ...], lost: Callable[[], object]
+        self, connect: Any, callback_ids: tuple[int, ...], on_lost: Callable[[], object]
     ) -> None:
         self._connect = connect
-        self._lost = lost
+        self._on_lost = on_lost
         self._callback_ids = callback_ids
         self._lock = threading.Lock()
-        self._calls = 0
-        self._leaving = False
+        self._running_calls = 0
+        self._closing = False
 
     def call(self, function: Callable[[Any], T]) -> T:
-        """Return `function(virConnect)`. Raises UNAVAILABLE after `hang_up`."""
+        """Return `function(virConnect)`. Raises UNAVAILABLE after `close`."""
         with self._lock:
-            if self._leaving:
+            if self._closing:
                 raise BlixardError(
                     Code.UNAVAILABLE,
                     "the connection to libvirt was lost",
                     retry_after=RETRY_AFTER_SECONDS,
                 )
-            self._calls += 1
+            self._running_calls += 1
         try:
             return function(self._connect)
         except libvirt.libvirtError:
             if not self._connect.isAlive():  # a local check that makes no RPC
-                self._lost()
+                self._on_lost()
             raise
         finally:
             with self._lock:
-                self._calls -= 1
-                last = self._may_close()
+                self._running_calls -= 1
+                last = self._can_close()
             if last:
                 self._close()
 
-    def hang_up(self) -> None:
+    def close(self) -> None:
         """Reject new calls, and close the connection when the running calls have finished."""
         with self._lock:
-            first, self._leaving = not self._leaving, True
-            last = first and self._may_close()
+            first, self._closing = not self._closing, True
+            last = first and self._can_close()
         if last:
             self._close()
 
-    def _may_close(self) -> bool:
-        return self._leaving and self._calls == 0
+    def _can_close(self) -> bool:
+        return self._closing and self._running_calls == 0
 
     def _close(self) -> None:
         """Deregister the callbacks and close. Errors from a dead connection are ignored."""

@@ -13,13 +13,13 @@ import structlog
 
 from blixard.hypervisor.libvirt.connection.errors import translate
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
-from blixard.hypervisor.libvirt.connection.handle import Line
+from blixard.hypervisor.libvirt.connection.handle import ConnectionHandle
 from blixard.hypervisor.libvirt.connection.threads import CallThreads
-from blixard.hypervisor.libvirt.connection.timeouts import answer_of, unavailable
+from blixard.hypervisor.libvirt.connection.timeouts import await_call, unavailable_error
 from blixard.model.errors import BlixardError
 
 T = TypeVar("T")
-OnRun = Callable[[str, bool], None]
+RunCallback = Callable[[str, bool], None]
 
 CALL_THREADS = 4
 """libvirtd runs five calls per connection at a time, and stops reading at that limit."""
@@ -31,7 +31,7 @@ CALL_TIMEOUT_SECONDS = 30.0
 KEEPALIVE_SECONDS = 0
 KEEPALIVE_COUNT = 3
 # Start events of a guest that resumes from saved memory.
-_OLD_MEMORIES = {
+_RESTORED_EVENTS = {
     libvirt.VIR_DOMAIN_EVENT_STARTED_RESTORED,
     libvirt.VIR_DOMAIN_EVENT_STARTED_FROM_SNAPSHOT,
 }
@@ -59,7 +59,7 @@ class Connection:
         on_change: Callable[[str], None],
         on_connect: Callable[[], None],
         on_agent: Callable[[str], None] = lambda uuid: None,
-        on_run: OnRun = lambda uuid, restored: None,
+        on_run: RunCallback = lambda uuid, restored: None,
         call_timeout_seconds: float = CALL_TIMEOUT_SECONDS,
         keepalive_seconds: int = KEEPALIVE_SECONDS,
     ) -> None:
@@ -72,9 +72,9 @@ class Connection:
         self._timeout_seconds = call_timeout_seconds
         self._loop: asyncio.AbstractEventLoop | None = None
         self._threads: CallThreads | None = None
-        self._dialler: CallThreads | None = None
-        self._keeper: asyncio.Task[None] | None = None
-        self._line: Line | None = None
+        self._connect_thread: CallThreads | None = None
+        self._reconnect_task: asyncio.Task[None] | None = None
+        self._handle: ConnectionHandle | None = None
         self._lost = asyncio.Event()
 
     async def open(self) -> None:
@@ -84,36 +84,36 @@ class Connection:
         """
         self._loop = asyncio.get_running_loop()
         # Connect in a separate thread, so that a hung attempt cannot use up the call threads.
-        self._dialler = CallThreads("libvirt-dial", 1)
+        self._connect_thread = CallThreads("libvirt-dial", 1)
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                line = await self._dial()
+                line = await self._connect()
         except TimeoutError as error:
-            self._dialler.stop()
-            raise self._unavailable("did not accept a connection in time") from error
+            self._connect_thread.stop()
+            raise self._unavailable_error("did not accept a connection in time") from error
         except BaseException as error:
-            self._dialler.stop()
+            self._connect_thread.stop()
             if isinstance(error, libvirt.libvirtError):
                 raise translate(error, f"open {self._uri}") from error
             raise
         self._replace_threads()
-        self._line = line
+        self._handle = line
         # No failure is lost: close() awaits the task, and call() raises its exception.
-        self._keeper = self._loop.create_task(self._keep_connected())
+        self._reconnect_task = self._loop.create_task(self._keep_connected())
 
     async def close(self) -> None:
         """Disconnect. Idempotent."""
-        keeper, self._keeper = self._keeper, None
-        threads = (self._threads, self._dialler)
+        keeper, self._reconnect_task = self._reconnect_task, None
+        threads = (self._threads, self._connect_thread)
         if keeper is None or self._threads is None:
             return
         keeper.cancel()
         (ended,) = await asyncio.gather(keeper, return_exceptions=True)
-        line, self._line = self._line, None
+        line, self._handle = self._handle, None
         try:
             if line is not None:
                 async with asyncio.timeout(self._timeout_seconds):
-                    await asyncio.wrap_future(self._threads.submit(line.hang_up))
+                    await asyncio.wrap_future(self._threads.submit(line.close))
         except TimeoutError:
             _log.warning("timed out disconnecting from libvirtd at %s", self._uri)
         finally:
@@ -134,27 +134,27 @@ class Connection:
         Raises a translated libvirtError, or UNAVAILABLE when disconnected or on a timeout. A call
         that timed out may still take effect later.
         """
-        if self._keeper is not None and self._keeper.done():
-            self._keeper.result()
-        line, threads = self._line, self._threads
+        if self._reconnect_task is not None and self._reconnect_task.done():
+            self._reconnect_task.result()
+        line, threads = self._handle, self._threads
         if line is None or threads is None:
-            raise self._unavailable("is not connected")
-        return await answer_of(
+            raise self._unavailable_error("is not connected")
+        return await await_call(
             threads.submit(partial(line.call, function)),
             uri=self._uri,
             operation=operation,
-            seconds=self._timeout_seconds,
+            timeout_seconds=self._timeout_seconds,
         )
 
     async def _keep_connected(self) -> None:
         while True:
             await self._lost.wait()
-            dead, self._line = self._line, None
+            dead, self._handle = self._handle, None
             _log.warning("lost the connection to libvirt at %s", self._uri)
             self._replace_threads()
-            if dead is not None and self._dialler is not None:
-                self._dialler.submit(dead.hang_up)
-            self._line = await self._redial()
+            if dead is not None and self._connect_thread is not None:
+                self._connect_thread.submit(dead.close)
+            self._handle = await self._reconnect()
             _log.info("reconnected to libvirt at %s", self._uri)
             self._on_connect()
 
@@ -164,30 +164,30 @@ class Connection:
             self._threads.stop()
         self._threads = CallThreads("libvirt-call", CALL_THREADS)
 
-    async def _redial(self) -> Line:
+    async def _reconnect(self) -> ConnectionHandle:
         delay = RECONNECT_SECONDS_MIN
         while True:
             try:
-                return await self._dial()
+                return await self._connect()
             except libvirt.libvirtError as error:
                 _log.debug("libvirt at %s is still unreachable: %s", self._uri, error)
             await asyncio.sleep(delay)
             delay = min(2 * delay, RECONNECT_SECONDS_MAX)
 
-    async def _dial(self) -> Line:
+    async def _connect(self) -> ConnectionHandle:
         """Open a connection and subscribe to its events. Raises libvirtError.
 
         There is no timeout: libvirtd may accept and then hang, and the attempt ends when libvirtd
         recovers or exits. If the caller is cancelled, a connection that opens later is closed.
         """
-        if self._loop is None or self._dialler is None:
-            raise self._unavailable("is not open")
+        if self._loop is None or self._connect_thread is None:
+            raise self._unavailable_error("is not open")
         loop = self._loop
         lost = self._lost = asyncio.Event()
 
-        future = self._dialler.submit(
+        future = self._connect_thread.submit(
             partial(
-                _dial,
+                _open_connection,
                 self._uri,
                 self._keepalive_seconds,
                 loop,
@@ -200,92 +200,92 @@ class Connection:
         try:
             return await asyncio.wrap_future(future)
         except asyncio.CancelledError:
-            future.add_done_callback(_abandon)
+            future.add_done_callback(_close_abandoned)
             raise
 
-    def _unavailable(self, problem: str) -> BlixardError:
-        return unavailable(self._uri, problem)
+    def _unavailable_error(self, problem: str) -> BlixardError:
+        return unavailable_error(self._uri, problem)
 
 
-def _dial(
+def _open_connection(
     uri: str,
     keepalive_seconds: int,
     loop: asyncio.AbstractEventLoop,
     lost: asyncio.Event,
     on_change: Callable[[str], None],
     on_agent: Callable[[str], None],
-    on_run: OnRun,
-) -> Line:
+    on_run: RunCallback,
+) -> ConnectionHandle:
     ensure_event_loop()
     connect = libvirt.open(uri)
     try:
         if keepalive_seconds:
             connect.setKeepAlive(keepalive_seconds, KEEPALIVE_COUNT)
-        connect.registerCloseCallback(_closed, (loop, lost))
+        connect.registerCloseCallback(_on_closed, (loop, lost))
         callback_ids = tuple(
             connect.domainEventRegisterAny(None, event, callback, (loop, handler))
             for event, callback, handler in (
                 # Lifecycle and metadata events. Device and memory events are not used, because they
                 # do not report changes to only the persistent definition.
-                (libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE, _lived, (on_change, on_run)),
-                (libvirt.VIR_DOMAIN_EVENT_ID_METADATA_CHANGE, _changed, on_change),
+                (libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE, _on_lifecycle_event, (on_change, on_run)),
+                (libvirt.VIR_DOMAIN_EVENT_ID_METADATA_CHANGE, _on_domain_event, on_change),
                 # Agent events pass a state and a reason, like a lifecycle event and detail.
-                (libvirt.VIR_DOMAIN_EVENT_ID_AGENT_LIFECYCLE, _changed, on_agent),
-                (libvirt.VIR_DOMAIN_EVENT_ID_BALLOON_CHANGE, _breathed, on_change),
+                (libvirt.VIR_DOMAIN_EVENT_ID_AGENT_LIFECYCLE, _on_domain_event, on_agent),
+                (libvirt.VIR_DOMAIN_EVENT_ID_BALLOON_CHANGE, _on_balloon_change, on_change),
             )
         )
     except libvirt.libvirtError:
         connect.close()
         raise
-    return Line(connect, callback_ids, partial(loop.call_soon_threadsafe, lost.set))
+    return ConnectionHandle(connect, callback_ids, partial(loop.call_soon_threadsafe, lost.set))
 
 
-def _abandon(dialled: Future[Line]) -> None:
+def _close_abandoned(attempt: Future[ConnectionHandle]) -> None:
     """Close the connection of an attempt whose caller was cancelled."""
-    if not dialled.cancelled() and dialled.exception() is None:
-        dialled.result().hang_up()
+    if not attempt.cancelled() and attempt.exception() is None:
+        attempt.result().close()
 
 
-def _closed(
-    connect: object, reason: int, told: tuple[asyncio.AbstractEventLoop, asyncio.Event]
+def _on_closed(
+    connect: object, reason: int, opaque: tuple[asyncio.AbstractEventLoop, asyncio.Event]
 ) -> None:
-    loop, lost = told
-    _tell(loop, lost.set)
+    loop, lost = opaque
+    _call_on_loop(loop, lost.set)
 
 
-def _changed(connect: object, domain: Any, *event: Any) -> None:
+def _on_domain_event(connect: object, domain: Any, *event: Any) -> None:
     """Forward an event of any kind. The last argument is the registered opaque value."""
     loop, on_change = event[-1]
-    _tell(loop, on_change, domain.UUIDString())
+    _call_on_loop(loop, on_change, domain.UUIDString())
 
 
-def _lived(
+def _on_lifecycle_event(
     connect: object,
     domain: Any,
     event: int,
     detail: int,
-    told: tuple[asyncio.AbstractEventLoop, tuple[Callable[[str], None], OnRun]],
+    opaque: tuple[asyncio.AbstractEventLoop, tuple[Callable[[str], None], RunCallback]],
 ) -> None:
     """Forward a lifecycle event, and report a guest that was resumed or restored."""
-    loop, (on_change, on_run) = told
-    _tell(loop, on_change, domain.UUIDString())
-    restored = event == libvirt.VIR_DOMAIN_EVENT_STARTED and detail in _OLD_MEMORIES
+    loop, (on_change, on_run) = opaque
+    _call_on_loop(loop, on_change, domain.UUIDString())
+    restored = event == libvirt.VIR_DOMAIN_EVENT_STARTED and detail in _RESTORED_EVENTS
     if restored or event == libvirt.VIR_DOMAIN_EVENT_RESUMED:
-        _tell(loop, on_run, domain.UUIDString(), restored)
+        _call_on_loop(loop, on_run, domain.UUIDString(), restored)
 
 
-def _breathed(
+def _on_balloon_change(
     connect: object,
     domain: Any,
     actual_kib: int,
-    told: tuple[asyncio.AbstractEventLoop, Callable[[str], None]],
+    opaque: tuple[asyncio.AbstractEventLoop, Callable[[str], None]],
 ) -> None:
     """Forward a balloon size change, which QEMU reports at most once a second."""
-    loop, on_change = told
-    _tell(loop, on_change, domain.UUIDString())
+    loop, on_change = opaque
+    _call_on_loop(loop, on_change, domain.UUIDString())
 
 
-def _tell(
+def _call_on_loop(
     loop: asyncio.AbstractEventLoop, function: Callable[..., object], *values: object
 ) -> None:
     """Call the function on the event loop, from libvirt's thread."""

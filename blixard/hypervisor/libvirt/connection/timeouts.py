@@ -14,7 +14,7 @@ from blixard.model.errors import BlixardError, Code
 T = TypeVar("T")
 
 
-async def answer_of(future: Future[T], *, uri: str, operation: str, seconds: float) -> T:
+async def await_call(future: Future[T], *, uri: str, operation: str, timeout_seconds: float) -> T:
     """Return the result of a call that runs in a thread.
 
     :param operation: completes the sentence "libvirt could not ...".
@@ -23,15 +23,15 @@ async def answer_of(future: Future[T], *, uri: str, operation: str, seconds: flo
     take effect later.
     """
     try:
-        async with asyncio.timeout(seconds):
+        async with asyncio.timeout(timeout_seconds):
             return await asyncio.wrap_future(future)
     except libvirt.libvirtError as error:
         raise translate(error, operation) from error
     except TimeoutError as error:
-        raise unavailable(uri, f"did not {operation} within {seconds:g} s") from error
+        raise unavailable_error(uri, f"did not {operation} within {timeout_seconds:g} s") from error
 
 
-def unavailable(uri: str, problem: str) -> BlixardError:
+def unavailable_error(uri: str, problem: str) -> BlixardError:
     """Return the retryable error for a libvirtd that cannot be reached."""
     return BlixardError(
         Code.UNAVAILABLE, f"libvirt at {uri} {problem}", retry_after=RETRY_AFTER_SECONDS

@@ -7,7 +7,7 @@ import libvirt
 from blixard.hypervisor.libvirt.connection.errors import translate
 
 
-def versions(uri: str) -> tuple[str, str]:
+def query_versions(uri: str) -> tuple[str, str]:
     """Return libvirt's version, and the hypervisor's name and version. Blocking.
 
     :raises BlixardError: if the connection fails.
@@ -23,9 +23,9 @@ def versions(uri: str) -> tuple[str, str]:
             connect.close()
     except libvirt.libvirtError as error:
         raise translate(error, "be reached") from error
-    return dotted(daemon), f"{kind} {dotted(hypervisor)}"
+    return format_version(daemon), f"{kind} {format_version(hypervisor)}"
 
 
-def dotted(number: int) -> str:
+def format_version(number: int) -> str:
     """Format a libvirt version number: 9000000 is 9.0.0."""
     return f"{number // 1_000_000}.{number // 1000 % 1000}.{number % 1000}"

@@ -14,25 +14,25 @@ from xml.etree.ElementTree import Element, fromstring, tostring
 import libvirt
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
-from blixard.hypervisor.disks.volume_files import usable_size
+from blixard.hypervisor.disks.volume_files import require_size
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
 from blixard.hypervisor.libvirt.xml import disks as disks_xml
-from blixard.hypervisor.libvirt.xml.domain import Cache
+from blixard.hypervisor.libvirt.xml.domain import CacheMode
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus
 
 # libvirt waits five seconds for each detach, and the total must stay below the call timeout.
-_DETACHING_SECONDS = 15.0
+_DETACH_TIMEOUT_SECONDS = 15.0
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
 
 
-def update_disks(running: Any, domain: Domain, cache: Cache) -> None:
+def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
     """Detach and attach volumes and change media until the running guest matches `domain`.
 
     Raises UNAVAILABLE, naming the devices, if the guest has not yet released a volume or disc.
     Raises FAILED_PRECONDITION if the guest has no free port for another disk.
     """
-    root = _live(running)
+    root = _live_xml(running)
     wanted = {disk.path: disk for disk in domain.disks}
     attached = dict(disks_xml.volumes(root))
     held = _detach(running, {path: attached[path] for path in attached.keys() - wanted.keys()})
@@ -53,10 +53,10 @@ def update_disks(running: Any, domain: Domain, cache: Cache) -> None:
 
 def check_volumes(domain: Any) -> None:
     """Raise FAILED_PRECONDITION, naming the file, for a volume that would make a start fail."""
-    root = _parsed(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    root = _parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     for path, disk in disks_xml.volumes(root):
         try:
-            usable_size(Path(path))
+            require_size(Path(path))
         except BlixardError as error:
             raise BlixardError(
                 error.code, f"volume {disks_xml.volume_name(disk)}: {error.message}"
@@ -65,7 +65,7 @@ def check_volumes(domain: Any) -> None:
 
 def has_volumes(domain: Any) -> bool:
     """Return whether the persistent definition has volumes."""
-    root = _parsed(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    root = _parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     return any(True for _ in disks_xml.volumes(root))
 
 
@@ -73,36 +73,36 @@ def resize_live(domain: Any, path: str, size_bytes: int) -> bool:
     """Grow a running guest's volume. Return False if the guest is off or lacks the volume."""
     if not domain.isActive():
         return False
-    disk = dict(disks_xml.volumes(_live(domain))).get(path)
+    disk = dict(disks_xml.volumes(_live_xml(domain))).get(path)
     if disk is None:
         return False
     domain.blockResize(disks_xml.target(disk), size_bytes, libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES)
     return True
 
 
-def _detach(running: Any, leaving: dict[str, Element]) -> list[str]:
+def _detach(running: Any, to_detach: dict[str, Element]) -> list[str]:
     """Detach the volumes, and return descriptions of those that the guest still holds."""
-    until = time.monotonic() + _DETACHING_SECONDS
-    for path in sorted(leaving):
+    until = time.monotonic() + _DETACH_TIMEOUT_SECONDS
+    for path in sorted(to_detach):
         if time.monotonic() > until:
             break
         try:
-            running.detachDeviceFlags(_text(leaving[path]), _LIVE)
+            running.detachDeviceFlags(_to_xml(to_detach[path]), _LIVE)
         except libvirt.libvirtError:
             # The detach is already pending or complete. The live XML below shows which.
             if not running.isActive():
                 return []
-    if not leaving:
+    if not to_detach:
         return []
-    left = dict(disks_xml.volumes(_live(running)))
-    still = sorted(leaving.keys() & left.keys())
+    left = dict(disks_xml.volumes(_live_xml(running)))
+    still = sorted(to_detach.keys() & left.keys())
     return [f"volume {disks_xml.volume_name(left[path])}" for path in still]
 
 
-def _attach(running: Any, disk: Disk, cache: Cache) -> None:
-    usable_size(Path(disk.path))
-    root = _live(running)
-    bus = disks_xml.bus_of(root)
+def _attach(running: Any, disk: Disk, cache: CacheMode) -> None:
+    require_size(Path(disk.path))
+    root = _live_xml(running)
+    bus = disks_xml.disk_bus(root)
     if bus is DiskBus.SATA:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -111,7 +111,7 @@ def _attach(running: Any, disk: Disk, cache: Cache) -> None:
     element = disks_xml.disk_element(disk, disks_xml.free_target(root), cache.value, bus)
     disks_xml.copy_queues(root, element)
     try:
-        running.attachDeviceFlags(_text(element), _LIVE)
+        running.attachDeviceFlags(_to_xml(element), _LIVE)
     except libvirt.libvirtError as error:
         if "PCI" not in str(error):  # present in every translation of the message
             raise
@@ -124,8 +124,8 @@ def _attach(running: Any, disk: Disk, cache: Cache) -> None:
 
 def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM) -> list[str]:
     """Change a drive's media. Return a description of the disc if the guest has locked it."""
-    root = _live(running)
-    if disks_xml.disc(root, drive) == ("" if cdrom is None else cdrom.path):
+    root = _live_xml(running)
+    if disks_xml.media_path(root, drive) == ("" if cdrom is None else cdrom.path):
         return []
     if not disks_xml.has_drive(root, drive):
         raise BlixardError(
@@ -133,7 +133,7 @@ def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM
             "the running guest has no CD-ROM drive: restart the guest to add a drive",
         )
     try:
-        running.updateDeviceFlags(_text(disks_xml.cdrom_element(cdrom, drive)), _LIVE)
+        running.updateDeviceFlags(_to_xml(disks_xml.cdrom_element(cdrom, drive)), _LIVE)
     except libvirt.libvirtError as error:
         # A guest locks the tray while the disc is mounted. QEMU has no error code for this.
         if "tray" not in str(error):
@@ -142,14 +142,14 @@ def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM
     return []
 
 
-def _live(domain: Any) -> Element:
-    return _parsed(domain.XMLDesc())
+def _live_xml(domain: Any) -> Element:
+    return _parse_xml(domain.XMLDesc())
 
 
-def _parsed(xml: str) -> Element:
+def _parse_xml(xml: str) -> Element:
     # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
     return fromstring(xml)  # noqa: S314
 
 
-def _text(element: Element) -> str:
+def _to_xml(element: Element) -> str:
     return tostring(element, encoding="unicode")

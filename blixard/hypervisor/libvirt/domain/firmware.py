@@ -20,7 +20,7 @@ _NOT_FOUND = re.compile(r"[^\w./-]efi[^\w./-]")
 
 
 @contextmanager
-def firmware_looked_for() -> Iterator[None]:
+def translate_firmware_errors() -> Iterator[None]:
     """Raise FAILED_PRECONDITION if libvirt's error text shows that UEFI firmware is missing."""
     try:
         yield

@@ -16,15 +16,15 @@ import libvirt
 from msgspec.structs import replace
 
 from blixard.foreign_vms import libvirt_domain
-from blixard.foreign_vms.machine import Machine, Part
-from blixard.foreign_vms.text import tree
-from blixard.hypervisor.contract.adoption import Left, adoptable, discardable, nothing_left
+from blixard.foreign_vms.machine import Machine, MachineFile
+from blixard.foreign_vms.text import parse_xml
+from blixard.hypervisor.contract.adoption import OrphanPredicate, require_adoptable, require_discardable, never_orphaned
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.host.check import DISKS_MAX
-from blixard.hypervisor.host.hidden_paths import why_missing
+from blixard.hypervisor.host.hidden_paths import explain_missing
 from blixard.hypervisor.libvirt.connection.errors import is_no_domain
-from blixard.hypervisor.libvirt.definitions import is_held_up, mark_of
-from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_ALL, clear_volumes
+from blixard.hypervisor.libvirt.definitions import is_qemu_busy, query_mark
+from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_ALL, delete_volume_snapshots
 from blixard.hypervisor.libvirt.xml.disks import target
 from blixard.hypervisor.libvirt.xml.domain import root_disk_path
 from blixard.model.errors import BlixardError, Code
@@ -32,20 +32,20 @@ from blixard.model.foreign import ForeignDomain
 
 CHAIN_MAX = 64
 _FORMATS = ("raw", "qcow2")
-_BY_IMPORT = "pass the output of virsh dumpxml to blixard vm import, which also reads"
+_IMPORT_HINT = "pass the output of virsh dumpxml to blixard vm import, which also reads"
 
 
-def foreign(connect: Any, /, *, owner: str, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
+def list_foreign(connect: Any, /, *, owner: str, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, ...]:
     """Return all unmanaged and orphaned domains, sorted by name."""
-    found = (_foreign(domain, owner, left) for domain in connect.listAllDomains())
+    found = (_inspect_domain(domain, owner, is_orphaned) for domain in connect.listAllDomains())
     return tuple(
         sorted((entry for entry in found if entry is not None), key=lambda entry: entry.name)
     )
 
 
-def discard(connect: Any, /, *, name: str, owner: str, left: Left) -> str:
+def discard(connect: Any, /, *, name: str, owner: str, is_orphaned: OrphanPredicate) -> str:
     """Undefine a stopped, orphaned domain. Return its directory for the caller to remove."""
-    discardable(foreign(connect, owner=owner, left=left), name)
+    require_discardable(list_foreign(connect, owner=owner, is_orphaned=is_orphaned), name)
     domain = connect.lookupByName(name)
     if domain.isActive():
         raise BlixardError(
@@ -53,44 +53,44 @@ def discard(connect: Any, /, *, name: str, owner: str, left: Left) -> str:
             f"domain {name} is running: first run virsh shutdown {name} or virsh destroy {name}",
             field="domain",
         )
-    mark = mark_of(domain)
+    mark = query_mark(domain)
     assert mark is not None, "an orphaned domain always has Blixard metadata"
-    clear_volumes(domain)
+    delete_volume_snapshots(domain)
     domain.undefineFlags(UNDEFINE_ALL)
     return mark.directory
 
 
 def describe(
-    connect: Any, /, *, name: str, owner: str, left: Left = nothing_left
+    connect: Any, /, *, name: str, owner: str, is_orphaned: OrphanPredicate = never_orphaned
 ) -> tuple[ForeignDomain, Machine]:
-    """Describe a domain that can be adopted now. Raises as `adoptable` does."""
-    domain = adoptable(foreign(connect, owner=owner, left=left), name)
-    machine = libvirt_domain.read(_parse(connect.lookupByName(name), left_over=domain.left_over))
-    return domain, replace(machine, disks=tuple(map(_measured, machine.disks)))
+    """Describe a domain that can be adopted now. Raises as `require_adoptable` does."""
+    domain = require_adoptable(list_foreign(connect, owner=owner, is_orphaned=is_orphaned), name)
+    machine = libvirt_domain.read(_parse(connect.lookupByName(name), orphaned=domain.left_over))
+    return domain, replace(machine, disks=tuple(map(_with_size, machine.disks)))
 
 
-def _measured(disk: Part) -> Part:
+def _with_size(disk: MachineFile) -> MachineFile:
     path = Path(disk.file)
     header = read_header(path) if disk.format == "qcow2" else None
     return replace(disk, size_bytes=path.stat().st_size if header is None else header.size_bytes)
 
 
-def _foreign(domain: Any, owner: str, left: Left) -> ForeignDomain | None:
+def _inspect_domain(domain: Any, owner: str, is_orphaned: OrphanPredicate) -> ForeignDomain | None:
     try:
-        mark = mark_of(domain)
-        left_over = mark is not None and left(domain.UUIDString(), mark.directory)
+        mark = query_mark(domain)
+        left_over = mark is not None and is_orphaned(domain.UUIDString(), mark.directory)
         if mark is not None and mark.owner == owner and not left_over:
             return None
-        if is_held_up(domain):
-            return _hanging(domain, left_over=left_over)
-        root = _parse(domain, left_over=left_over)
+        if is_qemu_busy(domain):
+            return _describe_unresponsive(domain, orphaned=left_over)
+        root = _parse(domain, orphaned=left_over)
         state = _state_problem(domain)
     except libvirt.libvirtError as error:
         if is_no_domain(error):
             return None
         raise
     disks = libvirt_domain.hard_disks(root)
-    paths = tuple(map(_path, disks))
+    paths = tuple(map(_disk_path, disks))
     marked = "" if mark is None or left_over else "it belongs to another Blixard node"
     return ForeignDomain(
         name=domain.name(),
@@ -105,7 +105,7 @@ def _foreign(domain: Any, owner: str, left: Left) -> ForeignDomain | None:
     )
 
 
-def _hanging(domain: Any, *, left_over: bool) -> ForeignDomain:
+def _describe_unresponsive(domain: Any, *, orphaned: bool) -> ForeignDomain:
     """Describe a domain whose QEMU hangs, without reading its XML."""
     _, max_kib, _, vcpus, _ = domain.info()
     return ForeignDomain(
@@ -116,27 +116,27 @@ def _hanging(domain: Any, *, left_over: bool) -> ForeignDomain:
         macs=(),
         disk_path="",
         problem="it is running, and its QEMU process is unresponsive: shut it down first",
-        left_over=left_over,
+        left_over=orphaned,
     )
 
 
-def _parse(domain: Any, *, left_over: bool) -> Element:
+def _parse(domain: Any, *, orphaned: bool) -> Element:
     """Parse the persistent definition, resolving storage pool volumes to their files.
 
-    :param left_over: keep only the root disk. An orphaned domain's volumes are reported separately,
+    :param orphaned: keep only the root disk. An orphaned domain's volumes are reported separately,
         and its seed is not adopted.
     """
-    root = tree(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    root = parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     for devices in root.iterfind("devices"):
         for disk in devices.findall("disk"):
-            if left_over and _path(disk) != root_disk_path(root):
+            if orphaned and _disk_path(disk) != root_disk_path(root):
                 devices.remove(disk)
             elif disk.get("type") == "volume":
-                _resolve(domain.connect(), disk)
+                _resolve_pool_volume(domain.connect(), disk)
     return root
 
 
-def _resolve(connect: Any, disk: Element) -> None:
+def _resolve_pool_volume(connect: Any, disk: Element) -> None:
     for source in disk.iterfind("source"):
         with suppress(libvirt.libvirtError):  # without its pool, the disk is reported as not a file
             pool = connect.storagePoolLookupByName(source.get("pool", ""))
@@ -159,7 +159,7 @@ def platform_problem(root: Element) -> str:
     return "it uses host device passthrough" if root.find("devices/hostdev") is not None else ""
 
 
-def _path(disk: Element) -> str:
+def _disk_path(disk: Element) -> str:
     found = disk.find("source")
     return "" if found is None else found.get("file", "")
 
@@ -179,13 +179,13 @@ def _disks_problem(disks: list[Element]) -> str:
 
 
 def _disk_problem(disk: Element) -> str:
-    path, format_ = _path(disk), _disk_format(disk)
+    path, format_ = _disk_path(disk), _disk_format(disk)
     if disk.get("type") != "file" or not path:
-        return f"its disk {target(disk)} is not a file: {_BY_IMPORT} block devices"
+        return f"its disk {target(disk)} is not a file: {_IMPORT_HINT} block devices"
     if format_ not in _FORMATS:
         return (
             f"its disk format is {format_ or 'not specified'}, but only raw and qcow2 can be "
-            f"adopted: {_BY_IMPORT} vmdk, vdi, vhd and vhdx"
+            f"adopted: {_IMPORT_HINT} vmdk, vdi, vhd and vhdx"
         )
     if disk.find("source/slices") is not None or disk.find(".//encryption") is not None:
         return "its disk is encrypted or is a slice of a file"
@@ -203,7 +203,7 @@ def _chain_problem(path: Path, format_: str) -> str:
     """
     for _ in range(CHAIN_MAX):
         if not path.is_file():
-            return f"its disk {path} {why_missing(path)}"
+            return f"its disk {path} {explain_missing(path)}"
         header = read_header(path) if format_ == "qcow2" else None
         if header is None or not header.backing_path:
             return ""
@@ -215,7 +215,7 @@ def _chain_problem(path: Path, format_: str) -> str:
     return f"its disk has a backing chain of more than {CHAIN_MAX} files"
 
 
-def unchanged_since(path: Path, before: os.stat_result) -> None:
+def check_unchanged(path: Path, before: os.stat_result) -> None:
     """Raise CONFLICT if the file was written or replaced since `before`."""
     now = path.stat()
     if (now.st_ino, now.st_size, now.st_mtime_ns) != (

@@ -10,42 +10,42 @@ import libvirt
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
 from blixard.hypervisor.libvirt.domain.disks import update_disks
-from blixard.hypervisor.libvirt.domain.lookup import our_domain
+from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.resize import resize
-from blixard.hypervisor.libvirt.networks.nics import bring, renew
-from blixard.hypervisor.libvirt.pci_addresses import settle
-from blixard.hypervisor.libvirt.xml.domain import MARK_PREFIX, Cache, mark_xml, read_definition
+from blixard.hypervisor.libvirt.networks.nics import update_nics, renew_leases
+from blixard.hypervisor.libvirt.pci_addresses import persist_addresses
+from blixard.hypervisor.libvirt.xml.domain import MARK_PREFIX, CacheMode, mark_xml, read_definition
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
-from blixard.hypervisor.libvirt.xml.nics import has_boot_roms, kept_addresses
+from blixard.hypervisor.libvirt.xml.nics import has_boot_roms, dhcp_reservations
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
 
 def update(
-    connect: Any, /, *, domain: Domain, owner: str, networks: NetworkTable, cache: Cache
+    connect: Any, /, *, domain: Domain, owner: str, networks: NetworkTable, cache: CacheMode
 ) -> None:
     """Apply all hot-pluggable changes, then record the new revision in the live mark.
 
     A device that the guest does not release does not block the other changes. The revision is
     recorded last, so that after a crash all changes are checked again.
     """
-    running = our_domain(connect, domain.uuid, owner)
+    running = require_managed(connect, domain.uuid, owner)
     if not running.isActive():
         return
     try:
         live = read_definition(running.XMLDesc())
         boot_revision, platform = (0, 0) if live is None else (live.boot_revision, live.platform)
-        addresses = kept_addresses(domain.nics)
-        each(
-            lambda: bring(
+        addresses = dhcp_reservations(domain.nics)
+        run_all(
+            lambda: update_nics(
                 connect, running, domain.nics, networks, owner, boot_roms=has_boot_roms(domain)
             ),
             lambda: _resize(running, domain),
             lambda: update_disks(running, domain, cache),
-            lambda: settle(connect, running),
+            lambda: persist_addresses(connect, running),
         )
         if live is not None:
-            renew(running, live, addresses)
+            renew_leases(running, live, addresses)
         running.setMetadata(
             libvirt.VIR_DOMAIN_METADATA_ELEMENT,
             mark_xml(domain, owner, boot_revision=boot_revision, platform=platform),
@@ -58,7 +58,7 @@ def update(
             raise
 
 
-def each(*steps: Callable[[], None]) -> None:
+def run_all(*steps: Callable[[], None]) -> None:
     """Run every step, even if other steps fail.
 
     :raises BlixardError: the error of a single failed step. For several, an error with all their

@@ -17,22 +17,22 @@ from blixard.hypervisor.libvirt.connection.errors import (
     is_no_snapshot,
     is_wrong_state,
 )
-from blixard.hypervisor.libvirt.definitions import is_held_up
+from blixard.hypervisor.libvirt.definitions import is_qemu_busy
 from blixard.hypervisor.libvirt.domain.disks import check_volumes, has_volumes, resize_live
-from blixard.hypervisor.libvirt.domain.firmware import firmware_looked_for
+from blixard.hypervisor.libvirt.domain.firmware import translate_firmware_errors
 from blixard.hypervisor.libvirt.domain.lookup import (
     check_directory,
-    definition_of,
+    read_persistent_definition,
     look_up,
-    our_domain,
+    require_managed,
 )
 from blixard.hypervisor.libvirt.domain.observe import disk_size
 from blixard.hypervisor.libvirt.domain.states import domain_state
-from blixard.hypervisor.libvirt.networks.dhcp import keep
+from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
 from blixard.hypervisor.libvirt.networks.host import prepare
-from blixard.hypervisor.libvirt.pci_addresses import keeping_places
+from blixard.hypervisor.libvirt.pci_addresses import with_current_addresses
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
-from blixard.hypervisor.libvirt.xml.nics import kept_addresses
+from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
@@ -43,52 +43,52 @@ UNDEFINE_ALL = (
     | libvirt.VIR_DOMAIN_UNDEFINE_NVRAM
 )
 
-UNDEFINE_ALONE = (
+UNDEFINE_KEEP_FILES = (
     UNDEFINE_ALL & ~libvirt.VIR_DOMAIN_UNDEFINE_NVRAM | libvirt.VIR_DOMAIN_UNDEFINE_KEEP_NVRAM
 )
 """Flags that undefine a domain but keep the files in its directory."""
 
 
-class Function(Protocol):
+class DomainAction(Protocol):
     """A function that acts on one managed domain and returns nothing."""
 
     def __call__(self, connect: Any, /, *, uuid: str, owner: str) -> None: ...
 
 
 def define(
-    connect: Any, /, *, domain: Domain, xml: str, owner: str, network: str, known: str = ""
+    connect: Any, /, *, domain: Domain, xml: str, owner: str, network: str, source_xml: str = ""
 ) -> None:
     """Create or replace the persistent definition, and update its DHCP reservations.
 
     libvirt validates the XML against its schema.
 
     :param network: the libvirt network behind ``nat``.
-    :param known: a migrated domain's definition on the source, whose PCI addresses are kept.
+    :param source_xml: a migrated domain's definition on the source, whose PCI addresses are kept.
 
     Raises FAILED_PRECONDITION if the host does not have the firmware.
     """
     found = look_up(connect, domain.uuid, owner)
     had = {} if found is None or found.mark is None else found.mark.addresses
-    with firmware_looked_for():
+    with translate_firmware_errors():
         connect.defineXMLFlags(
-            keeping_places(connect, xml, known), libvirt.VIR_DOMAIN_DEFINE_VALIDATE
+            with_current_addresses(connect, xml, source_xml), libvirt.VIR_DOMAIN_DEFINE_VALIDATE
         )
-    kept = kept_addresses(domain.nics)
-    keep(connect, network, owner, kept, had.keys() - kept.keys())
+    kept = dhcp_reservations(domain.nics)
+    update_reservations(connect, network, owner, kept, had.keys() - kept.keys())
 
 
 def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> None:
     """Boot, or resume when paused."""
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     state, _ = domain_state(*domain.state())
     if state is DomainState.PAUSED:
-        _let_go_on(domain)
+        _resume_if_paused(domain)
     elif state is not DomainState.RUNNING:
-        definition = definition_of(domain)
+        definition = read_persistent_definition(domain)
         prepare(connect, definition.cards, networks, owner, definition.addresses)
         check_volumes(domain)
-        with firmware_looked_for():
-            _unless_so(domain.create, lambda: _is(domain, DomainState.RUNNING))
+        with translate_firmware_errors():
+            _call_idempotently(domain.create, lambda: _is_in_state(domain, DomainState.RUNNING))
 
 
 def shutdown(connect: Any, /, *, uuid: str, owner: str) -> None:
@@ -98,47 +98,47 @@ def shutdown(connect: Any, /, *, uuid: str, owner: str) -> None:
     again immediately, because of a full disk, is treated as ignoring the button. So is a guest
     whose QEMU hangs, because every further press would block as well.
     """
-    domain = our_domain(connect, uuid, owner)
-    if is_held_up(domain):
+    domain = require_managed(connect, uuid, owner)
+    if is_qemu_busy(domain):
         return
-    _let_go_on(domain)
+    _resume_if_paused(domain)
     if domain.isActive():
-        _unless_so(
+        _call_idempotently(
             lambda: domain.shutdownFlags(libvirt.VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN),
-            lambda: not _is(domain, DomainState.RUNNING),
+            lambda: not _is_in_state(domain, DomainState.RUNNING),
         )
 
 
 def destroy(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Send SIGTERM and then SIGKILL to QEMU. Return when the process has exited."""
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     if domain.isActive():
-        _unless_so(domain.destroy, lambda: not domain.isActive())
+        _call_idempotently(domain.destroy, lambda: not domain.isActive())
 
 
 def pause(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Pause the vCPUs. Do nothing if the guest is off or already paused for any reason."""
-    domain = our_domain(connect, uuid, owner)
-    if _is(domain, DomainState.RUNNING):
-        _unless_so(domain.suspend, lambda: not _is(domain, DomainState.RUNNING))
+    domain = require_managed(connect, uuid, owner)
+    if _is_in_state(domain, DomainState.RUNNING):
+        _call_idempotently(domain.suspend, lambda: not _is_in_state(domain, DomainState.RUNNING))
 
 
 def resume(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Resume a paused guest."""
-    _let_go_on(our_domain(connect, uuid, owner))
+    _resume_if_paused(require_managed(connect, uuid, owner))
 
 
 def reset(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Press the reset button, then resume the guest, because QEMU keeps it paused otherwise."""
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     if domain.isActive():
-        _unless_so(domain.reset, lambda: not domain.isActive())
-    _let_go_on(domain)
+        _call_idempotently(domain.reset, lambda: not domain.isActive())
+    _resume_if_paused(domain)
 
 
-def is_shorter(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> bool:
+def is_disk_smaller(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> bool:
     """Return whether the root disk is below `size_bytes`; FAILED_PRECONDITION if unreadable."""
-    definition = definition_of(our_domain(connect, uuid, owner))
+    definition = read_persistent_definition(require_managed(connect, uuid, owner))
     size = disk_size(definition)
     if size is None:
         raise BlixardError(
@@ -152,13 +152,13 @@ def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str
 
     Returns the disk's path if the guest is off and the caller must grow the file; otherwise ''.
     """
-    if not is_shorter(connect, uuid=uuid, owner=owner, size_bytes=size_bytes):
+    if not is_disk_smaller(connect, uuid=uuid, owner=owner, size_bytes=size_bytes):
         return ""
-    domain = our_domain(connect, uuid, owner)
-    definition = definition_of(domain)
+    domain = require_managed(connect, uuid, owner)
+    definition = read_persistent_definition(domain)
     if domain.isActive():
         flags = libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES
-        _unless_so(
+        _call_idempotently(
             lambda: domain.blockResize(ROOT_DISK, size_bytes, flags), lambda: not domain.isActive()
         )
     return "" if domain.isActive() else definition.disk_path
@@ -196,7 +196,7 @@ def undefine(
     """
     found = look_up(connect, uuid, owner)
     if found is None:
-        keep(connect, network, owner, {}, macs)
+        update_reservations(connect, network, owner, {}, macs)
         return
     domain, mark = found
     if mark is not None:
@@ -209,16 +209,16 @@ def undefine(
         )
     try:
         if domain.isActive():
-            _unless_so(domain.destroy, lambda: not domain.isActive())
-        clear_volumes(domain)
+            _call_idempotently(domain.destroy, lambda: not domain.isActive())
+        delete_volume_snapshots(domain)
         domain.undefineFlags(UNDEFINE_ALL)
     except libvirt.libvirtError as error:
         if not is_no_domain(error):
             raise
-    keep(connect, network, owner, {}, () if mark is None else mark.addresses.keys())
+    update_reservations(connect, network, owner, {}, () if mark is None else mark.addresses.keys())
 
 
-def clear_volumes(domain: Any) -> None:
+def delete_volume_snapshots(domain: Any) -> None:
     """Delete the snapshots of a stopped domain that has volumes, because volumes outlive it.
 
     QEMU identifies the snapshots in a file by name. If another domain later took a snapshot with
@@ -239,7 +239,7 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
 
     Without SAFE or FORCE libvirt would let two readers share the output at random.
     """
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     if not domain.isActive():
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no console"
@@ -248,19 +248,19 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
     domain.openConsole(None, stream, safe)
 
 
-def _let_go_on(domain: Any) -> None:
-    if _is(domain, DomainState.PAUSED):
-        _unless_so(domain.resume, lambda: not _is(domain, DomainState.PAUSED))
+def _resume_if_paused(domain: Any) -> None:
+    if _is_in_state(domain, DomainState.PAUSED):
+        _call_idempotently(domain.resume, lambda: not _is_in_state(domain, DomainState.PAUSED))
 
 
-def _is(domain: Any, state: DomainState) -> bool:
+def _is_in_state(domain: Any, state: DomainState) -> bool:
     return domain_state(*domain.state())[0] is state
 
 
-def _unless_so(act: Any, already: Any) -> None:
-    """Call `act`, ignoring a wrong-state error if `already()` shows that the goal was reached."""
+def _call_idempotently(action: Any, is_done: Any) -> None:
+    """Call `action`, ignoring a wrong-state error if `is_done()` shows that the goal was reached."""
     try:
-        act()
+        action()
     except libvirt.libvirtError as error:
-        if not (is_wrong_state(error) and already()):
+        if not (is_wrong_state(error) and is_done()):
             raise

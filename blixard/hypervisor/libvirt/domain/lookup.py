@@ -13,17 +13,17 @@ import libvirt
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.libvirt import definitions
 from blixard.hypervisor.libvirt.connection.errors import is_no_domain
-from blixard.hypervisor.libvirt.definitions import definition_xml, mark_of
+from blixard.hypervisor.libvirt.definitions import definition_xml, query_mark
 from blixard.hypervisor.libvirt.xml.domain import Definition, read_definition, unmarked_disk
-from blixard.hypervisor.libvirt.xml.metadata import Mark
+from blixard.hypervisor.libvirt.xml.metadata import DomainMark
 from blixard.model.errors import BlixardError, Code
 
 
-class Found(NamedTuple):
+class FoundDomain(NamedTuple):
     """A virDomain and its mark. The mark is None if the domain is not managed."""
 
     domain: Any
-    mark: Mark | None
+    mark: DomainMark | None
 
     @property
     def unmarked_disk(self) -> str:
@@ -40,54 +40,54 @@ def _find(lookup: Any, key: str) -> Any:
         raise
 
 
-def look_up(connect: Any, uuid: str, owner: str) -> Found | None:
+def look_up(connect: Any, uuid: str, owner: str) -> FoundDomain | None:
     """Return the domain and its mark; None if the domain does not exist."""
     domain = _find(connect.lookupByUUIDString, uuid)
     if domain is None:
         return None
     try:
-        mark = mark_of(domain)
+        mark = query_mark(domain)
     except libvirt.libvirtError as error:
         if is_no_domain(error):
             return None
         raise
-    return Found(domain, mark if mark is not None and mark.owner == owner else None)
+    return FoundDomain(domain, mark if mark is not None and mark.owner == owner else None)
 
 
-def uuids(connect: Any, /) -> tuple[str, ...]:
+def list_uuids(connect: Any, /) -> tuple[str, ...]:
     """Return the sorted UUIDs of all domains, managed or not."""
     return tuple(sorted(domain.UUIDString() for domain in connect.listAllDomains()))
 
 
-def is_ours(connect: Any, /, *, uuid: str, owner: str) -> bool:
+def is_managed(connect: Any, /, *, uuid: str, owner: str) -> bool:
     """Return whether a managed domain has this uuid."""
     found = look_up(connect, uuid, owner)
     return found is not None and found.mark is not None
 
 
-def is_held_up(connect: Any, /, *, uuid: str, owner: str) -> bool:
+def is_qemu_busy(connect: Any, /, *, uuid: str, owner: str) -> bool:
     """Return whether libvirt is waiting for the domain's QEMU; False if the domain is gone."""
     found = look_up(connect, uuid, owner)
-    return found is not None and definitions.is_held_up(found.domain)
+    return found is not None and definitions.is_qemu_busy(found.domain)
 
 
-def our_domain(connect: Any, uuid: str, owner: str) -> Any:
+def require_managed(connect: Any, uuid: str, owner: str) -> Any:
     """Return the virDomain with this uuid. Raises NOT_FOUND unless it is managed."""
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
-        raise _unknown(uuid)
+        raise _not_found_error(uuid)
     return found.domain
 
 
-def definition_of(domain: Any) -> Definition:
+def read_persistent_definition(domain: Any) -> Definition:
     """Parse the persistent definition of a managed domain. May wait for the guest."""
     definition = read_definition(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     if definition is None:  # the mark was just removed externally
-        raise _unknown(domain.UUIDString())
+        raise _not_found_error(domain.UUIDString())
     return definition
 
 
-def _unknown(uuid: str) -> BlixardError:
+def _not_found_error(uuid: str) -> BlixardError:
     return BlixardError(
         Code.NOT_FOUND, f"there is no domain {uuid} managed by this node", field="uuid"
     )
@@ -127,7 +127,7 @@ def check_name_free(connect: Any, uuid: str, name: str) -> None:
         )
 
 
-def check_directory(uuid: str, mark: Mark, directory: str) -> None:
+def check_directory(uuid: str, mark: DomainMark, directory: str) -> None:
     if mark.directory != directory:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-SAVES = Path("/var/lib/libvirt/qemu/save")
+SAVE_DIRECTORY = Path("/var/lib/libvirt/qemu/save")
 """The system libvirtd's directory for managed save files. libvirt has no call to read one."""
 
 
-def file_of(name: str, saves: Path = SAVES) -> Path:
+def save_path(name: str, saves: Path = SAVE_DIRECTORY) -> Path:
     """Return the path of the named domain's managed save file, which need not exist."""
     return saves / f"{name}.save"
 
@@ -20,4 +20,4 @@ def is_saved(domain: Any) -> bool:
     The file is checked too: libvirt resumes from a file that came from another host, but reports it
     only after libvirtd has restarted.
     """
-    return bool(domain.hasManagedSaveImage()) or file_of(domain.name(), SAVES).exists()
+    return bool(domain.hasManagedSaveImage()) or save_path(domain.name(), SAVE_DIRECTORY).exists()

@@ -6,13 +6,13 @@ from typing import Any
 
 import libvirt
 
-from blixard.hypervisor.disks.copy import IS_ON, IS_SAVED, not_to_copy
+from blixard.hypervisor.disks.copy import PROBLEM_RUNNING, PROBLEM_SAVED, cannot_copy_error
 from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
 from blixard.hypervisor.libvirt.domain.lookup import (
     check_name_free,
-    definition_of,
+    read_persistent_definition,
     look_up,
-    our_domain,
+    require_managed,
 )
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 
@@ -22,7 +22,7 @@ def rename(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
 
     Raises ALREADY_EXISTS if any other domain has the name.
     """
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     if domain.isActive() or domain.name() == name:
         return
     check_name_free(connect, uuid, name)
@@ -38,9 +38,9 @@ def disk_to_copy(connect: Any, /, *, uuid: str, owner: str) -> str:
     """Return the root disk's path. Raises FAILED_PRECONDITION unless off and not saved."""
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
-        raise not_to_copy(uuid, "does not exist")
+        raise cannot_copy_error(uuid, "does not exist")
     if found.domain.isActive():
-        raise not_to_copy(uuid, IS_ON)
+        raise cannot_copy_error(uuid, PROBLEM_RUNNING)
     if is_saved(found.domain):
-        raise not_to_copy(uuid, IS_SAVED)
-    return definition_of(found.domain).disk_path
+        raise cannot_copy_error(uuid, PROBLEM_SAVED)
+    return read_persistent_definition(found.domain).disk_path

@@ -12,21 +12,21 @@ from typing import Any
 
 import libvirt
 
-from blixard.hypervisor.libvirt.xml.domain import parsed
+from blixard.hypervisor.libvirt.xml.domain import parse_xml
 
-_TOP = 1 << 32
+_FIRMWARE_END_ADDRESS = 1 << 32
 """The end of the firmware's address range. The code ends here, with the variables just below."""
 _PEEK_BYTES = 1 << 20
 
 
 def write_variables(domain: Any) -> None:
     """Update a paused guest's variables file. Blocks; may raise libvirtError and OSError."""
-    root = parsed(domain.XMLDesc())
+    root = parse_xml(domain.XMLDesc())
     code, variables = root.findtext("os/loader", ""), root.findtext("os/nvram", "")
     if not (code and variables):
         return
     size = Path(variables).stat().st_size
-    begin = _TOP - Path(code).stat().st_size - size
+    begin = _FIRMWARE_END_ADDRESS - Path(code).stat().st_size - size
     held = bytearray()
     while len(held) < size:
         count = min(size - len(held), _PEEK_BYTES)

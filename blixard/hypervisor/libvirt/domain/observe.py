@@ -9,15 +9,15 @@ from typing import Any, NamedTuple, TypeVar
 import libvirt
 import structlog
 
-from blixard.hypervisor.contract.backend import ON, DomainState, Observation
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState, Observation
 from blixard.hypervisor.disks.overlay import read_header
-from blixard.hypervisor.libvirt.connection.errors import is_lost, is_no_domain
-from blixard.hypervisor.libvirt.definitions import Definitions, definition_xml, is_held_up
-from blixard.hypervisor.libvirt.domain.lookup import look_up, our_domain
+from blixard.hypervisor.libvirt.connection.errors import is_connection_lost, is_no_domain
+from blixard.hypervisor.libvirt.definitions import DefinitionCache, definition_xml, is_qemu_busy
+from blixard.hypervisor.libvirt.domain.lookup import look_up, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
-from blixard.hypervisor.libvirt.domain.process import is_halted
-from blixard.hypervisor.libvirt.domain.states import ARRIVING, disk_error_reason, domain_state
-from blixard.hypervisor.libvirt.networks.nics import Addresses, addresses
+from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
+from blixard.hypervisor.libvirt.domain.states import INCOMING_PAUSE_REASONS, disk_error_reason, domain_state
+from blixard.hypervisor.libvirt.networks.nics import Addresses, guest_addresses
 from blixard.hypervisor.libvirt.xml.domain import Definition, agent_state
 from blixard.model.errors import BlixardError
 
@@ -29,7 +29,7 @@ T = TypeVar("T")
 _log = structlog.get_logger(__name__)
 
 
-class Host(NamedTuple):
+class HostInfo(NamedTuple):
     """The host's resources and versions. Versions are packed as libvirt returns them."""
 
     cpus: int
@@ -38,7 +38,7 @@ class Host(NamedTuple):
     library_version: int
 
 
-def host(connect: Any) -> Host:
+def host_info(connect: Any) -> HostInfo:
     """Return the host's online CPUs, total memory and versions.
 
     virNodeGetMemoryStats (KiB) matches /proc/meminfo. virNodeInfo sums the NUMA nodes instead, and
@@ -46,7 +46,7 @@ def host(connect: Any) -> Host:
     """
     cpus = connect.getInfo()[2]
     memory = connect.getMemoryStats(libvirt.VIR_NODE_MEMORY_STATS_ALL_CELLS)
-    return Host(
+    return HostInfo(
         cpus,
         memory[libvirt.VIR_NODE_MEMORY_STATS_TOTAL] // 1024,
         connect.getVersion(),
@@ -55,7 +55,7 @@ def host(connect: Any) -> Host:
 
 
 def observe(
-    connect: Any, /, *, uuid: str, owner: str, definitions: Definitions
+    connect: Any, /, *, uuid: str, owner: str, definitions: DefinitionCache
 ) -> Observation | None:
     """Return the domain's observed state; None if it does not exist or is not managed.
 
@@ -73,17 +73,17 @@ def observe(
         raise
 
 
-def agent_connected(connect: Any, /, *, uuid: str, owner: str) -> bool:
+def is_agent_connected(connect: Any, /, *, uuid: str, owner: str) -> bool:
     """Return whether the guest agent's channel is open, without contacting the guest.
 
     Raises UNAVAILABLE if the guest's QEMU does not respond.
     """
-    return agent_state(definition_xml(our_domain(connect, uuid, owner), live=True)) == "connected"
+    return agent_state(definition_xml(require_managed(connect, uuid, owner), live=True)) == "connected"
 
 
-def _observe(domain: Any, definitions: Definitions) -> Observation | None:
+def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
     state, reason = domain_state(*domain.state())
-    on = state in ON
+    on = state in ACTIVE_STATES
     definition = definitions.read(domain, live=False)
     if definition is None:
         return None
@@ -93,18 +93,18 @@ def _observe(domain: Any, definitions: Definitions) -> Observation | None:
     revision = definition.revision if domain.isPersistent() else 0
     saved = not on and is_saved(domain)
     keeps_name = saved or (
-        not on and _told(domain, "snapshots", lambda: _is_referred_to(domain), True)
+        not on and _query_optional(domain, "snapshots", lambda: _has_snapshots_or_checkpoints(domain), True)
     )
     pid = qemu_pid(definition) if on else None
-    halted = pid is not None and is_halted(pid)
+    halted = pid is not None and is_stopped_by_signal(pid)
     if state is DomainState.RUNNING and halted:
         state, reason = DomainState.PAUSED, "its process is stopped (SIGSTOP)"
     elif state is DomainState.PAUSED and not halted:
-        reason = _told(domain, "disk errors", lambda: _disk_errors(domain), "") or reason
+        reason = _query_optional(domain, "disk errors", lambda: _disk_errors(domain), "") or reason
     known = (
         Addresses()
         if live is None
-        else _told(domain, "addresses", lambda: addresses(domain, live), Addresses())
+        else _query_optional(domain, "addresses", lambda: guest_addresses(domain, live), Addresses())
     )
     return Observation(
         uuid=definition.uuid,
@@ -132,7 +132,7 @@ def _observe(domain: Any, definitions: Definitions) -> Observation | None:
     )
 
 
-def _is_referred_to(domain: Any) -> bool:
+def _has_snapshots_or_checkpoints(domain: Any) -> bool:
     """Return whether the domain has snapshots or libvirt checkpoints, which block a rename."""
     return bool(domain.snapshotNum() or domain.listAllCheckpoints())
 
@@ -161,33 +161,33 @@ def _disk_errors(domain: Any) -> str:
     had errors yet.
     """
     state, reason = domain.state()
-    if (state == libvirt.VIR_DOMAIN_PAUSED and reason in ARRIVING) or is_held_up(domain):
+    if (state == libvirt.VIR_DOMAIN_PAUSED and reason in INCOMING_PAUSE_REASONS) or is_qemu_busy(domain):
         return ""
     return disk_error_reason(domain.diskErrors())
 
 
-def _told(domain: Any, what: str, ask: Callable[[], T], otherwise: T) -> T:
-    """Return an optional detail about a domain, or `otherwise` if libvirt fails to report it.
+def _query_optional(domain: Any, description: str, query: Callable[[], T], default: T) -> T:
+    """Return an optional detail about a domain, or `default` if libvirt fails to report it.
 
     For example, the domain has just stopped, its network is gone, or a file is unreadable.
     """
     try:
-        return ask()
+        return query()
     except libvirt.libvirtError as error:
-        if is_no_domain(error) or is_lost(error):
+        if is_no_domain(error) or is_connection_lost(error):
             raise
         _log.info(
-            "failed to query the %s of domain %s from libvirt: %s", what, domain.name(), error
+            "failed to query the %s of domain %s from libvirt: %s", description, domain.name(), error
         )
-        return otherwise
+        return default
 
 
 def qemu_pid(definition: Definition) -> int | None:
     """Return the pid of the domain's QEMU process; None if it cannot be verified."""
-    return pid_of(definition.name, definition.uuid)
+    return qemu_pid_by_name(definition.name, definition.uuid)
 
 
-def pid_of(name: str, uuid: str) -> int | None:
+def qemu_pid_by_name(name: str, uuid: str) -> int | None:
     """Return the pid like `qemu_pid`, for a domain whose definition cannot be read."""
     try:
         pid = int((RUNTIME_DIRECTORY / f"{name}.pid").read_text())

@@ -7,7 +7,7 @@ from pathlib import Path
 _STOPPED = "T"
 
 
-def is_halted(pid: int) -> bool:
+def is_stopped_by_signal(pid: int) -> bool:
     """Return whether a signal has stopped the process, which libvirt does not detect."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()

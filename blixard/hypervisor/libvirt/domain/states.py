@@ -16,12 +16,12 @@ _STATES = {
     libvirt.VIR_DOMAIN_CRASHED: DomainState.FAILED,
 }
 
-ARRIVING = frozenset({libvirt.VIR_DOMAIN_PAUSED_MIGRATION, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP})
+INCOMING_PAUSE_REASONS = frozenset({libvirt.VIR_DOMAIN_PAUSED_MIGRATION, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP})
 """The pause reasons of an incoming guest that has not fully arrived."""
 
 # FAILED and CRASHED: QEMU exited unexpectedly, or on_crash ended it. DAEMON: QEMU was gone when
 # libvirtd restarted.
-_FAILURES = {
+_FAILURE_REASONS = {
     libvirt.VIR_DOMAIN_SHUTOFF_FAILED: "its process ended unexpectedly or could not be started",
     libvirt.VIR_DOMAIN_SHUTOFF_DAEMON: "its process had exited when libvirtd restarted",
     libvirt.VIR_DOMAIN_SHUTOFF_CRASHED: "the guest or its process crashed",
@@ -61,8 +61,8 @@ def domain_state(state: int, reason: int) -> tuple[DomainState, str]:
     appears as stopped. The caller must remember the earlier state.
     """
     if state == libvirt.VIR_DOMAIN_SHUTOFF:
-        if reason in _FAILURES:
-            return DomainState.FAILED, _FAILURES[reason]
+        if reason in _FAILURE_REASONS:
+            return DomainState.FAILED, _FAILURE_REASONS[reason]
         return DomainState.STOPPED, _SHUTOFF_REASONS.get(reason, "")
     if state == libvirt.VIR_DOMAIN_PAUSED:
         return DomainState.PAUSED, _PAUSE_REASONS.get(reason, "")

@@ -21,12 +21,12 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError, Code
 
 
-def file_of(uuid: str, states: Path) -> Path:
+def state_path(uuid: str, state_directory: Path) -> Path:
     """Return the path of a domain's persistent TPM 2.0 state, which need not exist."""
-    return states / uuid / "tpm2" / "tpm2-00.permall"
+    return state_directory / uuid / "tpm2" / "tpm2-00.permall"
 
 
-def prepare(domain: Domain, states: Path) -> None:
+def prepare(domain: Domain, state_directory: Path) -> None:
     """Move TPM state that arrived with a domain to libvirt's directory.
 
     libvirt gives the file to swtpm's user at each start. Raises FAILED_PRECONDITION if the host
@@ -40,11 +40,11 @@ def prepare(domain: Domain, states: Path) -> None:
             "this host cannot emulate a TPM: install the packages swtpm and swtpm-tools",
             field="tpm",
         )
-    brought, place = VmFiles(Path(domain.directory)).tpm_state, file_of(domain.uuid, states)
+    brought, place = VmFiles(Path(domain.directory)).tpm_state, state_path(domain.uuid, state_directory)
     with file_errors("installing the TPM state"):
         if not brought.exists():
             return
-        for directory in (states, *reversed(place.parents[:2])):
+        for directory in (state_directory, *reversed(place.parents[:2])):
             make_directory(directory)
         place.parent.chmod(0o700)
         write_private(place, brought.read_bytes())
@@ -53,7 +53,7 @@ def prepare(domain: Domain, states: Path) -> None:
         sync_directory(brought.parent)
 
 
-def remove(uuid: str, states: Path) -> None:
+def remove(uuid: str, state_directory: Path) -> None:
     """Remove the TPM state, if any, of a domain that has left this host."""
     with file_errors("removing the TPM state"):
-        remove_directory(states / uuid)
+        remove_directory(state_directory / uuid)

@@ -12,8 +12,8 @@ import libvirt
 
 from blixard.hypervisor.libvirt.connection.errors import is_no_domain, is_wrong_state
 from blixard.hypervisor.libvirt.domain.lookup import look_up
-from blixard.hypervisor.libvirt.domain.observe import pid_of
-from blixard.hypervisor.libvirt.domain.process import is_halted
+from blixard.hypervisor.libvirt.domain.observe import qemu_pid_by_name
+from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 
 MONITOR_SECONDS = 10.0
 """QEMU counts as hung once libvirt has been busy with it for this long."""
@@ -23,10 +23,10 @@ domain must also stay busy while it is watched for this long."""
 _POLL_SECONDS = 0.02
 
 
-def why_unresponsive(domain: Any) -> str:
+def unresponsive_reason(domain: Any) -> str:
     """Return why a virDomain's QEMU does not respond; '' if it does, or if the domain is off."""
-    pid = pid_of(domain.name(), domain.UUIDString())
-    if pid is not None and is_halted(pid):
+    pid = qemu_pid_by_name(domain.name(), domain.UUIDString())
+    if pid is not None and is_stopped_by_signal(pid):
         return "its QEMU process is stopped (SIGSTOP)"
     until = time.monotonic() + CONFIRM_SECONDS
     while _busy_seconds(domain) >= MONITOR_SECONDS:
@@ -37,9 +37,9 @@ def why_unresponsive(domain: Any) -> str:
 
 
 def check(connect: Any, /, *, uuid: str, owner: str) -> str:
-    """Return `why_unresponsive` for a managed domain by its UUID; '' if there is none."""
+    """Return `unresponsive_reason` for a managed domain by its UUID; '' if there is none."""
     found = look_up(connect, uuid, owner)
-    return "" if found is None or found.mark is None else why_unresponsive(found.domain)
+    return "" if found is None or found.mark is None else unresponsive_reason(found.domain)
 
 
 def _busy_seconds(domain: Any) -> float:

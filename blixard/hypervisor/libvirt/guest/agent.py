@@ -25,40 +25,40 @@ from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS, tr
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
 from blixard.hypervisor.libvirt.connection.main import KEEPALIVE_COUNT, KEEPALIVE_SECONDS
 from blixard.hypervisor.libvirt.connection.threads import CallThreads
-from blixard.hypervisor.libvirt.connection.timeouts import answer_of
-from blixard.hypervisor.libvirt.definitions import is_held_up
-from blixard.hypervisor.libvirt.domain.lookup import our_domain
+from blixard.hypervisor.libvirt.connection.timeouts import await_call
+from blixard.hypervisor.libvirt.definitions import is_qemu_busy
+from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.xml.domain import agent_state, read_definition
-from blixard.hypervisor.networks.agent_addresses import told_addresses
-from blixard.hypervisor.qga.interfaces import INTERFACES, Interface, of_cards
+from blixard.hypervisor.networks.agent_addresses import valid_addresses
+from blixard.hypervisor.qga.interfaces import INTERFACES_COMMAND, Interface, nic_addresses
 from blixard.hypervisor.qga.link import (
     MESSAGE_BYTES_MAX,
-    Refused,
-    not_connected,
-    not_running,
-    once_thawed,
-    parsed,
-    silent,
+    AgentRefusedError,
+    not_connected_error,
+    not_running_error,
+    retry_while_frozen,
+    parse_reply,
+    timeout_error,
 )
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
 
-ANSWER_SECONDS = 10
+REPLY_TIMEOUT_SECONDS = 10
 """Timeout for one agent reply. Programs that the agent has started are not limited by it."""
 
-ADDRESSES_SECONDS = 5
-WAITING_MAX = 6
+ADDRESSES_TIMEOUT_SECONDS = 5
+CONCURRENT_CALLS_MAX = 6
 """Maximum concurrent agent calls, because libvirtd has 20 workers for all of its clients."""
 
-LINKS_MAX = 32
-LINKS_PER_GUEST_MAX = 8
+SESSIONS_MAX = 32
+SESSIONS_PER_GUEST_MAX = 8
 
 # virterror.h of libvirt 11; 9.0 has neither the codes nor their names.
 AGENT_COMMAND_TIMEOUT = 112
 AGENT_COMMAND_FAILED = 113
 
-AWAY = {
+UNRESPONSIVE_CODES = {
     libvirt.VIR_ERR_AGENT_UNRESPONSIVE,
     libvirt.VIR_ERR_OPERATION_TIMEOUT,
     AGENT_COMMAND_TIMEOUT,
@@ -68,7 +68,7 @@ AWAY = {
 _log = structlog.get_logger(__name__)
 
 
-def message(command: str, arguments: Mapping[str, Any]) -> str:
+def encode_command(command: str, arguments: Mapping[str, Any]) -> str:
     """Encode an agent command as JSON. No I/O. Raises INVALID_ARGUMENT if it is too long.
 
     Non-ASCII characters are escaped, because libvirt 11.3 rejects them otherwise. Escaping can
@@ -88,7 +88,7 @@ def message(command: str, arguments: Mapping[str, Any]) -> str:
     return text
 
 
-def refusal(error: libvirt.libvirtError, command: str) -> str | None:
+def rejection_message(error: libvirt.libvirtError, command: str) -> str | None:
     """Return the agent's message if the agent rejected the command; None for other errors.
 
     libvirt 9.0 has no error code for this, only the localized text "unable to execute QEMU agent
@@ -104,58 +104,58 @@ def refusal(error: libvirt.libvirtError, command: str) -> str | None:
     return text if error.get_error_code() == AGENT_COMMAND_FAILED else None
 
 
-class Turns:
+class AgentLimiter:
     """Limits concurrent agent calls: a few in total, and one per guest.
 
     libvirt would also queue the calls for one guest, but each would occupy a libvirtd worker.
     """
 
     def __init__(self) -> None:
-        self._all = asyncio.Semaphore(WAITING_MAX)
+        self._call_slots = asyncio.Semaphore(CONCURRENT_CALLS_MAX)
         # A lock is kept only while a task holds it or waits for it.
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._links: Counter[str] = Counter()
+        self._session_counts: Counter[str] = Counter()
 
     @asynccontextmanager
-    async def turn(self, uuid: str) -> AsyncIterator[None]:
+    async def call_slot(self, uuid: str) -> AsyncIterator[None]:
         """Acquire the right to send one command to the guest's agent."""
         lock = self._locks.setdefault(uuid, asyncio.Lock())
-        async with lock, self._all:
+        async with lock, self._call_slots:
             yield
 
     @asynccontextmanager
-    async def link(self, uuid: str) -> AsyncIterator[None]:
+    async def session_slot(self, uuid: str) -> AsyncIterator[None]:
         """Reserve a session slot. Raises RESOURCE_EXHAUSTED if there are too many sessions."""
-        if self._links.total() >= LINKS_MAX or self._links[uuid] >= LINKS_PER_GUEST_MAX:
+        if self._session_counts.total() >= SESSIONS_MAX or self._session_counts[uuid] >= SESSIONS_PER_GUEST_MAX:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 "too many guest commands and file copies are running: the limit is "
-                f"{LINKS_PER_GUEST_MAX} per guest and {LINKS_MAX} per node",
+                f"{SESSIONS_PER_GUEST_MAX} per guest and {SESSIONS_MAX} per node",
                 retry_after=RETRY_AFTER_SECONDS,
             )
-        self._links[uuid] += 1
+        self._session_counts[uuid] += 1
         try:
             yield
         finally:
-            self._links[uuid] -= 1
-            if not self._links[uuid]:
-                del self._links[uuid]
+            self._session_counts[uuid] -= 1
+            if not self._session_counts[uuid]:
+                del self._session_counts[uuid]
 
 
-class LibvirtLink:
-    """A blixard.hypervisor.qga.link.Link to one domain's agent. Call `close` even if `open` failed.
+class LibvirtAgentSession:
+    """A blixard.hypervisor.qga.link.AgentSession to one domain's agent. Call `close` even if `open` failed.
 
     :param timeout_seconds: the timeout for calls to libvirtd itself.
     """
 
-    def __init__(self, uri: str, uuid: str, turns: Turns, *, timeout_seconds: float) -> None:
+    def __init__(self, uri: str, uuid: str, limiter: AgentLimiter, *, timeout_seconds: float) -> None:
         self._uri = uri
         self._uuid = uuid
-        self._turns = turns
+        self._limiter = limiter
         self._timeout_seconds = timeout_seconds
         self._thread = CallThreads("libvirt-agent", 1)
-        self._lost: BlixardError | None = None
-        self._answered = False
+        self._lost_error: BlixardError | None = None
+        self._has_replied = False
         # Accessed only from the link's thread.
         self._connect: Any = None
         self._domain: Any = None
@@ -165,33 +165,33 @@ class LibvirtLink:
         """Connect. Raises NOT_FOUND, or UNAVAILABLE if libvirtd does not respond."""
         self.name = await self._call("reach the guest agent", partial(self._open, owner), 0)
 
-    async def ask(self, command: str, arguments: Mapping[str, Any], answer: type[T]) -> T:
+    async def execute(self, command: str, arguments: Mapping[str, Any], reply_type: type[T]) -> T:
         """Implement Link.ask."""
-        if self._lost is not None:
-            raise self._lost
-        text = message(command, arguments)
+        if self._lost_error is not None:
+            raise self._lost_error
+        text = encode_command(command, arguments)
 
-        async def in_turn() -> T:
-            async with self._turns.turn(self._uuid):
-                work = partial(self._ask, command, text, answer)
-                return await self._call(command, work, ANSWER_SECONDS)
+        async def call_in_slot() -> T:
+            async with self._limiter.call_slot(self._uuid):
+                work = partial(self._execute, command, text, reply_type)
+                return await self._call(command, work, REPLY_TIMEOUT_SECONDS)
 
         try:
-            return await once_thawed(in_turn)
+            return await retry_while_frozen(call_in_slot)
         except BlixardError as error:
             if error.code is Code.UNAVAILABLE:
-                self._lost = error
+                self._lost_error = error
             raise
 
     async def addresses(self) -> tuple[str, ...]:
-        """Return the guest's IP addresses. Raises as `ask` does."""
-        async with self._turns.turn(self._uuid):
-            return await self._call("query the IP addresses", self._addresses, ADDRESSES_SECONDS)
+        """Return the guest's IP addresses. Raises as `execute` does."""
+        async with self._limiter.call_slot(self._uuid):
+            return await self._call("query the IP addresses", self._query_addresses, ADDRESSES_TIMEOUT_SECONDS)
 
     async def close(self) -> None:
         """Close the connection and stop the thread."""
         try:
-            await self._call("close the guest agent connection", self._hang_up, 0)
+            await self._call("close the guest agent connection", self._disconnect, 0)
         except BlixardError as error:
             _log.warning("failed to close the guest agent connection of %s: %s", self.name, error)
         finally:
@@ -199,63 +199,63 @@ class LibvirtLink:
 
     async def _call(self, operation: str, function: Callable[[], T], seconds: float) -> T:
         """Run `function` in the link's thread. `seconds` is the extra time for the guest."""
-        return await answer_of(
+        return await await_call(
             self._thread.submit(function),
             uri=self._uri,
             operation=f"{operation} of domain {self._uuid}",
-            seconds=self._timeout_seconds + seconds,
+            timeout_seconds=self._timeout_seconds + seconds,
         )
 
     def _open(self, owner: str) -> str:
         ensure_event_loop()
         self._connect = libvirt.open(self._uri)
         self._connect.setKeepAlive(KEEPALIVE_SECONDS, KEEPALIVE_COUNT)
-        self._domain = our_domain(self._connect, uuid=self._uuid, owner=owner)
+        self._domain = require_managed(self._connect, uuid=self._uuid, owner=owner)
         name: str = self._domain.name()
         return name
 
-    def _ask(self, command: str, text: str, answer: type[T]) -> T:
+    def _execute(self, command: str, text: str, reply_type: type[T]) -> T:
         try:
-            reply = libvirt_qemu.qemuAgentCommand(self._domain, text, ANSWER_SECONDS, 0)
+            reply = libvirt_qemu.qemuAgentCommand(self._domain, text, REPLY_TIMEOUT_SECONDS, 0)
         except libvirt.libvirtError as error:
-            raise self._explained(error, command) from error
-        self._answered = True
-        return parsed(self.name, command, reply, answer)
+            raise self._translate_error(error, command) from error
+        self._has_replied = True
+        return parse_reply(self.name, command, reply, reply_type)
 
-    def _addresses(self) -> tuple[str, ...]:
+    def _query_addresses(self) -> tuple[str, ...]:
         # Use a per-call timeout. The domain's agent timeout applies to all clients, and lowering it
         # could time out a backup program's thaw and leave the guest frozen.
         try:
             reply = libvirt_qemu.qemuAgentCommand(
-                self._domain, f'{{"execute": "{INTERFACES}"}}', ADDRESSES_SECONDS, 0
+                self._domain, f'{{"execute": "{INTERFACES_COMMAND}"}}', ADDRESSES_TIMEOUT_SECONDS, 0
             )
             definition = read_definition(self._domain.XMLDesc())
         except libvirt.libvirtError as error:
-            raise self._explained(error, INTERFACES) from error
+            raise self._translate_error(error, INTERFACES_COMMAND) from error
         macs = {card.mac for card in definition.cards} if definition else set()
-        found = parsed(self.name, INTERFACES, reply, list[Interface])
-        return told_addresses(of_cards(found, macs))
+        found = parse_reply(self.name, INTERFACES_COMMAND, reply, list[Interface])
+        return valid_addresses(nic_addresses(found, macs))
 
-    def _explained(self, error: libvirt.libvirtError, command: str) -> BlixardError:
+    def _translate_error(self, error: libvirt.libvirtError, command: str) -> BlixardError:
         code = error.get_error_code()
-        if (reason := refusal(error, command)) is not None:
-            return Refused(self.name, command, reason)
+        if (reason := rejection_message(error, command)) is not None:
+            return AgentRefusedError(self.name, command, reason)
         if code == libvirt.VIR_ERR_OPERATION_INVALID:
-            return not_running(self.name)
-        if code in AWAY:
-            return silent(self.name, command) if self._was_there() else not_connected(self.name)
+            return not_running_error(self.name)
+        if code in UNRESPONSIVE_CODES:
+            return timeout_error(self.name, command) if self._was_agent_connected() else not_connected_error(self.name)
         return translate(error, f"send {command} to the guest agent of {self.name}")
 
-    def _was_there(self) -> bool:
+    def _was_agent_connected(self) -> bool:
         """Return whether an agent was connected when the command was sent."""
         # An earlier reply or a hung QEMU means that the agent was lost during the command.
         return (
-            self._answered
-            or is_held_up(self._domain)
+            self._has_replied
+            or is_qemu_busy(self._domain)
             or agent_state(self._domain.XMLDesc()) == "connected"
         )
 
-    def _hang_up(self) -> None:
+    def _disconnect(self) -> None:
         connect, self._connect, self._domain = self._connect, None, None
         if connect is not None:
             connect.close()

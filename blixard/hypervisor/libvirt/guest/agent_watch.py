@@ -16,14 +16,14 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError
 
-SETTLE_SECONDS = 1.0
+POLL_SECONDS_MIN = 1.0
 """The minimum interval between two polls.
 
 The interval doubles with each change until a minute passes without activity. This keeps a flapping
 agent from causing a stream of changes, each of which would be replicated.
 """
 
-EAGER_SECONDS = (2.0, 4.0, 8.0, 15.0, 30.0)
+INITIAL_POLL_SECONDS = (2.0, 4.0, 8.0, 15.0, 30.0)
 """Successive polling intervals for an agent that has not reported an address yet."""
 
 REFRESH_SECONDS = 60.0
@@ -31,14 +31,14 @@ REFRESH_SECONDS = 60.0
 _log = structlog.get_logger(__name__)
 
 
-class Known(NamedTuple):
+class AgentState(NamedTuple):
     """The cached state of one guest's agent, with the addresses that it last reported."""
 
     connected: bool = False
     addresses: tuple[str, ...] = ()
 
 
-NOTHING = Known()
+NO_AGENT = AgentState()
 
 
 class AgentWatch:
@@ -56,32 +56,32 @@ class AgentWatch:
         addresses: Callable[[str], Awaitable[tuple[str, ...]]],
         on_change: Callable[[str], None],
     ) -> None:
-        self._connected = connected
+        self._is_connected = connected
         self._addresses = addresses
         self._on_change = on_change
         self._watchers: dict[str, _Watcher] = {}
 
-    def known(self, uuid: str, *, on: bool) -> Known:
-        """Return the cached state. Start watching the guest if it is `on`; otherwise stop."""
-        if not on:
+    def state(self, uuid: str, *, active: bool) -> AgentState:
+        """Return the cached state. Start watching the guest if it is `active`; otherwise stop."""
+        if not active:
             self.forget(uuid)
-            return NOTHING
+            return NO_AGENT
         watcher = self._watchers.get(uuid)
         if watcher is None:
             watcher = self._watchers[uuid] = _Watcher()
             work = self._watch(uuid, watcher)
-            watcher.task = spawn(work, name=f"agent {uuid}", on_failure=_defect)
-        return watcher.known
+            watcher.task = spawn(work, name=f"agent {uuid}", on_failure=_log_unexpected_error)
+        return watcher.state
 
-    def ring(self, uuid: str) -> None:
+    def wake(self, uuid: str) -> None:
         """Wake the guest's watcher because the agent connected or disconnected."""
         if (watcher := self._watchers.get(uuid)) is not None:
-            watcher.bell.set()
+            watcher.wakeup.set()
 
-    def ring_all(self) -> None:
+    def wake_all(self) -> None:
         """Wake all watchers because events may have been missed."""
         for watcher in self._watchers.values():
-            watcher.bell.set()
+            watcher.wakeup.set()
 
     def forget(self, uuid: str) -> None:
         """Stop watching a guest that is off or removed."""
@@ -98,57 +98,57 @@ class AgentWatch:
 
     async def _watch(self, uuid: str, watcher: _Watcher) -> None:
         loop = asyncio.get_running_loop()
-        eager, settle = 0, SETTLE_SECONDS
+        eager, settle = 0, POLL_SECONDS_MIN
         while True:
-            watcher.bell.clear()
-            known = await self._look(uuid, watcher.known)
-            if known != watcher.known:
-                watcher.known = known
+            watcher.wakeup.clear()
+            known = await self._poll(uuid, watcher.state)
+            if known != watcher.state:
+                watcher.state = known
                 self._on_change(uuid)
                 settle = min(2 * settle, REFRESH_SECONDS)
             poll_seconds: float | None = None
             if known.connected:
-                waiting = not known.addresses and eager < len(EAGER_SECONDS)
-                poll_seconds = EAGER_SECONDS[eager] if waiting else REFRESH_SECONDS
+                waiting = not known.addresses and eager < len(INITIAL_POLL_SECONDS)
+                poll_seconds = INITIAL_POLL_SECONDS[eager] if waiting else REFRESH_SECONDS
             eager = eager + 1 if known.connected and not known.addresses else 0
             await asyncio.sleep(settle)
             began = loop.time()
-            await _rung(watcher.bell, poll_seconds)
+            await _wait_for_wakeup(watcher.wakeup, poll_seconds)
             if loop.time() - began >= REFRESH_SECONDS:
-                settle = SETTLE_SECONDS
+                settle = POLL_SECONDS_MIN
 
-    async def _look(self, uuid: str, before: Known) -> Known:
+    async def _poll(self, uuid: str, before: AgentState) -> AgentState:
         try:
-            if not await self._connected(uuid):
-                return NOTHING
+            if not await self._is_connected(uuid):
+                return NO_AGENT
         except BlixardError as error:
             _log.debug(
                 "failed to check whether the guest agent of %s is connected: %s", uuid, error
             )
             return before
         try:
-            return Known(True, await self._addresses(uuid))
+            return AgentState(True, await self._addresses(uuid))
         except BlixardError as error:
             # The agent is hung, paused or misbehaving. Keep its last reported addresses.
             _log.info("the guest agent of %s did not report its IP addresses: %s", uuid, error)
-            return Known(True, before.addresses)
+            return AgentState(True, before.addresses)
 
 
-async def _rung(bell: asyncio.Event, patience: float | None) -> None:
-    """Wait until `bell` is set, for at most `patience` seconds."""
+async def _wait_for_wakeup(wakeup: asyncio.Event, timeout_seconds: float | None) -> None:
+    """Wait until `wakeup` is set, for at most `timeout_seconds` seconds."""
     try:
-        async with asyncio.timeout(patience):
-            await bell.wait()
+        async with asyncio.timeout(timeout_seconds):
+            await wakeup.wait()
     except TimeoutError:
         return
 
 
-def _defect(error: BaseException) -> None:
+def _log_unexpected_error(error: BaseException) -> None:
     _log.error("unexpected error while monitoring a guest agent", exc_info=error)
 
 
 class _Watcher:
     def __init__(self) -> None:
-        self.known = NOTHING
-        self.bell = asyncio.Event()
+        self.state = NO_AGENT
+        self.wakeup = asyncio.Event()
         self.task: asyncio.Task[None] | None = None

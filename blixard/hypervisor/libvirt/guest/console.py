@@ -20,7 +20,7 @@ from blixard.hypervisor.host.console import READ_BYTES, OutputBuffer
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
 from blixard.hypervisor.libvirt.connection.main import KEEPALIVE_COUNT, KEEPALIVE_SECONDS
 from blixard.hypervisor.libvirt.connection.threads import CallThreads
-from blixard.hypervisor.libvirt.connection.timeouts import answer_of
+from blixard.hypervisor.libvirt.connection.timeouts import await_call
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.model.errors import BlixardError, Code
 
@@ -50,8 +50,8 @@ class LibvirtConsole:
         self._thread = CallThreads("libvirt-console", 1)
         self._output = OutputBuffer()
         self._writable = asyncio.Event()
-        self._writing = asyncio.Lock()
-        self._hung_up: Future[None] = Future()
+        self._write_lock = asyncio.Lock()
+        self._disconnected: Future[None] = Future()
         # Accessed only from the console's thread.
         self._connect: Any = None
         self._stream: Any = None
@@ -69,11 +69,11 @@ class LibvirtConsole:
         return await self._output.read()
 
     async def write(self, data: bytes) -> None:
-        async with self._writing:  # keep concurrent writes from interleaving
+        async with self._write_lock:  # keep concurrent writes from interleaving
             rest = memoryview(data)
             while rest:
                 if self._closed:
-                    raise self._ended()
+                    raise self._closed_error()
                 self._writable.clear()
                 part = bytes(rest[:READ_BYTES])
                 sent = await self._call("write to the console", partial(self._send, part))
@@ -88,24 +88,24 @@ class LibvirtConsole:
             self._output.end()
             self._writable.set()
             # A cancelled caller must not cancel the disconnect, or the console would stay in use.
-            self._hung_up.set_running_or_notify_cancel()
-            hanging_up = self._thread.submit(self._hang_up)
-            hanging_up.add_done_callback(lambda _: self._hung_up.set_result(None))
+            self._disconnected.set_running_or_notify_cancel()
+            hanging_up = self._thread.submit(self._disconnect)
+            hanging_up.add_done_callback(lambda _: self._disconnected.set_result(None))
             self._thread.stop()
         try:
-            await self._answer("close the console", self._hung_up)
+            await self._await_call("close the console", self._disconnected)
         except BlixardError as error:
             _log.warning("failed to close the console of %s: %s", self._uuid, error)
 
     async def _call(self, operation: str, function: Callable[[], T]) -> T:
-        return await self._answer(operation, self._thread.submit(function))
+        return await self._await_call(operation, self._thread.submit(function))
 
-    async def _answer(self, operation: str, future: Future[T]) -> T:
-        return await answer_of(
+    async def _await_call(self, operation: str, future: Future[T]) -> T:
+        return await await_call(
             future,
             uri=self._uri,
             operation=f"{operation} of domain {self._uuid}",
-            seconds=self._timeout_seconds,
+            timeout_seconds=self._timeout_seconds,
         )
 
     def _open(self, owner: str, force: bool) -> None:
@@ -115,31 +115,31 @@ class LibvirtConsole:
         stream = self._connect.newStream(libvirt.VIR_STREAM_NONBLOCK)
         domains.open_console(self._connect, stream, uuid=self._uuid, owner=owner, force=force)
         self._stream = stream
-        stream.eventAddCallback(_READABLE, self._happened, None)
+        stream.eventAddCallback(_READABLE, self._on_stream_event, None)
 
     def _send(self, data: bytes) -> int:
         if self._stream is None:
-            raise self._ended()
+            raise self._closed_error()
         sent: int = self._stream.send(data)
         if sent == _WOULD_BLOCK:
             self._stream.eventUpdateCallback(_READABLE | libvirt.VIR_STREAM_EVENT_WRITABLE)
         return sent
 
-    def _ended(self) -> BlixardError:
+    def _closed_error(self) -> BlixardError:
         return BlixardError(
             Code.FAILED_PRECONDITION, f"the console of domain {self._uuid} is closed"
         )
 
-    def _happened(self, stream: Any, events: int, _: None) -> None:
+    def _on_stream_event(self, stream: Any, events: int, _: None) -> None:
         """Read available output and detect the stream's end. Runs on libvirt's event thread."""
         if events & libvirt.VIR_STREAM_EVENT_WRITABLE:
             stream.eventUpdateCallback(_READABLE)
-            self._tell(self._writable.set)
+            self._call_on_loop(self._writable.set)
         try:
             while (data := stream.recv(READ_BYTES)) != _WOULD_BLOCK:
                 if not data:
                     break
-                self._tell(self._output.feed, data)
+                self._call_on_loop(self._output.feed, data)
             else:
                 if not events & (libvirt.VIR_STREAM_EVENT_ERROR | libvirt.VIR_STREAM_EVENT_HANGUP):
                     return
@@ -148,16 +148,16 @@ class LibvirtConsole:
             _log.debug("the console of %s ended: %s", self._uuid, error)
         # libvirt repeats the end-of-stream event until the event mask is cleared.
         stream.eventUpdateCallback(0)
-        self._tell(self._output.end)
-        self._tell(self._writable.set)
+        self._call_on_loop(self._output.end)
+        self._call_on_loop(self._writable.set)
 
-    def _tell(self, function: Callable[..., object], *values: object) -> None:
+    def _call_on_loop(self, function: Callable[..., object], *values: object) -> None:
         try:
             self._loop.call_soon_threadsafe(function, *values)
         except RuntimeError:
             _log.debug("ignoring a console event that arrived after the event loop closed")
 
-    def _hang_up(self) -> None:
+    def _disconnect(self) -> None:
         stream, self._stream = self._stream, None
         connect, self._connect = self._connect, None
         cleanups: list[Callable[[], object]] = []

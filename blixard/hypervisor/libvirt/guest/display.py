@@ -8,25 +8,25 @@ import socket
 import threading
 from typing import Any
 
-from blixard.hypervisor.libvirt.domain.lookup import our_domain
+from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.xml.domain import read_definition
 from blixard.model.errors import BlixardError, Code
 
 READ_BYTES = 64 * 1024
 
 
-class Handover:
+class DescriptorHandoff:
     """Passes a descriptor from a libvirt thread to a caller that may have been cancelled."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._given_up = False
+        self._abandoned = False
         self._descriptor: int | None = None
 
     def put(self, descriptor: int) -> None:
         """Store the descriptor, or close it if the caller has given up."""
         with self._lock:
-            if self._given_up:
+            if self._abandoned:
                 os.close(descriptor)
             else:
                 self._descriptor = descriptor
@@ -38,18 +38,18 @@ class Handover:
         assert descriptor is not None, "no descriptor was stored"
         return descriptor
 
-    def give_up(self) -> None:
+    def abandon(self) -> None:
         """Close any descriptor that was not taken, including one that arrives later."""
         with self._lock:
-            self._given_up = True
+            self._abandoned = True
             descriptor, self._descriptor = self._descriptor, None
         if descriptor is not None:
             os.close(descriptor)
 
 
-def hand_display(connect: Any, /, *, uuid: str, owner: str, handover: Handover) -> None:
+def open_display(connect: Any, /, *, uuid: str, owner: str, handoff: DescriptorHandoff) -> None:
     """Open a VNC connection. Raises FAILED_PRECONDITION if the guest is off or has no display."""
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     if not domain.isActive():
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no display"
@@ -61,7 +61,7 @@ def hand_display(connect: Any, /, *, uuid: str, owner: str, handover: Handover) 
             f"domain {uuid} was started without a display",
             field="graphics",
         )
-    handover.put(domain.openGraphicsFD(0, 0))
+    handoff.put(domain.openGraphicsFD(0, 0))
 
 
 class LibvirtDisplay:
@@ -72,7 +72,7 @@ class LibvirtDisplay:
         self._writer = writer
 
     @classmethod
-    async def over(cls, descriptor: int) -> LibvirtDisplay:
+    async def from_descriptor(cls, descriptor: int) -> LibvirtDisplay:
         """Create a stream that takes ownership of `descriptor`."""
         try:
             sock = socket.socket(fileno=descriptor)
@@ -94,12 +94,12 @@ class LibvirtDisplay:
 
     async def write(self, data: bytes) -> None:
         if self._writer.is_closing():
-            raise _ended()
+            raise _closed_error()
         self._writer.write(data)
         try:
             await self._writer.drain()
         except ConnectionError as error:
-            raise _ended() from error
+            raise _closed_error() from error
 
     async def close(self) -> None:
         self._writer.close()
@@ -110,5 +110,5 @@ class LibvirtDisplay:
             return  # QEMU disconnected first
 
 
-def _ended() -> BlixardError:
+def _closed_error() -> BlixardError:
     return BlixardError(Code.FAILED_PRECONDITION, "the connection to the display is closed")

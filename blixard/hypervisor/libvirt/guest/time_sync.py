@@ -12,54 +12,54 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.qga.link import Refused
+from blixard.hypervisor.qga.link import AgentRefusedError
 from blixard.model.errors import BlixardError, Code
 
-PATIENCE_SECONDS = 120.0
+AGENT_TIMEOUT_SECONDS = 120.0
 """How long to wait for the agent of a resumed guest to respond."""
 
 _log = structlog.get_logger(__name__)
 
 
-class Clocks:
+class GuestClockSync:
     """Sets guest clocks, with one attempt at a time per guest.
 
-    :param catch_up: sets a guest's clock and returns the lag in seconds. Raises BlixardError.
-    :param trusted: returns whether the host's clock is correct. A guest's clock is never set back,
+    :param sync_clock: sets a guest's clock and returns the lag in seconds. Raises BlixardError.
+    :param is_host_clock_trusted: returns whether the host's clock is correct. A guest's clock is never set back,
         so a wrong time would persist in the guest.
     """
 
     def __init__(
-        self, catch_up: Callable[[str], Awaitable[float]], trusted: Callable[[], bool]
+        self, sync_clock: Callable[[str], Awaitable[float]], is_host_clock_trusted: Callable[[], bool]
     ) -> None:
-        self._catch_up = catch_up
-        self._trusted = trusted
-        self._still: set[str] = set()
-        self._bells: dict[str, asyncio.Event] = {}
+        self._sync_clock = sync_clock
+        self._is_host_clock_trusted = is_host_clock_trusted
+        self._paused_uuids: set[str] = set()
+        self._wakeups: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
-    def stands_still(self, uuid: str) -> None:
+    def on_paused(self, uuid: str) -> None:
         """Record that the guest was seen paused."""
-        self._still.add(uuid)
+        self._paused_uuids.add(uuid)
 
-    def went_on(self, uuid: str, *, restored: bool) -> None:
+    def on_running(self, uuid: str, *, restored: bool) -> None:
         """Start a correction if the guest now runs after a pause or a restore.
 
         :param restored: the guest was restored from saved memory. libvirt also reports a boot as a
             resume, but a booting guest reads the time from its hardware clock.
         """
-        if not (restored or uuid in self._still):
+        if not (restored or uuid in self._paused_uuids):
             return
-        self._still.discard(uuid)
+        self._paused_uuids.discard(uuid)
         if uuid in self._tasks:
-            self.ring(uuid)
+            self.wake(uuid)
             return
-        self._bells[uuid] = asyncio.Event()
-        self._tasks[uuid] = spawn(self._work(uuid), name=f"clock {uuid}", on_failure=_defect)
+        self._wakeups[uuid] = asyncio.Event()
+        self._tasks[uuid] = spawn(self._sync_with_retries(uuid), name=f"clock {uuid}", on_failure=_log_unexpected_error)
 
-    def ring(self, uuid: str) -> None:
+    def wake(self, uuid: str) -> None:
         """Wake a pending correction because the agent connected or disconnected."""
-        if (bell := self._bells.get(uuid)) is not None:
+        if (bell := self._wakeups.get(uuid)) is not None:
             bell.set()
 
     async def close(self) -> None:
@@ -69,35 +69,35 @@ class Clocks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _work(self, uuid: str) -> None:
+    async def _sync_with_retries(self, uuid: str) -> None:
         try:
-            async with asyncio.timeout(PATIENCE_SECONDS):
-                while not await self._done(uuid):
-                    await self._bells[uuid].wait()
+            async with asyncio.timeout(AGENT_TIMEOUT_SECONDS):
+                while not await self._try_sync(uuid):
+                    await self._wakeups[uuid].wait()
         except TimeoutError:
             _log.info("the clock of domain %s may be behind: the guest agent did not respond", uuid)
         finally:
-            del self._tasks[uuid], self._bells[uuid]
+            del self._tasks[uuid], self._wakeups[uuid]
 
-    async def _done(self, uuid: str) -> bool:
+    async def _try_sync(self, uuid: str) -> bool:
         """Try once, and return whether no retry is needed until the guest next resumes."""
-        self._bells[uuid].clear()
-        if not self._trusted():
+        self._wakeups[uuid].clear()
+        if not self._is_host_clock_trusted():
             _log.warning(
                 "not setting the clock of domain %s: other nodes do not confirm this host's time",
                 uuid,
             )
             return True
         try:
-            behind = await self._catch_up(uuid)
+            behind = await self._sync_clock(uuid)
         except BlixardError as error:
             _log.info("failed to set the clock of domain %s: %s", uuid, error)
             # Retry for an agent that is not yet connected or is unresponsive.
-            return isinstance(error, Refused) or error.code is Code.NOT_FOUND
+            return isinstance(error, AgentRefusedError) or error.code is Code.NOT_FOUND
         if behind:
             _log.info("corrected the clock of domain %s, which was %.0f s behind", uuid, behind)
-        return not self._bells[uuid].is_set()
+        return not self._wakeups[uuid].is_set()
 
 
-def _defect(error: BaseException) -> None:
+def _log_unexpected_error(error: BaseException) -> None:
     _log.error("unexpected error while setting a guest's clock", exc_info=error)

@@ -56,14 +56,14 @@ async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS
     Raises FAILED_PRECONDITION if QEMU is not installed.
     """
     if shutil.which(program) is None:
-        raise _missing(program)
+        raise _not_installed_error(program)
     if "hypervisor" not in await asyncio.to_thread(cpu_flags):
-        works = await runs_guest(
+        works = await can_run_guest(
             Accelerator.KVM, program=program, timeout_seconds=PHYSICAL_TIMEOUT_SECONDS
         )
         return Accelerator.KVM if works else Accelerator.TCG
     started = time.monotonic()
-    run = partial(runs_guest, program=program, timeout_seconds=timeout_seconds)
+    run = partial(can_run_guest, program=program, timeout_seconds=timeout_seconds)
     async with asyncio.TaskGroup() as group:
         kvm = group.create_task(run(Accelerator.KVM))
         emulated = await run(Accelerator.TCG)
@@ -75,7 +75,7 @@ async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS
     return Accelerator.KVM if not kvm.cancelled() and kvm.result() else Accelerator.TCG
 
 
-async def runs_guest(
+async def can_run_guest(
     accelerator: Accelerator, *, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS
 ) -> bool:
     """Return whether a tiny guest boots through the BIOS and exits within the timeout."""
@@ -102,7 +102,7 @@ async def _exit_status(
             stderr=asyncio.subprocess.DEVNULL,
         )
     except FileNotFoundError as error:
-        raise _missing(program) from error
+        raise _not_installed_error(program) from error
     try:
         async with asyncio.timeout(timeout_seconds):
             return await process.wait()
@@ -114,5 +114,5 @@ async def _exit_status(
             await process.wait()
 
 
-def _missing(program: str) -> BlixardError:
+def _not_installed_error(program: str) -> BlixardError:
     return BlixardError(Code.FAILED_PRECONDITION, f"{program} is not installed on this host")

@@ -8,26 +8,26 @@ import libvirt
 import structlog
 
 from blixard.hypervisor.contract.backend import Accelerator
-from blixard.hypervisor.libvirt.connection.errors import is_lost
+from blixard.hypervisor.libvirt.connection.errors import is_connection_lost
 from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
 from blixard.model.host_cpu import HostCpu, HostOffer
 
 ARCHITECTURE = "x86_64"
 _TYPE = {Accelerator.KVM: "kvm", Accelerator.TCG: "qemu"}
 _MIGRATABLE = libvirt.VIR_CONNECT_BASELINE_CPU_MIGRATABLE
-_WHOLE = _MIGRATABLE | libvirt.VIR_CONNECT_BASELINE_CPU_EXPAND_FEATURES
+_ALL_FEATURES = _MIGRATABLE | libvirt.VIR_CONNECT_BASELINE_CPU_EXPAND_FEATURES
 
 _log = structlog.get_logger(__name__)
 
 
-def offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | None:
+def query_offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | None:
     """Return the versioned machine types and the migratable CPU; None if libvirt lacks either."""
     capabilities = connect.getCapabilities()
-    machines, cpu = cpu_xml.machines(capabilities), _cpu(connect, accelerator, capabilities)
+    machines, cpu = cpu_xml.machine_types(capabilities), _query_cpu(connect, accelerator, capabilities)
     return HostOffer(machines=machines, cpu=cpu) if machines and cpu else None
 
 
-def _cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> HostCpu | None:
+def _query_cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> HostCpu | None:
     """Describe the host's CPU. A baseline of this single host yields the full feature list."""
     selector = (None, ARCHITECTURE, cpu_xml.MACHINE, _TYPE[accelerator])
     try:
@@ -36,15 +36,15 @@ def _cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> HostCpu |
             return None
         short, expanded = (
             connect.baselineHypervisorCPU(*selector, [host], flags)
-            for flags in (_MIGRATABLE, _WHOLE)
+            for flags in (_MIGRATABLE, _ALL_FEATURES)
         )
         models = tuple(sorted(connect.getCPUModelNames(ARCHITECTURE)))
     except libvirt.libvirtError as error:
-        if is_lost(error):
+        if is_connection_lost(error):
             raise
         _log.warning("failed to query libvirt for the guest CPU that this host supports: %s", error)
         return None
     found = cpu_xml.read_cpu(short, expanded, models)
     if accelerator is Accelerator.KVM:
-        return cpu_xml.of_processor(found, capabilities)
+        return cpu_xml.with_processor_details(found, capabilities)
     return found

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import structlog
 
-from blixard.hypervisor.contract.migration import Sockets
+from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.hypervisor.disks import offline_stream
-from blixard.hypervisor.libvirt.migration.offline_transfer import connected, in_own_thread
+from blixard.hypervisor.libvirt.migration.offline_transfer import connect_to_target, run_socket_work
 from blixard.model.errors import BlixardError, Code
 
-_MARK = "-boot-"
-_NAME = re.compile(rf"log(?:/([0-9]{{1,4}})|({_MARK}[0-9]{{1,20}}))")
+_BOOT_MARKER = "-boot-"
+_NAME = re.compile(rf"log(?:/([0-9]{{1,4}})|({_BOOT_MARKER}[0-9]{{1,20}}))")
 
 FILES_MAX = 3
 FILE_BYTES_MAX = 2 << 20
@@ -27,12 +27,12 @@ FILE_BYTES_MAX = 2 << 20
 _log = structlog.get_logger(__name__)
 
 
-def packed(log: Path) -> dict[str, Path]:
-    """Return a log's files, newest first, under names that `place_of` accepts. Blocks."""
+def files_to_send(log: Path) -> dict[str, Path]:
+    """Return a log's files, newest first, under names that `target_path` accepts. Blocks."""
     newest = [log] if log.is_file() else []
-    files = {f"log/{number}": path for number, path in enumerate([*newest, *_older(log)])}
+    files = {f"log/{number}": path for number, path in enumerate([*newest, *_rotated_logs(log)])}
     known = {path.stat().st_ino for path in files.values()}
-    marks = log.parent.glob(f"{log.name}{_MARK}*")  # see blixard.hypervisor.host.console_boot
+    marks = log.parent.glob(f"{log.name}{_BOOT_MARKER}*")  # see blixard.hypervisor.host.console_boot
     files |= {
         f"log{path.name.removeprefix(log.name)}": path
         for path in marks
@@ -41,7 +41,7 @@ def packed(log: Path) -> dict[str, Path]:
     return files
 
 
-def place_of(name: str, log: Path) -> Path:
+def target_path(name: str, log: Path) -> Path:
     """Return the path for a received log file. Raises INVALID_ARGUMENT for any other name."""
     found = _NAME.fullmatch(name)
     if found is None:
@@ -50,15 +50,15 @@ def place_of(name: str, log: Path) -> Path:
     return log.with_name(f"{log.name}{mark}" if mark else f"{log.name}.{int(number)}")
 
 
-def join(log: Path) -> None:
+def compact(log: Path) -> None:
     """Merge small rotated logs and delete the oldest, so migrations do not add files. Blocks.
 
     A file in which a boot began is never appended to another file, because its boot marker holds an
     offset into that file.
     """
-    marked = {path.stat().st_ino for path in log.parent.glob(f"{log.name}{_MARK}*")}
+    marked = {path.stat().st_ino for path in log.parent.glob(f"{log.name}{_BOOT_MARKER}*")}
     kept = list[Path]()
-    for path in reversed(_older(log)):
+    for path in reversed(_rotated_logs(log)):
         found = path.stat()
         before = kept[-1] if kept else None
         if (
@@ -78,20 +78,20 @@ def join(log: Path) -> None:
             path.unlink()
 
 
-def _older(log: Path) -> list[Path]:
+def _rotated_logs(log: Path) -> list[Path]:
     """Return the rotated log files, newest first."""
     files = (log.with_name(f"{log.name}.{number}") for number in range(9999))
     return list(takewhile(Path.is_file, files))
 
 
-async def send(log: Path, sockets: Sockets) -> None:
+async def send(log: Path, sockets: MigrationSockets) -> None:
     """Send the log of a guest that is paused for the switchover. Failures are only logged."""
     try:
-        with await connected(sockets.files) as connection:
-            files = packed(log)
+        with await connect_to_target(sockets.files) as connection:
+            files = files_to_send(log)
             work = partial(
-                offline_stream.send, connection, files, b"", going=lambda done, total: True
+                offline_stream.send, connection, files, b"", on_progress=lambda done, total: True
             )
-            await in_own_thread(work, connection)
+            await run_socket_work(work, connection)
     except (BlixardError, OSError) as error:
         _log.warning("failed to send the console log %s to the migration target: %s", log, error)

@@ -14,14 +14,14 @@ from tempfile import NamedTemporaryFile
 import msgspec
 
 from blixard.hypervisor.contract.backend import Domain, Overlay
-from blixard.hypervisor.contract.migration import Berth, Sockets
-from blixard.hypervisor.disks.offline_stream import Letter
+from blixard.hypervisor.contract.migration import TargetLayout, MigrationSockets
+from blixard.hypervisor.disks.offline_stream import TransferManifest
 from blixard.hypervisor.disks.overlay import check_base, check_existing, ensure_overlay, read_header
 from blixard.hypervisor.disks.qemu_img import rebase_qcow2
 from blixard.hypervisor.disks.volume_files import create_volume, remove_volume
 from blixard.hypervisor.host import migration_sockets
 from blixard.hypervisor.host.check import check_domain, check_uuid
-from blixard.hypervisor.host.domain_dir import prepared_storage, remove_storage
+from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
 from blixard.hypervisor.host.files import (
     file_errors,
     make_directory,
@@ -30,14 +30,14 @@ from blixard.hypervisor.host.files import (
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import tpm_state
-from blixard.hypervisor.libvirt.domain.managed_save import file_of
+from blixard.hypervisor.libvirt.domain.managed_save import save_path
 from blixard.hypervisor.libvirt.migration import console_history, offline_files
 from blixard.hypervisor.libvirt.migration import live as migration
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
-from blixard.hypervisor.libvirt.migration.offline_transfer import Reception
+from blixard.hypervisor.libvirt.migration.offline_transfer import OfflineReceiver
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.networks.host import prepare
-from blixard.hypervisor.libvirt.xml.nics import card, kept_addresses
+from blixard.hypervisor.libvirt.xml.nics import resolve_nic, dhcp_reservations
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
@@ -59,10 +59,10 @@ class IncomingMigrations:
         self,
         domain: Domain,
         volume_bytes: Mapping[str, int],
-        sockets: Sockets,
+        sockets: MigrationSockets,
         *,
         live: bool = True,
-    ) -> Berth:
+    ) -> TargetLayout:
         check_domain(domain, self.networks.names)
         work = self._receive(domain, volume_bytes, sockets, live=live)
         return await self.client.serial.run(domain.uuid, work)
@@ -70,15 +70,15 @@ class IncomingMigrations:
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
         check_uuid(uuid)
         query = partial(migration.has_arrived, uuid=uuid, owner=self.client.owner, persist=persist)
-        if (reception := self.listeners.offline.get(uuid)) is not None and not reception.whole:
+        if (reception := self.listeners.offline.get(uuid)) is not None and not reception.is_complete:
             return False
         return await self.client.guests.call(f"look up domain {uuid}", query)
 
     async def _receive(
-        self, domain: Domain, volume_bytes: Mapping[str, int], sockets: Sockets, *, live: bool
-    ) -> Berth:
+        self, domain: Domain, volume_bytes: Mapping[str, int], sockets: MigrationSockets, *, live: bool
+    ) -> TargetLayout:
         await self.listeners.close(domain.uuid)
-        free = partial(migration.check_free, uuid=domain.uuid, owner=self.client.owner)
+        free = partial(migration.check_not_running, uuid=domain.uuid, owner=self.client.owner)
         await self.client.connection.call(f"look up domain {domain.uuid}", free)
         remove = partial(
             domains.undefine,
@@ -89,19 +89,19 @@ class IncomingMigrations:
         )
         await self.client.ends.call(f"remove the leftovers of domain {domain.uuid}", remove)
         await remove_storage(domain.directory)
-        await asyncio.to_thread(tpm_state.remove, domain.uuid, self.client.tpm_states)
-        await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_states)
-        cards = {nic.mac: card(nic, self.networks) for nic in domain.nics}
+        await asyncio.to_thread(tpm_state.remove, domain.uuid, self.client.tpm_state_directory)
+        await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
+        cards = {nic.mac: resolve_nic(nic, self.networks) for nic in domain.nics}
         make_ready = partial(
             prepare,
-            cards=cards.values(),
+            nics=cards.values(),
             table=self.networks,
             owner=self.client.owner,
-            addresses=kept_addresses(domain.nics),
+            addresses=dhcp_reservations(domain.nics),
         )
         await self.client.guests.call("prepare the networks", make_ready)
         self.monitor.set_macs(domain.uuid, cards)
-        berth = Berth(
+        berth = TargetLayout(
             name=domain.name,
             directory=domain.directory,
             base_path=domain.overlay.base_path,
@@ -110,109 +110,109 @@ class IncomingMigrations:
             volumes={disk.name: disk.path for disk in domain.disks},
             cards={mac: (nic_card.kind, nic_card.source) for mac, nic_card in cards.items()},
             owner=self.client.owner,
-            direct_io=await asyncio.to_thread(_direct_io, domain),
+            direct_io=await asyncio.to_thread(_can_use_direct_io, domain),
             live=live,
         )
-        await self._make_way(domain.uuid, sockets)
+        await self._create_socket_directory(domain.uuid, sockets)
         self.monitor.add(domain.uuid)
         if live:
             self.monitor.expect_clock_lag(domain.uuid)  # its clock will lag after the downtime
-            await self._make_disks(domain, volume_bytes)
-            self._expect_history(domain, sockets)
+            await self._create_empty_disks(domain, volume_bytes)
+            self._listen_for_live_files(domain, sockets)
         else:
-            await self._expect_files(domain, berth, sockets)
+            await self._listen_for_files(domain, berth, sockets)
         return berth
 
-    async def _make_disks(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
+    async def _create_empty_disks(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
         """Create empty disks for the migration to fill."""
-        async with prepared_storage(domain, ensure_overlay):
+        async with prepare_storage(domain, ensure_overlay):
             for disk in domain.disks:
                 await asyncio.to_thread(remove_volume, Path(disk.path))
                 await create_volume(Path(disk.path), volume_bytes[disk.name])
 
-    async def _make_way(self, uuid: str, sockets: Sockets) -> None:
+    async def _create_socket_directory(self, uuid: str, sockets: MigrationSockets) -> None:
         self.listeners.sockets[uuid] = sockets
         uid, gid = await self.client.connection.call(
             "report the user that runs guests", migration.process_owner
         )
         await asyncio.to_thread(migration_sockets.make_directory, sockets, uid=uid, gid=gid)
 
-    async def _expect_files(self, domain: Domain, berth: Berth, sockets: Sockets) -> None:
+    async def _listen_for_files(self, domain: Domain, layout: TargetLayout, sockets: MigrationSockets) -> None:
         """Prepare the directories and start listening for the domain's files."""
-        async with prepared_storage(domain, _no_overlay):
+        async with prepare_storage(domain, _check_base_only):
             for disk in domain.disks:
                 await asyncio.to_thread(remove_volume, Path(disk.path))
                 await asyncio.to_thread(make_directory, Path(disk.path).parent)
-            place = partial(offline_files.place_of, domain=domain)
-            take_in = partial(self._take_in, domain, berth)
-            self.listeners.offline[domain.uuid] = Reception(
+            place = partial(offline_files.target_path, domain=domain)
+            take_in = partial(self._accept_domain, domain, layout)
+            self.listeners.offline[domain.uuid] = OfflineReceiver(
                 sockets.files,
                 place,
                 take_in,
-                met=partial(migration_sockets.remove, sockets),
+                on_connect=partial(migration_sockets.remove, sockets),
             )
 
-    def _expect_history(self, domain: Domain, sockets: Sockets) -> None:
+    def _listen_for_live_files(self, domain: Domain, sockets: MigrationSockets) -> None:
         """Listen for the files that a live migration omits: read-only volumes and console log."""
         log, socket_path = Path(domain.console_log), Path(sockets.files)
 
-        def place(name: str) -> Path:
-            if name.startswith(offline_files.VOLUME):
-                return offline_files.place_of(name, domain)
-            return console_history.place_of(name, log)
+        def path_for(name: str) -> Path:
+            if name.startswith(offline_files.VOLUME_PREFIX):
+                return offline_files.target_path(name, domain)
+            return console_history.target_path(name, log)
 
-        async def settle(letter: Letter) -> None:
+        async def compact_log(manifest: TransferManifest) -> None:
             with file_errors("merging the console logs"):
-                await asyncio.to_thread(console_history.join, log)
+                await asyncio.to_thread(console_history.compact, log)
 
-        def more(letter: Letter) -> bool:
-            return any(file.name.startswith(offline_files.VOLUME) for file in letter.files)
+        def expects_more(manifest: TransferManifest) -> bool:
+            return any(file.name.startswith(offline_files.VOLUME_PREFIX) for file in manifest.files)
 
         met = partial(socket_path.unlink, missing_ok=True)
-        self.listeners.live[domain.uuid] = Reception(
-            sockets.files, place, settle, met=met, more=more
+        self.listeners.live[domain.uuid] = OfflineReceiver(
+            sockets.files, path_for, compact_log, on_connect=met, expects_more=expects_more
         )
 
-    async def _take_in(self, domain: Domain, berth: Berth, letter: Letter) -> None:
+    async def _accept_domain(self, domain: Domain, layout: TargetLayout, manifest: TransferManifest) -> None:
         """Define the domain for the received files, and undefine it if that fails partway."""
         try:
-            notes = msgspec.msgpack.decode(letter.notes, type=offline_files.Baggage)
+            notes = msgspec.msgpack.decode(manifest.notes, type=offline_files.DomainMetadata)
         except msgspec.MsgspecError as error:
             raise BlixardError(
                 Code.INVALID_ARGUMENT, f"the received domain metadata is invalid: {error}"
             ) from error
-        await _settle_disk(domain.overlay)
+        await _rebase_root_disk(domain.overlay)
         try:
-            await self._complete(domain, berth, notes)
+            await self._restore_snapshots_and_memory(domain, layout, notes)
         except BlixardError:
-            forget = partial(offline_files.let_go, uuid=domain.uuid, owner=self.client.owner)
+            forget = partial(offline_files.undefine_keeping_files, uuid=domain.uuid, owner=self.client.owner)
             with suppress(BlixardError):  # the domain may not be defined yet
                 await self.client.guests.call(f"undefine domain {domain.uuid}", forget)
             raise
 
-    async def _complete(self, domain: Domain, berth: Berth, notes: offline_files.Baggage) -> None:
+    async def _restore_snapshots_and_memory(self, domain: Domain, layout: TargetLayout, metadata: offline_files.DomainMetadata) -> None:
         uuid = domain.uuid
-        await self.define(domain, notes.definition)
+        await self.define(domain, metadata.definition)
         snapshots = partial(
-            offline_files.define_snapshots, uuid=uuid, owner=self.client.owner, baggage=notes
+            offline_files.define_snapshots, uuid=uuid, owner=self.client.owner, metadata=metadata
         )
         await self.client.guests.call(f"define the snapshots of domain {uuid}", snapshots)
-        memory = offline_files.place_of(offline_files.MEMORY, domain)
+        memory = offline_files.target_path(offline_files.MEMORY_FILE, domain)
         if await asyncio.to_thread(memory.exists):
-            await asyncio.to_thread(shutil.move, memory, file_of(domain.name, self.client.saves))
-            settle = partial(offline_files.settle_memory, name=domain.name, berth=berth)
+            await asyncio.to_thread(shutil.move, memory, save_path(domain.name, self.client.save_directory))
+            settle = partial(offline_files.relocate_saved_memory, name=domain.name, layout=layout)
             await self.client.guests.call(
                 f"update the saved memory of domain {uuid} for this host", settle
             )
 
 
-async def _no_overlay(overlay: Overlay) -> bool:
+async def _check_base_only(overlay: Overlay) -> bool:
     """Only check the base image, because the overlay comes from the source."""
     await asyncio.to_thread(check_base, overlay)
     return False
 
 
-async def _settle_disk(overlay: Overlay) -> None:
+async def _rebase_root_disk(overlay: Overlay) -> None:
     """Point the root disk's backing file at this host's base image, and validate the disk."""
     path = Path(overlay.path)
     header = await asyncio.to_thread(read_header, path)
@@ -225,7 +225,7 @@ async def _settle_disk(overlay: Overlay) -> None:
     check_existing(overlay, header)
 
 
-def _direct_io(domain: Domain) -> bool:
+def _can_use_direct_io(domain: Domain) -> bool:
     """Return whether O_DIRECT works for the base image and the future disks' directories."""
     places = {Path(domain.directory).parent, *(Path(disk.path).parent for disk in domain.disks)}
     with ExitStack() as probes:

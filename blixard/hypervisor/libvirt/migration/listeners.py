@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from blixard.hypervisor.contract.migration import Sockets
+from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.hypervisor.host import migration_sockets
-from blixard.hypervisor.libvirt.migration.offline_transfer import Reception
+from blixard.hypervisor.libvirt.migration.offline_transfer import OfflineReceiver
 
 
 class MigrationListeners:
@@ -17,9 +17,9 @@ class MigrationListeners:
     """
 
     def __init__(self) -> None:
-        self.sockets: dict[str, Sockets] = {}
-        self.offline: dict[str, Reception] = {}
-        self.live: dict[str, Reception] = {}
+        self.sockets: dict[str, MigrationSockets] = {}
+        self.offline: dict[str, OfflineReceiver] = {}
+        self.live: dict[str, OfflineReceiver] = {}
 
     def on_run(self, uuid: str) -> None:
         """Stop listening for a guest that has arrived and is running."""

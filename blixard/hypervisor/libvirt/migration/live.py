@@ -12,22 +12,22 @@ from typing import Any, NamedTuple, TypeVar
 import libvirt
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.contract.migration import Berth, Sockets, runs_here, unresponsive
+from blixard.hypervisor.contract.migration import TargetLayout, MigrationSockets, already_running_error, unresponsive_error
 from blixard.hypervisor.libvirt.connection.errors import (
     RETRY_AFTER_SECONDS,
     is_no_domain,
     is_wrong_state,
 )
-from blixard.hypervisor.libvirt.definitions import definition_xml, is_held_up
-from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_ALONE
-from blixard.hypervisor.libvirt.domain.lookup import look_up, our_domain
+from blixard.hypervisor.libvirt.definitions import definition_xml, is_qemu_busy
+from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_KEEP_FILES
+from blixard.hypervisor.libvirt.domain.lookup import look_up, require_managed
 from blixard.hypervisor.libvirt.domain.nvram import write_variables
-from blixard.hypervisor.libvirt.domain.states import ARRIVING, domain_state
-from blixard.hypervisor.libvirt.domain.unresponsive import why_unresponsive
+from blixard.hypervisor.libvirt.domain.states import INCOMING_PAUSE_REASONS, domain_state
+from blixard.hypervisor.libvirt.domain.unresponsive import unresponsive_reason
 from blixard.hypervisor.libvirt.migration import limits as migration_limits
-from blixard.hypervisor.libvirt.migration.progress import Figures, Limits, figures
-from blixard.hypervisor.libvirt.migration.xml import at_berth, what_stays
-from blixard.hypervisor.libvirt.xml.domain import parsed
+from blixard.hypervisor.libvirt.migration.progress import JobStats, QemuLimits, parse_job_stats
+from blixard.hypervisor.libvirt.migration.xml import relocate_domain, host_dependency
+from blixard.hypervisor.libvirt.xml.domain import parse_xml
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
@@ -45,40 +45,40 @@ FLAGS = (
     | libvirt.VIR_MIGRATE_AUTO_CONVERGE
 )
 
-_HALTED = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MIGRATION)
-_GONE = (libvirt.VIR_DOMAIN_SHUTOFF, libvirt.VIR_DOMAIN_SHUTOFF_MIGRATED)
-_STUCK = "paused due to previous migration"
+_PAUSED_FOR_MIGRATION = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MIGRATION)
+_MIGRATED_AWAY = (libvirt.VIR_DOMAIN_SHUTOFF, libvirt.VIR_DOMAIN_SHUTOFF_MIGRATED)
+_STILL_PAUSED_TEXT = "paused due to previous migration"
 """QEMU's error text for a guest that was already paused before a migration that failed."""
 _SECURE = libvirt.VIR_DOMAIN_XML_SECURE
 
 
 def migrate(
     connect: Any,
-    limits: Limits,
+    limits: QemuLimits,
     /,
     *,
     uuid: str,
     owner: str,
-    berth: Berth,
-    sockets: Sockets,
+    layout: TargetLayout,
+    sockets: MigrationSockets,
 ) -> None:
     """Migrate a guest. Return when it is gone from this host and paused on the target."""
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     live = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_MIGRATABLE)
     persistent = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
     parameters = {
-        libvirt.VIR_MIGRATE_PARAM_DEST_NAME: berth.name,
+        libvirt.VIR_MIGRATE_PARAM_DEST_NAME: layout.name,
         libvirt.VIR_MIGRATE_PARAM_URI: f"unix:{sockets.memory}",
         libvirt.VIR_MIGRATE_PARAM_DISKS_URI: f"unix:{sockets.disks}",
-        libvirt.VIR_MIGRATE_PARAM_DEST_XML: at_berth(live, berth),
-        libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: at_berth(persistent, berth),
+        libvirt.VIR_MIGRATE_PARAM_DEST_XML: relocate_domain(live, layout),
+        libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: relocate_domain(persistent, layout),
     }
     migration_limits.apply(domain, limits)
     target = f"qemu+unix:///system?socket={sockets.control}"
     try:
         domain.migrateToURI3(target, parameters, FLAGS)
     except libvirt.libvirtError as error:
-        if _STUCK not in str(error):
+        if _STILL_PAUSED_TEXT not in str(error):
             raise
         # Only resuming the guest, however briefly, clears this state in QEMU.
         domain.resume()
@@ -90,41 +90,41 @@ def migrate(
         ) from error
 
 
-def change_limits(connect: Any, /, *, uuid: str, limits: Limits) -> None:
+def change_limits(connect: Any, /, *, uuid: str, limits: QemuLimits) -> None:
     """Change the limits of a running migration. Do nothing if the guest has left."""
-    _unless_gone(lambda: migration_limits.apply(connect.lookupByUUIDString(uuid), limits))
+    _query_if_present(lambda: migration_limits.apply(connect.lookupByUUIDString(uuid), limits))
 
 
 def share_disk_rate(connect: Any, /, *, uuid: str, mib_per_second: int) -> None:
     """Divide the rate limit among the disks that are still being copied."""
-    _unless_gone(lambda: migration_limits.share(connect.lookupByUUIDString(uuid), mib_per_second))
+    _query_if_present(lambda: migration_limits.divide_disk_rate(connect.lookupByUUIDString(uuid), mib_per_second))
 
 
-class Look(NamedTuple):
+class JobStatus(NamedTuple):
     """A migration's statistics, the guest's memory size, and whether it is switching over."""
 
-    figures: Figures
+    statistics: JobStats
     memory_bytes: int
-    halted: bool
+    in_switchover: bool
 
 
-def look(connect: Any, /, *, uuid: str) -> Look | None:
+def query_job(connect: Any, /, *, uuid: str) -> JobStatus | None:
     """Return the migration's status; None if the guest is gone or libvirt rejects the query."""
 
-    def ask() -> Look:
+    def query() -> JobStatus:
         domain = connect.lookupByUUIDString(uuid)
         stats = domain.jobStats()
-        return Look(figures(stats), domain.maxMemory() * 1024, _is_halted(domain))
+        return JobStatus(parse_job_stats(stats), domain.maxMemory() * 1024, _is_in_switchover(domain))
 
-    return _unless_gone(ask)
+    return _query_if_present(query)
 
 
 def abort(connect: Any, /, *, uuid: str) -> bool:
     """Abort the migration. Return False if it is too late or none is running."""
-    return _unless_gone(lambda: connect.lookupByUUIDString(uuid).abortJob()) is not None
+    return _query_if_present(lambda: connect.lookupByUUIDString(uuid).abortJob()) is not None
 
 
-def recall(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
+def reclaim_guest(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
     """Return whether the guest is still on this host; None while libvirt is still working.
 
     libvirt normally resumes the guest after a failed migration. If libvirtd itself exited, the
@@ -135,22 +135,22 @@ def recall(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
         return False
     domain = found.domain
     try:
-        if why := why_unresponsive(domain):
+        if why := unresponsive_reason(domain):
             # libvirt gives up a guest only after the guest has paused and the target has confirmed,
             # and the target is no longer reachable.
             if domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING:
                 return True
-            raise unresponsive(why)
-        if is_held_up(domain):  # a job query would wait for the monitor
+            raise unresponsive_error(why)
+        if is_qemu_busy(domain):  # a job query would wait for the monitor
             return None
-        if domain.isActive() and _is_leaving(domain):
+        if domain.isActive() and _has_outgoing_job(domain):
             domain.abortJob()
             return None
         state, reason = domain.state()
-        if (state, reason) == _GONE:  # the migration finished, but the undefine did not
-            domain.undefineFlags(UNDEFINE_ALONE)
+        if (state, reason) == _MIGRATED_AWAY:  # the migration finished, but the undefine did not
+            domain.undefineFlags(UNDEFINE_KEEP_FILES)
             return False
-        if _is_halted(domain):
+        if _is_in_switchover(domain):
             domain.resume()
     except libvirt.libvirtError as error:
         if is_no_domain(error) or is_wrong_state(error):
@@ -168,7 +168,7 @@ def has_arrived(connect: Any, /, *, uuid: str, owner: str, persist: bool) -> boo
     if found is None or found.mark is None:
         return False
     state, reason = found.domain.state()
-    incoming = state == libvirt.VIR_DOMAIN_PAUSED and reason in ARRIVING
+    incoming = state == libvirt.VIR_DOMAIN_PAUSED and reason in INCOMING_PAUSE_REASONS
     running = domain_state(state, reason)[0] is DomainState.RUNNING
     if incoming or running or not found.domain.isPersistent():
         return False
@@ -177,33 +177,33 @@ def has_arrived(connect: Any, /, *, uuid: str, owner: str, persist: bool) -> boo
     return True
 
 
-def why_not_live(connect: Any, /, *, uuid: str, owner: str) -> str:
+def live_migration_blocker(connect: Any, /, *, uuid: str, owner: str) -> str:
     """Return why a guest cannot be live-migrated; '' if it can or if it is off."""
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     if not domain.isActive():
         return ""
     if count := domain.snapshotNum():
         return f"it has {count} snapshot{'s' * (count > 1)}, which libvirt cannot live-migrate"
-    return what_stays(definition_xml(domain, live=True))
+    return host_dependency(definition_xml(domain, live=True))
 
 
-def check_free(connect: Any, /, *, uuid: str, owner: str) -> None:
+def check_not_running(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Raise FAILED_PRECONDITION if the guest is running on this host."""
     found = look_up(connect, uuid, owner)
     if found is not None and domain_state(*found.domain.state())[0] is DomainState.RUNNING:
-        raise runs_here(uuid)
+        raise already_running_error(uuid)
 
 
 def console_log(connect: Any, /, *, uuid: str, owner: str) -> str:
     """Return the path of the domain's console log; '' if it has none."""
-    root = parsed(our_domain(connect, uuid, owner).XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    root = parse_xml(require_managed(connect, uuid, owner).XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     log = root.find("devices/serial/log")
     return "" if log is None else log.get("file", "")
 
 
 def process_owner(connect: Any, /) -> tuple[int, int]:
     """Return the uid and gid under which libvirt runs guests."""
-    root = parsed(connect.getCapabilities())
+    root = parse_xml(connect.getCapabilities())
     for model in root.iterfind("host/secmodel"):
         if model.findtext("model") == "dac":
             uid, gid = model.findtext("baselabel", "+0:+0").split(":")
@@ -211,21 +211,21 @@ def process_owner(connect: Any, /) -> tuple[int, int]:
     return 0, 0
 
 
-def _is_leaving(domain: Any) -> bool:
+def _has_outgoing_job(domain: Any) -> bool:
     """Return whether the domain has an outgoing migration job."""
     stats = domain.jobStats()
     moving = libvirt.VIR_DOMAIN_JOB_OPERATION_MIGRATION_OUT
     return bool(stats["type"] != libvirt.VIR_DOMAIN_JOB_NONE and stats.get("operation") == moving)
 
 
-def _is_halted(domain: Any) -> bool:
-    return bool(domain.state() == list(_HALTED))
+def _is_in_switchover(domain: Any) -> bool:
+    return bool(domain.state() == list(_PAUSED_FOR_MIGRATION))
 
 
-def _unless_gone(ask: Callable[[], T]) -> T | None:
-    """Return the result of `ask`; None if the guest has just left or has no job."""
+def _query_if_present(query: Callable[[], T]) -> T | None:
+    """Return the result of `query`; None if the guest has just left or has no job."""
     try:
-        return ask()
+        return query()
     except libvirt.libvirtError as error:
         if not (is_no_domain(error) or is_wrong_state(error)):
             raise

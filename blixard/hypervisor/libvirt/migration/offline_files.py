@@ -14,23 +14,23 @@ import libvirt
 import msgspec
 
 from blixard.hypervisor.contract.backend import Domain
-from blixard.hypervisor.contract.migration import Berth
+from blixard.hypervisor.contract.migration import TargetLayout
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.libvirt.domain import tpm_state
-from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_ALONE
-from blixard.hypervisor.libvirt.domain.lookup import our_domain
-from blixard.hypervisor.libvirt.domain.managed_save import file_of
-from blixard.hypervisor.libvirt.migration.xml import at_berth, snapshot_at_berth
+from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_KEEP_FILES
+from blixard.hypervisor.libvirt.domain.lookup import require_managed
+from blixard.hypervisor.libvirt.domain.managed_save import save_path
+from blixard.hypervisor.libvirt.migration.xml import relocate_domain, relocate_snapshot
 from blixard.hypervisor.libvirt.xml.disks import volume_name, volumes
-from blixard.hypervisor.libvirt.xml.domain import parsed, root_disk_path
+from blixard.hypervisor.libvirt.xml.domain import parse_xml, root_disk_path
 from blixard.model.errors import BlixardError, Code
 
-_OWN = "own/"
-VOLUME, MEMORY = "volume/", "memory"
+_DOMAIN_FILE_PREFIX = "own/"
+VOLUME_PREFIX, MEMORY_FILE = "volume/", "memory"
 _SECURE = libvirt.VIR_DOMAIN_XML_SECURE
 
 
-class Baggage(msgspec.Struct, frozen=True, kw_only=True):
+class DomainMetadata(msgspec.Struct, frozen=True, kw_only=True):
     """The libvirt metadata of a domain, without its files.
 
     :param definition: the source's XML. The target generates its own XML and keeps only the device
@@ -44,14 +44,14 @@ class Baggage(msgspec.Struct, frozen=True, kw_only=True):
     current: str = ""
 
 
-def pack(
-    connect: Any, /, *, uuid: str, owner: str, berth: Berth, saves: Path
-) -> tuple[Baggage, dict[str, Path]]:
-    """Return a domain's metadata, and its files under names that `place_of` accepts.
+def collect_domain(
+    connect: Any, /, *, uuid: str, owner: str, layout: TargetLayout, saves: Path
+) -> tuple[DomainMetadata, dict[str, Path]]:
+    """Return a domain's metadata, and its files under names that `target_path` accepts.
 
     Raises FAILED_PRECONDITION if the domain is active.
     """
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     if domain.isActive():
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"domain {uuid} is running: shut it down first"
@@ -59,36 +59,36 @@ def pack(
     xml = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
     snapshots = domain.listAllSnapshots(libvirt.VIR_DOMAIN_SNAPSHOT_LIST_TOPOLOGICAL)
     described = tuple(
-        snapshot_at_berth(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE), berth)
+        relocate_snapshot(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE), layout)
         for snapshot in snapshots
     )
     current = next((snapshot.getName() for snapshot in snapshots if snapshot.isCurrent()), "")
-    root = parsed(xml)
-    files = {f"{_OWN}{path.name}": path for path in _own_files(root)}
-    files |= {VOLUME + volume_name(disk): Path(path) for path, disk in volumes(root)}
-    memory = file_of(domain.name(), saves)
+    root = parse_xml(xml)
+    files = {f"{_DOMAIN_FILE_PREFIX}{path.name}": path for path in _domain_files(root)}
+    files |= {VOLUME_PREFIX + volume_name(disk): Path(path) for path, disk in volumes(root)}
+    memory = save_path(domain.name(), saves)
     if memory.exists():
-        files[MEMORY] = memory
-    return Baggage(definition=xml, snapshots=described, current=current), files
+        files[MEMORY_FILE] = memory
+    return DomainMetadata(definition=xml, snapshots=described, current=current), files
 
 
 def tpm_files(uuid: str, states: Path) -> dict[str, Path]:
     """Return the TPM state file, if any, named so that it lands in the domain's directory."""
-    state = tpm_state.file_of(uuid, states)
-    return {_OWN + VmFiles(Path()).tpm_state.name: state} if state.exists() else {}
+    state = tpm_state.state_path(uuid, states)
+    return {_DOMAIN_FILE_PREFIX + VmFiles(Path()).tpm_state.name: state} if state.exists() else {}
 
 
-def only_read(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Path]:
+def read_only_volumes(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Path]:
     """Return a running guest's read-only volumes, which libvirt does not copy."""
-    root = parsed(our_domain(connect, uuid, owner).XMLDesc())
+    root = parse_xml(require_managed(connect, uuid, owner).XMLDesc())
     return {
-        VOLUME + volume_name(disk): Path(path)
+        VOLUME_PREFIX + volume_name(disk): Path(path)
         for path, disk in volumes(root)
         if disk.find("readonly") is not None
     }
 
 
-def _own_files(root: Element) -> Iterator[Path]:
+def _domain_files(root: Element) -> Iterator[Path]:
     """Yield the files in the domain's directory except the seed, which the target generates."""
     disk = root_disk_path(root)
     seeds = {source.get("file") for source in root.iterfind("devices/disk/source")} - {disk}
@@ -97,41 +97,41 @@ def _own_files(root: Element) -> Iterator[Path]:
             yield path
 
 
-def place_of(name: str, domain: Domain) -> Path:
+def target_path(name: str, domain: Domain) -> Path:
     """Return a file's path on the target. Raises INVALID_ARGUMENT for an unexpected name.
 
     Saved memory is staged in the domain's directory. In libvirt's save directory it would affect
     any other domain with the same name until this domain is defined.
     """
-    if name == MEMORY:
-        return Path(domain.directory) / MEMORY
-    if name.startswith(VOLUME):
+    if name == MEMORY_FILE:
+        return Path(domain.directory) / MEMORY_FILE
+    if name.startswith(VOLUME_PREFIX):
         for disk in domain.disks:
-            if disk.name == name.removeprefix(VOLUME):
+            if disk.name == name.removeprefix(VOLUME_PREFIX):
                 return Path(disk.path)
-    own = name.removeprefix(_OWN)
-    if name.startswith(_OWN) and own == PurePosixPath(own).name and own not in {"", ".", ".."}:
+    own = name.removeprefix(_DOMAIN_FILE_PREFIX)
+    if name.startswith(_DOMAIN_FILE_PREFIX) and own == PurePosixPath(own).name and own not in {"", ".", ".."}:
         return Path(domain.directory) / own
     raise BlixardError(Code.INVALID_ARGUMENT, f"unexpected file {name!r} in the migration")
 
 
-def define_snapshots(connect: Any, /, *, uuid: str, owner: str, baggage: Baggage) -> None:
+def define_snapshots(connect: Any, /, *, uuid: str, owner: str, metadata: DomainMetadata) -> None:
     """Redefine the metadata of the snapshots that the domain's disks contain."""
-    domain = our_domain(connect, uuid, owner)
-    for xml in baggage.snapshots:
+    domain = require_managed(connect, uuid, owner)
+    for xml in metadata.snapshots:
         flags = libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE
-        if parsed(xml).findtext("name") == baggage.current:
+        if parse_xml(xml).findtext("name") == metadata.current:
             flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_CURRENT
         domain.snapshotCreateXML(xml, flags)
 
 
-def settle_memory(connect: Any, /, *, name: str, berth: Berth) -> None:
+def relocate_saved_memory(connect: Any, /, *, name: str, layout: TargetLayout) -> None:
     """Rewrite the XML in a domain's saved memory to use this host's paths and networks."""
-    path = str(file_of(name))
+    path = str(save_path(name))
     xml = connect.saveImageGetXMLDesc(path, libvirt.VIR_DOMAIN_SAVE_IMAGE_XML_SECURE)
-    connect.saveImageDefineXML(path, at_berth(xml, berth))
+    connect.saveImageDefineXML(path, relocate_domain(xml, layout))
 
 
-def let_go(connect: Any, /, *, uuid: str, owner: str) -> None:
+def undefine_keeping_files(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Undefine a domain that has migrated to another host, keeping its files."""
-    our_domain(connect, uuid, owner).undefineFlags(UNDEFINE_ALONE)
+    require_managed(connect, uuid, owner).undefineFlags(UNDEFINE_KEEP_FILES)

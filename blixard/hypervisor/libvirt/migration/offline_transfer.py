@@ -14,10 +14,10 @@ from typing import TypeVar
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.contract.migration import Pace, Sent, Stage
+from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.hypervisor.disks import offline_stream
 from blixard.hypervisor.host.files import translate_os_error
-from blixard.hypervisor.host.keyed_queue import uninterrupted
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.libvirt.connection.threads import CallThreads
 from blixard.model.errors import BlixardError, Code
 
@@ -26,101 +26,101 @@ T = TypeVar("T")
 _log = structlog.get_logger(__name__)
 
 
-class Parting:
+class OfflineSender:
     """Sends files to the target. Call `run` once; `stop` aborts it from another task."""
 
-    def __init__(self, pace: Pace, told: Callable[[Sent], None]) -> None:
-        self._pace = pace
-        self._told = told
+    def __init__(self, limits: MigrationLimits, on_progress: Callable[[MigrationProgress], None]) -> None:
+        self._limits = limits
+        self._on_progress = on_progress
         self._stopped = False
-        self._over = asyncio.Event()
+        self._finished = asyncio.Event()
 
     async def run(
-        self, path: str, files: dict[str, Path], notes: bytes, gone: Callable[[], Awaitable[None]]
+        self, path: str, files: dict[str, Path], notes: bytes, commit: Callable[[], Awaitable[None]]
     ) -> bool:
         """Send the files. Return False if the transfer was stopped.
 
         :param path: the socket that is tunnelled to the target.
-        :param gone: commits the migration, so that only the target has the domain. The transfer
+        :param commit: commits the migration, so that only the target has the domain. The transfer
             cannot be stopped after that.
         """
         loop = asyncio.get_running_loop()
         begun = loop.time()
 
-        def going(done: int, total: int) -> bool:
-            sent = Sent(
-                stage=Stage.DISKS,
+        def report_progress(done: int, total: int) -> bool:
+            sent = MigrationProgress(
+                stage=MigrationStage.DISKS,
                 bytes_done=done,
                 bytes_total=total,
                 bytes_per_second=int(done / max(loop.time() - begun, 0.001)),
             )
-            loop.call_soon_threadsafe(self._told, sent)
+            loop.call_soon_threadsafe(self._on_progress, sent)
             return not self._stopped
 
-        speed = self._pace.mib_per_second << 20
+        speed = self._limits.mib_per_second << 20
         try:
-            with await connected(path) as connection:
+            with await connect_to_target(path) as connection:
                 send = partial(
                     offline_stream.send,
                     connection,
                     files,
                     notes,
-                    going=going,
+                    on_progress=report_progress,
                     bytes_per_second=speed,
                 )
-                if not await in_own_thread(send, connection) or self._stopped:
+                if not await run_socket_work(send, connection) or self._stopped:
                     return False
-                await gone()
+                await commit()
                 self._stopped = False
                 return True
         finally:
-            self._over.set()
+            self._finished.set()
 
     async def stop(self) -> bool:
         """Abort the transfer. Return False if it was too late."""
         self._stopped = True
-        await self._over.wait()
+        await self._finished.wait()
         return self._stopped
 
-    async def set_pace(self, pace: Pace) -> None:
+    async def set_migration_limits(self, limits: MigrationLimits) -> None:
         """Do nothing: a file transfer has no downtime and keeps its initial bandwidth limit."""
 
 
-class Reception:
+class OfflineReceiver:
     """Receives the files of one domain until all have arrived or the receiver is closed.
 
-    `whole` is True once the latest transfer has succeeded.
+    `is_complete` is True once the latest transfer has succeeded.
 
     :param path: the socket to listen on, in an existing directory.
-    :param take_in: processes the received files.
-    :param met: called when no further connection is expected.
-    :param more: returns whether another transfer follows the given manifest. If omitted, there is
+    :param on_received: processes the received files.
+    :param on_connect: called when no further connection is expected.
+    :param expects_more: returns whether another transfer follows the given manifest. If omitted, there is
         only one transfer.
     """
 
     def __init__(
         self,
         path: str,
-        place: Callable[[str], Path],
-        take_in: Callable[[offline_stream.Letter], Awaitable[None]],
+        path_for: Callable[[str], Path],
+        on_received: Callable[[offline_stream.TransferManifest], Awaitable[None]],
         *,
-        met: Callable[[], object],
-        more: Callable[[offline_stream.Letter], bool] | None = None,
+        on_connect: Callable[[], object],
+        expects_more: Callable[[offline_stream.TransferManifest], bool] | None = None,
     ) -> None:
-        self.whole = False
-        self._met = met
-        self._more = more
-        self._place = place
-        self._take_in = take_in
-        self._door = socket.socket(socket.AF_UNIX)
+        self.is_complete = False
+        self._on_connect = on_connect
+        self._expects_more = expects_more
+        self._path_for = path_for
+        self._on_received = on_received
+        self._listener = socket.socket(socket.AF_UNIX)
         try:
-            self._door.bind(path)
-            self._door.listen(1)
-            self._door.setblocking(False)
+            self._listener.bind(path)
+            self._listener.listen(1)
+            self._listener.setblocking(False)
         except OSError as error:
-            self._door.close()
+            self._listener.close()
             raise translate_os_error(error, f"listening on {path}") from error
-        self._task = spawn(self._run(), name=f"files at {path}", on_failure=_defect)
+        self._task = spawn(self._run(), name=f"files at {path}", on_failure=_log_unexpected_error)
 
     def end(self) -> None:
         """Stop receiving. Idempotent."""
@@ -133,32 +133,32 @@ class Reception:
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
-        with self._door:
-            connection, _ = await loop.sock_accept(self._door)
-            while self._more is not None:
+        with self._listener:
+            connection, _ = await loop.sock_accept(self._listener)
+            while self._expects_more is not None:
                 letter = await self._serve(connection)
-                if letter is not None and not self._more(letter):
-                    self._met()
+                if letter is not None and not self._expects_more(letter):
+                    self._on_connect()
                     return
-                connection, _ = await loop.sock_accept(self._door)
-        self._met()
+                connection, _ = await loop.sock_accept(self._listener)
+        self._on_connect()
         await self._serve(connection)
 
-    async def _serve(self, way: socket.socket) -> offline_stream.Letter | None:
+    async def _serve(self, sock: socket.socket) -> offline_stream.TransferManifest | None:
         """Receive one transfer and return its manifest; None if the transfer failed."""
-        with way:
-            way.setblocking(True)
+        with sock:
+            sock.setblocking(True)
             letter, problem = None, None
             try:
                 try:
-                    letter = await in_own_thread(
-                        partial(offline_stream.take, way, self._place), way
+                    letter = await run_socket_work(
+                        partial(offline_stream.receive, sock, self._path_for), sock
                     )
-                    await self._take_in(letter)
+                    await self._on_received(letter)
                 except BlixardError as error:
                     letter, problem = None, error
-                self.whole = problem is None
-                await in_own_thread(partial(offline_stream.answer, way, problem), way)
+                self.is_complete = problem is None
+                await run_socket_work(partial(offline_stream.send_reply, sock, problem), sock)
             except BlixardError as error:
                 problem = error
             if problem is not None:
@@ -166,7 +166,7 @@ class Reception:
         return letter
 
 
-async def in_own_thread(work: Callable[[], T], way: socket.socket) -> T:
+async def run_socket_work(work: Callable[[], T], sock: socket.socket) -> T:
     """Run blocking socket work in a thread. Cancellation shuts the socket down."""
     threads = CallThreads("vm-files", 1)
     future = asyncio.wrap_future(threads.submit(work))
@@ -175,16 +175,16 @@ async def in_own_thread(work: Callable[[], T], way: socket.socket) -> T:
         return await asyncio.shield(future)
     except asyncio.CancelledError:
         with suppress(OSError):
-            way.shutdown(socket.SHUT_RDWR)
-        await uninterrupted(_end_of(future))
+            sock.shutdown(socket.SHUT_RDWR)
+        await run_uninterrupted(_wait_done(future))
         raise
 
 
-async def _end_of(future: asyncio.Future[T]) -> None:
+async def _wait_done(future: asyncio.Future[T]) -> None:
     await asyncio.wait({future})
 
 
-async def connected(path: str) -> socket.socket:
+async def connect_to_target(path: str) -> socket.socket:
     """Return a blocking socket connected to the target. Raises UNAVAILABLE."""
     connection = socket.socket(socket.AF_UNIX)
     connection.setblocking(False)
@@ -200,5 +200,5 @@ async def connected(path: str) -> socket.socket:
     return connection
 
 
-def _defect(error: BaseException) -> None:
+def _log_unexpected_error(error: BaseException) -> None:
     _log.error("unexpected error while receiving a migrating domain", exc_info=error)

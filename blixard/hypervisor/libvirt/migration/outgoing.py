@@ -10,158 +10,158 @@ from typing import Any
 
 import msgspec
 
-from blixard.hypervisor.contract.migration import Berth, Pace, Sent, Sockets, unresponsive
+from blixard.hypervisor.contract.migration import TargetLayout, MigrationLimits, MigrationProgress, MigrationSockets, unresponsive_error
 from blixard.hypervisor.host.check import check_uuid
-from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
+from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import unresponsive as hung
 from blixard.hypervisor.libvirt.migration import console_history, offline_files
 from blixard.hypervisor.libvirt.migration import limits as migration_limits
 from blixard.hypervisor.libvirt.migration import live as migration
-from blixard.hypervisor.libvirt.migration.offline_transfer import Parting
-from blixard.hypervisor.libvirt.migration.source import Departure
+from blixard.hypervisor.libvirt.migration.offline_transfer import OfflineSender
+from blixard.hypervisor.libvirt.migration.source import LiveSender
 from blixard.model.errors import BlixardError, Code
 
-RECALL_SECONDS = 120.0
+RECLAIM_TIMEOUT_SECONDS = 120.0
 """libvirt ends a migration with a lost peer well within this time."""
-_LOOK_SECONDS = 0.2
+_POLL_SECONDS = 0.2
 
 
 class OutgoingMigrations:
     """Sends domains to other hosts, and controls the migrations that are in progress."""
 
-    def __init__(self, client: LibvirtClient, readings: Readings) -> None:
+    def __init__(self, client: LibvirtClient, readings: CheckpointExports) -> None:
         self._client = client
-        self._readings = readings
-        self._departures: dict[str, Departure | Parting] = {}
+        self._exports = readings
+        self._outgoing: dict[str, LiveSender | OfflineSender] = {}
 
     async def send(
         self,
         uuid: str,
-        berth: Berth,
-        sockets: Sockets,
+        layout: TargetLayout,
+        sockets: MigrationSockets,
         *,
-        pace: Pace,
-        told: Callable[[Sent], None],
+        limits: MigrationLimits,
+        on_progress: Callable[[MigrationProgress], None],
     ) -> bool:
         check_uuid(uuid)
 
-        async def in_its_turn() -> bool:
+        async def send_locked() -> bool:
             await self._check_responsive(uuid)
-            await self._readings.before_change(uuid, "the domain is migrating to another host")
-            if berth.live:
-                return await self._send_guest(uuid, berth, sockets, pace, told)
-            parting = Parting(pace, told)
-            files = self._send_files(uuid, berth, sockets, parting)
-            return await self._under_way(uuid, parting, files)
+            await self._exports.before_disk_change(uuid, "the domain is migrating to another host")
+            if layout.live:
+                return await self._send_live(uuid, layout, sockets, limits, on_progress)
+            parting = OfflineSender(limits, on_progress)
+            files = self._send_files(uuid, layout, sockets, parting)
+            return await self._track_outgoing(uuid, parting, files)
 
-        return await self._client.serial.run(uuid, in_its_turn(), cut=True)
+        return await self._client.serial.run(uuid, send_locked(), cancellable=True)
 
-    async def set_pace(self, uuid: str, pace: Pace) -> None:
-        if (departure := self._departures.get(check_uuid(uuid))) is not None:
-            await departure.set_pace(pace)
+    async def set_migration_limits(self, uuid: str, limits: MigrationLimits) -> None:
+        if (departure := self._outgoing.get(check_uuid(uuid))) is not None:
+            await departure.set_migration_limits(limits)
 
-    async def stop_sending(self, uuid: str) -> bool:
-        departure = self._departures.get(check_uuid(uuid))
+    async def abort_migration(self, uuid: str) -> bool:
+        departure = self._outgoing.get(check_uuid(uuid))
         return departure is not None and await departure.stop()
 
-    async def recall(self, uuid: str) -> bool:
+    async def reclaim_guest(self, uuid: str) -> bool:
         check_uuid(uuid)
-        return await self._client.serial.run(uuid, self._recall(uuid), cut=True)
+        return await self._client.serial.run(uuid, self._reclaim_guest(uuid), cancellable=True)
 
-    async def why_not_live(self, uuid: str) -> str:
-        query = partial(migration.why_not_live, uuid=check_uuid(uuid), owner=self._client.owner)
+    async def live_migration_blocker(self, uuid: str) -> str:
+        query = partial(migration.live_migration_blocker, uuid=check_uuid(uuid), owner=self._client.owner)
         await self._check_responsive(uuid)
         return await self._client.guests.call(f"inspect domain {uuid}", query)
 
     async def _check_responsive(self, uuid: str) -> None:
-        if why := await self._why_unresponsive(uuid):
-            raise unresponsive(why)
+        if why := await self._unresponsive_reason(uuid):
+            raise unresponsive_error(why)
 
-    async def _why_unresponsive(self, uuid: str) -> str:
+    async def _unresponsive_reason(self, uuid: str) -> str:
         query = partial(hung.check, uuid=uuid, owner=self._client.owner)
         return await self._client.connection.call(f"check the QEMU process of domain {uuid}", query)
 
-    async def _send_guest(
+    async def _send_live(
         self,
         uuid: str,
-        berth: Berth,
-        sockets: Sockets,
-        pace: Pace,
-        told: Callable[[Sent], None],
+        layout: TargetLayout,
+        sockets: MigrationSockets,
+        limits: MigrationLimits,
+        on_progress: Callable[[MigrationProgress], None],
     ) -> bool:
-        find_read = partial(offline_files.only_read, uuid=uuid, owner=self._client.owner)
+        find_read = partial(offline_files.read_only_volumes, uuid=uuid, owner=self._client.owner)
         if volumes := await self._client.guests.call(
             f"list the read-only volumes of domain {uuid}", find_read
         ):
-            parting = Parting(pace, told)
-            files = parting.run(sockets.files, volumes, b"", _nothing_more)
-            if not await self._under_way(uuid, parting, files):
+            parting = OfflineSender(limits, on_progress)
+            files = parting.run(sockets.files, volumes, b"", _do_nothing)
+            if not await self._track_outgoing(uuid, parting, files):
                 return False
         find_log = partial(migration.console_log, uuid=uuid, owner=self._client.owner)
         log = await self._client.guests.call(f"find the console log of domain {uuid}", find_log)
-        inspect = partial(migration_limits.workload, uuid=uuid, owner=self._client.owner)
+        inspect = partial(migration_limits.inspect_workload, uuid=uuid, owner=self._client.owner)
         workload = await self._client.guests.call(f"inspect the disks of domain {uuid}", inspect)
-        departure = Departure(
+        departure = LiveSender(
             self._client.uri,
             uuid,
             partial(
-                migration.migrate, uuid=uuid, owner=self._client.owner, berth=berth, sockets=sockets
+                migration.migrate, uuid=uuid, owner=self._client.owner, layout=layout, sockets=sockets
             ),
-            pace,
-            told,
+            limits,
+            on_progress,
             workload=workload,
-            at_switch=partial(console_history.send, Path(log), sockets),
-            why_unresponsive=partial(self._why_unresponsive, uuid),
+            on_switchover=partial(console_history.send, Path(log), sockets),
+            unresponsive_reason=partial(self._unresponsive_reason, uuid),
             timeout_seconds=self._client.timeout_seconds,
         )
-        return await self._under_way(uuid, departure, departure.run())
+        return await self._track_outgoing(uuid, departure, departure.run())
 
     async def _send_files(
-        self, uuid: str, berth: Berth, sockets: Sockets, parting: Parting
+        self, uuid: str, layout: TargetLayout, sockets: MigrationSockets, sender: OfflineSender
     ) -> bool:
         pack = partial(
-            offline_files.pack,
+            offline_files.collect_domain,
             uuid=uuid,
             owner=self._client.owner,
-            berth=berth,
-            saves=self._client.saves,
+            layout=layout,
+            saves=self._client.save_directory,
         )
         notes, files = await self._client.guests.call(
             f"collect the definition and files of domain {uuid}", pack
         )
-        files |= await asyncio.to_thread(offline_files.tpm_files, uuid, self._client.tpm_states)
+        files |= await asyncio.to_thread(offline_files.tpm_files, uuid, self._client.tpm_state_directory)
 
-        async def gone() -> None:
-            forget = partial(offline_files.let_go, uuid=uuid, owner=self._client.owner)
+        async def undefine_source() -> None:
+            forget = partial(offline_files.undefine_keeping_files, uuid=uuid, owner=self._client.owner)
             await self._client.guests.call(f"undefine domain {uuid}", forget)
 
-        return await parting.run(sockets.files, files, msgspec.msgpack.encode(notes), gone)
+        return await sender.run(sockets.files, files, msgspec.msgpack.encode(notes), undefine_source)
 
-    async def _under_way(
-        self, uuid: str, departure: Departure | Parting, work: Coroutine[Any, Any, bool]
+    async def _track_outgoing(
+        self, uuid: str, sender: LiveSender | OfflineSender, work: Coroutine[Any, Any, bool]
     ) -> bool:
-        self._departures[uuid] = departure
+        self._outgoing[uuid] = sender
         try:
             return await work
         finally:
-            del self._departures[uuid]
+            del self._outgoing[uuid]
 
-    async def _recall(self, uuid: str) -> bool:
-        recall = partial(migration.recall, uuid=uuid, owner=self._client.owner)
+    async def _reclaim_guest(self, uuid: str) -> bool:
+        recall = partial(migration.reclaim_guest, uuid=uuid, owner=self._client.owner)
         try:
-            async with asyncio.timeout(RECALL_SECONDS):
+            async with asyncio.timeout(RECLAIM_TIMEOUT_SECONDS):
                 while True:
                     here = await self._client.guests.call(
                         f"reclaim domain {uuid} after a migration attempt", recall
                     )
                     if here is not None:
                         return here
-                    await asyncio.sleep(_LOOK_SECONDS)
+                    await asyncio.sleep(_POLL_SECONDS)
         except TimeoutError as error:
-            message = f"libvirt is still migrating domain {uuid} after {RECALL_SECONDS:g} s"
+            message = f"libvirt is still migrating domain {uuid} after {RECLAIM_TIMEOUT_SECONDS:g} s"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0) from error
 
 
-async def _nothing_more() -> None:
+async def _do_nothing() -> None:
     """Do nothing after the read-only volumes are sent, because the live migration follows."""

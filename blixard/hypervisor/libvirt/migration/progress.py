@@ -8,17 +8,17 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.migration import Pace, Sent, Stage
+from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 
 MIB = 2**20
 
-STEP_ROUNDS = 2
+STEP_ITERATIONS = 2
 """After this many further memory iterations, the guest counts as not converging."""
 
 STEP_MS = 2_000
 """Minimum time between steps. Iterations can be very short, and throttling needs time to act."""
 
-LAST_ROUNDS, LAST_MS = 20, 60_000
+FINAL_ITERATIONS, FINAL_MS = 20, 60_000
 """How long to continue at the maximum allowed downtime. By then QEMU throttles fully."""
 
 QEMU_MAX_DOWNTIME_MS = 2_000_000
@@ -42,7 +42,7 @@ class Workload(NamedTuple):
     accepts_rate: bool = False
 
 
-class Limits(NamedTuple):
+class QemuLimits(NamedTuple):
     """The limits that QEMU gets.
 
     :param mib_per_second: the transfer rate; 0 for no limit.
@@ -55,7 +55,7 @@ class Limits(NamedTuple):
     assumed_bps: int | None = None
 
 
-HELD = Limits(1, 1)
+NO_SWITCHOVER = QemuLimits(1, 1)
 """Limits that prevent the switchover.
 
 QEMU switches over when the remaining data can be sent within the downtime limit, and stops looking
@@ -64,7 +64,7 @@ At this low rate, a single dirty page keeps the guest on the source.
 """
 
 
-class Figures(msgspec.Struct, frozen=True, kw_only=True):
+class JobStats(msgspec.Struct, frozen=True, kw_only=True):
     """The statistics of a job under libvirt's names; 0 for values not reported yet."""
 
     time_elapsed: int = 0
@@ -81,136 +81,136 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     downtime: int = 0
 
 
-def figures(stats: Mapping[str, object]) -> Figures:
+def parse_job_stats(stats: Mapping[str, object]) -> JobStats:
     """Parse the result of virDomainGetJobStats."""
-    return msgspec.convert(stats, Figures)
+    return msgspec.convert(stats, JobStats)
 
 
-def sent(now: Figures, before: Figures, *, memory_bytes: int, halted: bool) -> Sent:
+def compute_progress(stats: JobStats, previous: JobStats, *, memory_bytes: int, in_switchover: bool) -> MigrationProgress:
     """Return the migration's progress.
 
-    :param before: the statistics of the previous poll, used to compute the rate.
+    :param previous: the statistics of the previous poll, used to compute the rate.
     :param memory_bytes: the estimate for the guest's memory until the memory phase starts.
-    :param halted: whether the guest is paused for the switchover.
+    :param in_switchover: whether the guest is paused for the switchover.
     """
-    done = now.disk_processed + now.memory_processed
-    left = now.disk_remaining + (now.memory_remaining if now.memory_total else memory_bytes)
-    elapsed_ms = now.time_elapsed - before.time_elapsed
-    new = done - before.disk_processed - before.memory_processed
-    return Sent(
-        stage=_stage(now, halted=halted),
+    done = stats.disk_processed + stats.memory_processed
+    left = stats.disk_remaining + (stats.memory_remaining if stats.memory_total else memory_bytes)
+    elapsed_ms = stats.time_elapsed - previous.time_elapsed
+    new = done - previous.disk_processed - previous.memory_processed
+    return MigrationProgress(
+        stage=_stage(stats, in_switchover=in_switchover),
         bytes_done=done,
         bytes_total=done + left,
         bytes_per_second=max(0, new) * 1000 // elapsed_ms if elapsed_ms > 0 else 0,
-        downtime_ms=now.downtime,
+        downtime_ms=stats.downtime,
     )
 
 
-class Patience(msgspec.Struct, frozen=True, kw_only=True):
+class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
     """Tracks the allowed downtime, which grows in steps while a migration does not converge.
 
     :param steps: the number of times that the allowed downtime was doubled.
-    :param round: the memory iteration of the last step; `at_ms` is that step's time.
+    :param step_iteration: the memory iteration of the last step; `step_started_ms` is that step's time.
     :param peak_bps: the highest rate at which memory was sent.
     :param busy_ms: the last time at which QEMU had memory to send.
     """
 
-    pace: Pace
+    requested_limits: MigrationLimits
     workload: Workload = Workload()
     steps: int = 0
-    round: int = 0
-    at_ms: int = 0
+    step_iteration: int = 0
+    step_started_ms: int = 0
     peak_bps: int = 0
     busy_ms: int = 0
 
     @property
     def downtime_ms(self) -> int:
         """The currently allowed downtime."""
-        wanted = self.pace.downtime_ms
-        return min(wanted << self.steps, max(wanted, self.pace.longest_ms))
+        wanted = self.requested_limits.downtime_ms
+        return min(wanted << self.steps, max(wanted, self.requested_limits.longest_ms))
 
     @property
-    def is_out(self) -> bool:
+    def is_at_maximum(self) -> bool:
         """Whether the allowed downtime has reached its ceiling."""
-        return bool(self.downtime_ms) and self.downtime_ms >= self.pace.longest_ms
+        return bool(self.downtime_ms) and self.downtime_ms >= self.requested_limits.longest_ms
 
-    def limits(self, now: Figures) -> Limits:
+    def qemu_limits(self, stats: JobStats) -> QemuLimits:
         """Return the limits for QEMU in the current phase."""
         measured = 0 if self.workload.accepts_rate else None
-        if not self.downtime_ms and (now.disk_total or now.memory_total):
-            return HELD._replace(assumed_bps=measured)
-        speed = self.pace.mib_per_second
-        if not now.memory_total:
+        if not self.downtime_ms and (stats.disk_total or stats.memory_total):
+            return NO_SWITCHOVER._replace(assumed_bps=measured)
+        speed = self.requested_limits.mib_per_second
+        if not stats.memory_total:
             # libvirt gives the full limit to each disk, and reads it only once, at the start.
             per_disk = speed and max(1, speed // self.workload.disks)
-            return Limits(per_disk, self.downtime_ms or HELD.downtime_ms, measured)
+            return QemuLimits(per_disk, self.downtime_ms or NO_SWITCHOVER.downtime_ms, measured)
         if not self.workload.bitmap_bytes:
-            return Limits(speed, self.downtime_ms, measured)
+            return QemuLimits(speed, self.downtime_ms, measured)
         # QEMU switches when pending bytes < rate * limit. The bitmaps count as pending until the
         # switchover, although they take almost no time to send, so the limit has to cover them.
-        rate = self._switchover_rate(now)
+        rate = self._switchover_rate(stats)
         limit_ms = self.downtime_ms + self.workload.bitmap_bytes * 1000 // rate + 1
         assumed = rate if self.workload.accepts_rate else None
-        return Limits(speed, min(limit_ms, QEMU_MAX_DOWNTIME_MS), assumed)
+        return QemuLimits(speed, min(limit_ms, QEMU_MAX_DOWNTIME_MS), assumed)
 
-    def _switchover_rate(self, now: Figures) -> int:
+    def _switchover_rate(self, stats: JobStats) -> int:
         """Return the rate, in bytes per second, that QEMU uses to decide on the switchover.
 
         The measured rate drops when little memory is left, and also while empty pages are sent. A
         limit computed from a low rate would allow a long downtime as soon as the rate recovers.
         So the low rate is used only when the remaining memory already fits the real limit.
         """
-        converged = now.memory_remaining * 1000 <= self.peak_bps * self.downtime_ms
-        rate = now.memory_bps if converged and not self.workload.accepts_rate else self.peak_bps
+        converged = stats.memory_remaining * 1000 <= self.peak_bps * self.downtime_ms
+        rate = stats.memory_bps if converged and not self.workload.accepts_rate else self.peak_bps
         return max(rate, self.workload.bitmap_bytes * 2000 // QEMU_MAX_DOWNTIME_MS, 1)
 
-    def at(self, pace: Pace, now: Figures) -> Patience:
+    def with_limits(self, limits: MigrationLimits, stats: JobStats) -> DowntimePolicy:
         """Return a copy with new limits, and restart the steps."""
-        return replace(self._restarted(now), pace=pace, steps=0)
+        return replace(self._restart_step(stats), requested_limits=limits, steps=0)
 
-    def after(self, now: Figures) -> Patience:
+    def after_poll(self, stats: JobStats) -> DowntimePolicy:
         """Return the state after a poll. Time in which no switchover was possible is ignored."""
-        if not (self.pace.downtime_ms and now.memory_total):
-            return self._restarted(now)
+        if not (self.requested_limits.downtime_ms and stats.memory_total):
+            return self._restart_step(stats)
         updated = replace(
             self,
-            peak_bps=max(self.peak_bps, now.memory_bps),
-            busy_ms=now.time_elapsed if now.memory_remaining else self.busy_ms,
+            peak_bps=max(self.peak_bps, stats.memory_bps),
+            busy_ms=stats.time_elapsed if stats.memory_remaining else self.busy_ms,
         )
-        due = now.memory_iteration - self.round >= STEP_ROUNDS
-        if self.is_out or not due or now.time_elapsed - self.at_ms < STEP_MS:
+        due = stats.memory_iteration - self.step_iteration >= STEP_ITERATIONS
+        if self.is_at_maximum or not due or stats.time_elapsed - self.step_started_ms < STEP_MS:
             return updated
         return replace(
-            updated, steps=self.steps + 1, round=now.memory_iteration, at_ms=now.time_elapsed
+            updated, steps=self.steps + 1, step_iteration=stats.memory_iteration, step_started_ms=stats.time_elapsed
         )
 
-    def _restarted(self, now: Figures) -> Patience:
-        elapsed = now.time_elapsed
-        return replace(self, round=now.memory_iteration, at_ms=elapsed, busy_ms=elapsed)
+    def _restart_step(self, stats: JobStats) -> DowntimePolicy:
+        elapsed = stats.time_elapsed
+        return replace(self, step_iteration=stats.memory_iteration, step_started_ms=elapsed, busy_ms=elapsed)
 
-    def why_hopeless(self, now: Figures) -> str:
+    def convergence_error(self, stats: JobStats) -> str:
         """Return why the migration cannot complete; '' while it still can."""
-        idle_ms = now.time_elapsed - self.busy_ms
-        if self.downtime_ms and now.memory_total and idle_ms >= LAST_MS:
+        idle_ms = stats.time_elapsed - self.busy_ms
+        if self.downtime_ms and stats.memory_total and idle_ms >= FINAL_MS:
             return (
                 f"all guest memory was sent {idle_ms // 1000} s ago, but QEMU has not started the "
                 "switchover. Migrate the VM with --offline"
             )
-        rounds, ms = now.memory_iteration - self.round, now.time_elapsed - self.at_ms
-        if not self.is_out or rounds < LAST_ROUNDS or ms < LAST_MS:
+        rounds, ms = stats.memory_iteration - self.step_iteration, stats.time_elapsed - self.step_started_ms
+        if not self.is_at_maximum or rounds < FINAL_ITERATIONS or ms < FINAL_MS:
             return ""
-        written = now.memory_dirty_rate * now.memory_page_size
+        written = stats.memory_dirty_rate * stats.memory_page_size
         return (
             f"the guest dirties memory at {written / MIB:.1f} MiB/s and the transfer rate is "
-            f"{now.memory_bps / MIB:.1f} MiB/s: the switchover would need "
-            f"{now.downtime / 1000:.1f} s of downtime, but the limit is "
+            f"{stats.memory_bps / MIB:.1f} MiB/s: the switchover would need "
+            f"{stats.downtime / 1000:.1f} s of downtime, but the limit is "
             f"{self.downtime_ms / 1000:.1f} s"
         )
 
 
-def _stage(now: Figures, *, halted: bool) -> Stage:
-    if halted:
-        return Stage.SWITCHING
-    if now.memory_total:
-        return Stage.MEMORY
-    return Stage.DISKS if now.disk_total else Stage.STARTING
+def _stage(stats: JobStats, *, in_switchover: bool) -> MigrationStage:
+    if in_switchover:
+        return MigrationStage.SWITCHING
+    if stats.memory_total:
+        return MigrationStage.MEMORY
+    return MigrationStage.DISKS if stats.disk_total else MigrationStage.STARTING

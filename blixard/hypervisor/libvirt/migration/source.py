@@ -17,30 +17,30 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.contract.migration import Pace, Sent, Stage
-from blixard.hypervisor.host.keyed_queue import uninterrupted
-from blixard.hypervisor.libvirt.connection.dedicated import over_its_own
+from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
+from blixard.hypervisor.libvirt.connection.dedicated import call_on_new_connection
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS, translate
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
-from blixard.hypervisor.libvirt.connection.handle import Line
+from blixard.hypervisor.libvirt.connection.handle import ConnectionHandle
 from blixard.hypervisor.libvirt.connection.threads import CallThreads
-from blixard.hypervisor.libvirt.connection.timeouts import answer_of
+from blixard.hypervisor.libvirt.connection.timeouts import await_call
 from blixard.hypervisor.libvirt.migration import live
-from blixard.hypervisor.libvirt.migration.progress import Figures, Limits, Patience, Workload, sent
+from blixard.hypervisor.libvirt.migration.progress import JobStats, QemuLimits, DowntimePolicy, Workload, compute_progress
 from blixard.model.errors import BlixardError, Code
 
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 """Polling interval, because libvirt has no event for migration progress."""
 
-ABORT_AGAIN_SECONDS = 0.2
+ABORT_RETRY_SECONDS = 0.2
 
-BESIDE_SECONDS = 2.0
+SWITCHOVER_TASK_SECONDS = 2.0
 """The most that the `at_switch` task may add to the downtime."""
 
 T = TypeVar("T")
 
-_SWITCHES = (libvirt.VIR_DOMAIN_EVENT_SUSPENDED, libvirt.VIR_DOMAIN_EVENT_SUSPENDED_MIGRATED)
-_BROKE = {
+_SWITCHOVER_EVENT = (libvirt.VIR_DOMAIN_EVENT_SUSPENDED, libvirt.VIR_DOMAIN_EVENT_SUSPENDED_MIGRATED)
+_BROKEN_MIGRATION_CODES = {
     libvirt.VIR_ERR_INTERNAL_ERROR,
     libvirt.VIR_ERR_OPERATION_FAILED,
     libvirt.VIR_ERR_SYSTEM_ERROR,
@@ -50,7 +50,7 @@ _BROKE = {
 
 NO_DOMAIN comes from a target that has given up the migration.
 """
-_GENERAL = {Code.INTERNAL, Code.FAILED_PRECONDITION, Code.NOT_FOUND}
+_GENERIC_CODES = {Code.INTERNAL, Code.FAILED_PRECONDITION, Code.NOT_FOUND}
 
 _log = structlog.get_logger(__name__)
 
@@ -65,14 +65,14 @@ def is_aborted(error: libvirt.libvirtError) -> bool:
     return code == libvirt.VIR_ERR_OPERATION_ABORTED or at_the_switch
 
 
-class Departure:
+class LiveSender:
     """One attempt at a live migration. Call `run` once.
 
-    :param move: the blocking migration call, which is given a virConnect and the limits, and
+    :param migrate: the blocking migration call, which is given a virConnect and the limits, and
         returns when the guest has left.
-    :param told: receives progress reports.
-    :param at_switch: runs concurrently with the switchover, once the guest is paused.
-    :param why_unresponsive: why the guest's QEMU hangs; '' if it does not. Never waits for QEMU.
+    :param on_progress: receives progress reports.
+    :param on_switchover: runs concurrently with the switchover, once the guest is paused.
+    :param unresponsive_reason: why the guest's QEMU hangs; '' if it does not. Never waits for QEMU.
     :param timeout_seconds: the timeout for monitoring calls. The migration itself has no timeout
         while those calls succeed.
     """
@@ -81,163 +81,163 @@ class Departure:
         self,
         uri: str,
         uuid: str,
-        move: Callable[[Any, Limits], None],
-        pace: Pace,
-        told: Callable[[Sent], None],
+        migrate: Callable[[Any, QemuLimits], None],
+        limits: MigrationLimits,
+        on_progress: Callable[[MigrationProgress], None],
         *,
         workload: Workload,
-        at_switch: Callable[[], Coroutine[Any, Any, None]],
-        why_unresponsive: Callable[[], Awaitable[str]],
+        on_switchover: Callable[[], Coroutine[Any, Any, None]],
+        unresponsive_reason: Callable[[], Awaitable[str]],
         timeout_seconds: float,
     ) -> None:
         self._uri = uri
-        self._at_switch = at_switch
-        self._why_unresponsive = why_unresponsive
-        self._beside: asyncio.Task[None] | None = None
+        self._on_switchover = on_switchover
+        self._unresponsive_reason = unresponsive_reason
+        self._switchover_task: asyncio.Task[None] | None = None
         self._uuid = uuid
-        self._move = move
-        self._patience = Patience(pace=pace, workload=workload)
-        self._limits = Limits(0, 0)
-        self._may_begin = asyncio.Event()
-        self._told = told
+        self._migrate = migrate
+        self._downtime_policy = DowntimePolicy(requested_limits=limits, workload=workload)
+        self._applied_limits = QemuLimits(0, 0)
+        self._can_start = asyncio.Event()
+        self._on_progress = on_progress
         self._timeout_seconds = timeout_seconds
         self._threads = CallThreads("libvirt-move", 2)
-        self._line: Line | None = None
-        self._seen = Figures()
-        self._sent = Sent(stage=Stage.STARTING)
-        self._moving: asyncio.Future[None] | None = None
+        self._handle: ConnectionHandle | None = None
+        self._last_stats = JobStats()
+        self._progress = MigrationProgress(stage=MigrationStage.STARTING)
+        self._migration: asyncio.Future[None] | None = None
         self._stopped = False
-        self._hopeless = ""
+        self._convergence_error = ""
 
     async def run(self) -> bool:
         """Return True when the guest has migrated, or False if `stop` aborted the migration.
 
         Raises FAILED_PRECONDITION if the migration does not converge.
         """
-        halted = partial(asyncio.get_running_loop().call_soon_threadsafe, self._switch)
+        halted = partial(asyncio.get_running_loop().call_soon_threadsafe, self._report_switchover)
         try:
-            dial = partial(_dial, self._uri, self._uuid, halted)
-            self._line = await self._answer(
+            dial = partial(_open_connection, self._uri, self._uuid, halted)
+            self._handle = await self._call_in_thread(
                 f"open a connection to monitor domain {self._uuid}", dial
             )
-            if not self._patience.pace.downtime_ms:
-                await self._may_begin.wait()
+            if not self._downtime_policy.requested_limits.downtime_ms:
+                await self._can_start.wait()
             if self._stopped:
                 return False
-            self._limits = limits = self._patience.limits(self._seen)
-            move = partial(over_its_own, self._uri, lambda connect: self._move(connect, limits))
-            self._moving = asyncio.wrap_future(self._threads.submit(move))
+            self._applied_limits = limits = self._downtime_policy.qemu_limits(self._last_stats)
+            move = partial(call_on_new_connection, self._uri, lambda connect: self._migrate(connect, limits))
+            self._migration = asyncio.wrap_future(self._threads.submit(move))
             try:
-                await self._follow(self._moving)
+                await self._monitor(self._migration)
             except BaseException:
-                self._moving.add_done_callback(_discard_result)
-                await uninterrupted(self._give_up())
+                self._migration.add_done_callback(_discard_result)
+                await run_uninterrupted(self._abandon())
                 raise
-            gone = self._outcome(self._moving)
+            gone = self._await_result(self._migration)
             if gone:
-                await asyncio.wait({self._begin_beside()}, timeout=BESIDE_SECONDS)
+                await asyncio.wait({self._start_switchover_task()}, timeout=SWITCHOVER_TASK_SECONDS)
             return gone
         finally:
-            if self._beside is not None:
-                self._beside.cancel()
-            if self._line is not None:
-                self._threads.submit(self._line.hang_up)
+            if self._switchover_task is not None:
+                self._switchover_task.cancel()
+            if self._handle is not None:
+                self._threads.submit(self._handle.close)
             self._threads.stop()
 
     async def stop(self) -> bool:
         """Abort the migration and wait for the outcome. Return False if it was too late."""
         self._stopped = True
-        self._may_begin.set()
-        moving = self._moving
+        self._can_start.set()
+        moving = self._migration
         while moving is not None and not moving.done():
-            await self._ask(
+            await self._call_for_domain(
                 "abort the migration of", live.abort
             )  # the job may not have started yet
-            await asyncio.wait({moving}, timeout=ABORT_AGAIN_SECONDS)
+            await asyncio.wait({moving}, timeout=ABORT_RETRY_SECONDS)
         return moving is None or moving.exception() is not None
 
-    async def set_pace(self, pace: Pace) -> None:
+    async def set_migration_limits(self, limits: MigrationLimits) -> None:
         """Change the limits. A held migration starts once its allowed downtime is not zero."""
-        self._patience = self._patience.at(pace, self._seen)
-        if pace.downtime_ms:
-            self._may_begin.set()
-        await self._limit()
+        self._downtime_policy = self._downtime_policy.with_limits(limits, self._last_stats)
+        if limits.downtime_ms:
+            self._can_start.set()
+        await self._apply_limits()
 
-    async def _follow(self, moving: asyncio.Future[None]) -> None:
+    async def _monitor(self, migration: asyncio.Future[None]) -> None:
         """Poll the migration until it ends."""
-        while not moving.done():
-            await asyncio.wait({moving}, timeout=LOOK_SECONDS)
-            if not moving.done():
-                await self._look()
+        while not migration.done():
+            await asyncio.wait({migration}, timeout=POLL_SECONDS)
+            if not migration.done():
+                await self._poll()
 
-    async def _look(self) -> None:
-        seen = await self._ask("query the migration progress of", live.look)
-        if seen is None or self._beside is not None:
+    async def _poll(self) -> None:
+        seen = await self._call_for_domain("query the migration progress of", live.query_job)
+        if seen is None or self._switchover_task is not None:
             return  # the guest has left or is switching over: nothing to report or adjust
-        now = seen.figures
-        self._sent = sent(now, self._seen, memory_bytes=seen.memory_bytes, halted=seen.halted)
-        self._told(self._sent)
-        self._seen = now
-        if not seen.halted:
-            self._patience = self._patience.after(now)
-            await self._limit()
+        now = seen.statistics
+        self._progress = compute_progress(now, self._last_stats, memory_bytes=seen.memory_bytes, in_switchover=seen.in_switchover)
+        self._on_progress(self._progress)
+        self._last_stats = now
+        if not seen.in_switchover:
+            self._downtime_policy = self._downtime_policy.after_poll(now)
+            await self._apply_limits()
             await self._share_disk_rate()
-            if why := self._patience.why_hopeless(now):
-                self._hopeless = why
+            if why := self._downtime_policy.convergence_error(now):
+                self._convergence_error = why
                 await self.stop()
 
-    def _switch(self) -> None:
+    def _report_switchover(self) -> None:
         """Report the switchover from its event, since a poll may find the guest already gone."""
-        if self._beside is None:
-            self._begin_beside()
-            self._told(replace(self._sent, stage=Stage.SWITCHING))
+        if self._switchover_task is None:
+            self._start_switchover_task()
+            self._on_progress(replace(self._progress, stage=MigrationStage.SWITCHING))
 
-    def _begin_beside(self) -> asyncio.Task[None]:
-        if self._beside is None:
+    def _start_switchover_task(self) -> asyncio.Task[None]:
+        if self._switchover_task is None:
             name = f"switchover task of domain {self._uuid}"
-            self._beside = spawn(self._at_switch(), name=name, on_failure=_defect)
-        return self._beside
+            self._switchover_task = spawn(self._on_switchover(), name=name, on_failure=_log_unexpected_error)
+        return self._switchover_task
 
-    async def _limit(self) -> None:
+    async def _apply_limits(self) -> None:
         """Apply the bandwidth and downtime limits if they have changed."""
-        limits = self._patience.limits(self._seen)
-        if limits != self._limits and self._moving is not None:
-            self._limits = limits
+        limits = self._downtime_policy.qemu_limits(self._last_stats)
+        if limits != self._applied_limits and self._migration is not None:
+            self._applied_limits = limits
             _log.info(
                 "set the migration limits of domain %s: bandwidth %d MiB/s, downtime %d ms",
                 self._uuid,
                 *limits[:2],
             )
             change = partial(live.change_limits, limits=limits)
-            await self._ask("set the migration limits of", change)
+            await self._call_for_domain("set the migration limits of", change)
 
     async def _share_disk_rate(self) -> None:
         """Pass the part of the rate limit that finished disks no longer use to the others."""
-        speed, disks = self._patience.pace.mib_per_second, self._patience.workload.disks
-        if speed and disks > 1 and self._sent.stage is Stage.DISKS:
+        speed, disks = self._downtime_policy.requested_limits.mib_per_second, self._downtime_policy.workload.disks
+        if speed and disks > 1 and self._progress.stage is MigrationStage.DISKS:
             share = partial(live.share_disk_rate, mib_per_second=speed)
-            await self._ask("limit the disk transfer rate of", share)
+            await self._call_for_domain("limit the disk transfer rate of", share)
 
-    def _outcome(self, moving: asyncio.Future[None]) -> bool:
+    def _await_result(self, migration: asyncio.Future[None]) -> bool:
         try:
-            moving.result()
+            migration.result()
         except libvirt.libvirtError as error:
             if self._stopped and is_aborted(error):
-                if self._hopeless:
+                if self._convergence_error:
                     message = f"the live migration of domain {self._uuid} did not converge"
                     raise BlixardError(
-                        Code.FAILED_PRECONDITION, f"{message}: {self._hopeless}"
+                        Code.FAILED_PRECONDITION, f"{message}: {self._convergence_error}"
                     ) from error
                 return False
             problem = translate(error, f"migrate domain {self._uuid}")
-            if error.get_error_code() in _BROKE and problem.code in _GENERAL:
+            if error.get_error_code() in _BROKEN_MIGRATION_CODES and problem.code in _GENERIC_CODES:
                 raise BlixardError(
                     Code.UNAVAILABLE, problem.message, retry_after=RETRY_AFTER_SECONDS
                 ) from error
             raise problem from error
         return True
 
-    async def _give_up(self) -> None:
+    async def _abandon(self) -> None:
         """Abort the migration after the caller was cancelled or libvirt stopped responding.
 
         A hung QEMU cannot abort. Its migration fails once it runs again, because the caller has
@@ -245,57 +245,57 @@ class Departure:
         """
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                while not (why := await self._why_unresponsive()):
+                while not (why := await self._unresponsive_reason()):
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(LOOK_SECONDS):
+                        async with asyncio.timeout(POLL_SECONDS):
                             await self.stop()
                             return
         except (BlixardError, TimeoutError) as error:
             why = str(error)
         _log.warning("the migration of domain %s may still be running: %s", self._uuid, why)
 
-    async def _ask(self, operation: str, function: Callable[..., T]) -> T:
-        assert self._line is not None, "a running migration has a connection"
-        call = partial(self._line.call, partial(function, uuid=self._uuid))
-        return await self._answer(f"{operation} domain {self._uuid}", call)
+    async def _call_for_domain(self, operation: str, function: Callable[..., T]) -> T:
+        assert self._handle is not None, "a running migration has a connection"
+        call = partial(self._handle.call, partial(function, uuid=self._uuid))
+        return await self._call_in_thread(f"{operation} domain {self._uuid}", call)
 
-    async def _answer(self, operation: str, function: Callable[[], T]) -> T:
-        return await answer_of(
+    async def _call_in_thread(self, operation: str, function: Callable[[], T]) -> T:
+        return await await_call(
             self._threads.submit(function),
             uri=self._uri,
             operation=operation,
-            seconds=self._timeout_seconds,
+            timeout_seconds=self._timeout_seconds,
         )
 
 
-def _discard_result(moving: asyncio.Future[None]) -> None:
+def _discard_result(migration: asyncio.Future[None]) -> None:
     """Keeps asyncio from logging the error of an abandoned migration as unhandled."""
-    moving.exception()
+    migration.exception()
 
 
-def _defect(error: BaseException) -> None:
+def _log_unexpected_error(error: BaseException) -> None:
     _log.error("unexpected error in the switchover task of a live migration", exc_info=error)
 
 
-def _dial(uri: str, uuid: str, halted: Callable[[], object]) -> Line:
-    """Open a connection that calls `halted` when the guest pauses for the switchover."""
+def _open_connection(uri: str, uuid: str, on_paused: Callable[[], object]) -> ConnectionHandle:
+    """Open a connection that calls `on_paused` when the guest pauses for the switchover."""
     ensure_event_loop()
     connect = libvirt.open(uri)
     try:
         domain = connect.lookupByUUIDString(uuid)
         event = libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE
-        callback_id = connect.domainEventRegisterAny(domain, event, _lived, halted)
+        callback_id = connect.domainEventRegisterAny(domain, event, _on_lifecycle_event, on_paused)
     except libvirt.libvirtError:
         connect.close()
         raise
-    return Line(connect, (callback_id,), lambda: None)
+    return ConnectionHandle(connect, (callback_id,), lambda: None)
 
 
-def _lived(
-    connect: object, domain: object, event: int, detail: int, halted: Callable[[], object]
+def _on_lifecycle_event(
+    connect: object, domain: object, event: int, detail: int, on_paused: Callable[[], object]
 ) -> None:
-    if (event, detail) == _SWITCHES:
+    if (event, detail) == _SWITCHOVER_EVENT:
         try:
-            halted()
+            on_paused()
         except RuntimeError:
             _log.debug("ignoring a switchover event that arrived after the event loop closed")

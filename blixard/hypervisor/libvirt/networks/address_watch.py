@@ -17,7 +17,7 @@ from blixard.hypervisor.networks.neighbours import NeighbourWatch
 from blixard.model.errors import BlixardError, Code
 
 # The network driver's lease directory (the same LOCALSTATEDIR in every distribution).
-LEASES = Path("/var/lib/libvirt/dnsmasq")
+LEASE_DIRECTORY = Path("/var/lib/libvirt/dnsmasq")
 RETRY_SECONDS_MIN = 0.5
 RETRY_SECONDS_MAX = 60.0
 
@@ -29,22 +29,22 @@ Leases = dict[str, tuple[str, ...]]
 class AddressWatch:
     """Reports the domains whose addresses may have changed, until closed.
 
-    :param leases: reads the addresses leased on the network ``nat``, by MAC.
-    :param changed: called on the event loop with a domain's uuid.
+    :param read_leases: reads the addresses leased on the network ``nat``, by MAC.
+    :param on_change: called on the event loop with a domain's uuid.
     """
 
     def __init__(
         self,
         *,
-        leases: Callable[[], Awaitable[Leases]],
-        changed: Callable[[str], None],
-        directory: Path = LEASES,
+        read_leases: Callable[[], Awaitable[Leases]],
+        on_change: Callable[[str], None],
+        directory: Path = LEASE_DIRECTORY,
     ) -> None:
-        self._read = leases
-        self._changed = changed
+        self._read_leases = read_leases
+        self._on_change = on_change
         self._directory = directory
-        self._owners: dict[str, str] = {}  # MAC -> uuid
-        self._neighbours = NeighbourWatch(self._seen)
+        self._uuid_by_mac: dict[str, str] = {}  # MAC -> uuid
+        self._neighbours = NeighbourWatch(self._on_address_change)
         self._task: asyncio.Task[None] | None = None
 
     def open(self) -> None:
@@ -53,7 +53,7 @@ class AddressWatch:
             self._neighbours.open()
         except OSError as error:
             _log.warning("cannot watch for guest address changes on bridges: %s", error)
-        self.follow_leases()
+        self.watch_leases()
 
     async def close(self) -> None:
         """Stop watching. Idempotent. Raises the error, if any, that ended the lease watcher."""
@@ -66,54 +66,54 @@ class AddressWatch:
         if isinstance(ended, Exception):
             raise ended
 
-    def follow_leases(self) -> None:
+    def watch_leases(self) -> None:
         """Start the lease watcher unless it is running.
 
         The watcher exits if libvirt has never had a network or does not support networks.
         """
         if self._task is None or self._task.done():
-            self._task = asyncio.get_running_loop().create_task(self._follow_leases())
+            self._task = asyncio.get_running_loop().create_task(self._watch_leases())
 
-    def owns(self, uuid: str, macs: Iterable[str]) -> None:
+    def register_macs(self, uuid: str, macs: Iterable[str]) -> None:
         """Record that a domain has, or is about to have, NICs with these MAC addresses."""
-        self._owners.update(dict.fromkeys(macs, uuid))
+        self._uuid_by_mac.update(dict.fromkeys(macs, uuid))
 
     def macs(self, uuid: str) -> tuple[str, ...]:
         """Return the MAC addresses of a domain's current and former NICs."""
-        return tuple(mac for mac, owner in self._owners.items() if owner == uuid)
+        return tuple(mac for mac, owner in self._uuid_by_mac.items() if owner == uuid)
 
     def forget(self, uuid: str) -> None:
         """Drop the MAC addresses of a removed domain."""
-        self._owners = {mac: owner for mac, owner in self._owners.items() if owner != uuid}
+        self._uuid_by_mac = {mac: owner for mac, owner in self._uuid_by_mac.items() if owner != uuid}
 
-    def _seen(self, mac: str) -> None:
+    def _on_address_change(self, mac: str) -> None:
         if not mac:  # notifications were lost, so any domain may have changed
-            for uuid in sorted(set(self._owners.values())):
-                self._changed(uuid)
-        elif mac in self._owners:
-            self._changed(self._owners[mac])
+            for uuid in sorted(set(self._uuid_by_mac.values())):
+                self._on_change(uuid)
+        elif mac in self._uuid_by_mac:
+            self._on_change(self._uuid_by_mac[mac])
 
-    async def _follow_leases(self) -> None:
+    async def _watch_leases(self) -> None:
         known: Leases = {}
         try:
             async with FileWatch(self._directory) as watch:
                 while True:
-                    now = await self._read_at_last()
+                    now = await self._read_with_retries()
                     for mac in sorted(now.keys() | known.keys()):
                         if now.get(mac) != known.get(mac):
-                            self._seen(mac)
+                            self._on_address_change(mac)
                     known = now
                     if not await watch.changed():
                         return
         except (OSError, BlixardError) as error:
             _log.info("cannot watch the DHCP leases: %s", error)
 
-    async def _read_at_last(self) -> Leases:
+    async def _read_with_retries(self) -> Leases:
         """Read the leases, retrying while libvirt is unavailable. Other errors propagate."""
         delay = RETRY_SECONDS_MIN
         while True:
             try:
-                return await self._read()
+                return await self._read_leases()
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     raise

@@ -23,7 +23,7 @@ import structlog
 
 from blixard.hypervisor.host.files import file_errors, partial_path
 from blixard.hypervisor.libvirt.connection.errors import is_no_domain, is_no_network, is_wrong_state
-from blixard.hypervisor.libvirt.definitions import mark_of
+from blixard.hypervisor.libvirt.definitions import query_mark
 from blixard.hypervisor.libvirt.xml.network import (
     host_xml,
     hosts_text,
@@ -43,7 +43,7 @@ _HOSTS = libvirt.VIR_NETWORK_SECTION_IP_DHCP_HOST
 _LIVE = libvirt.VIR_NETWORK_UPDATE_AFFECT_LIVE
 
 _log = structlog.get_logger(__name__)
-_turn = threading.Lock()
+_lock = threading.Lock()
 
 
 def hosts_file(name: str) -> Path:
@@ -51,19 +51,19 @@ def hosts_file(name: str) -> Path:
     return DIRECTORY / f"{name}.blixard"
 
 
-def begin(connect: Any, name: str, owner: str) -> Path:
+def create_hosts_file(connect: Any, name: str, owner: str) -> Path:
     """Write the reservations of all managed domains for a new network, and return the file."""
-    file, kept = hosts_file(name), _of_all(connect, owner)
-    with _turn:
+    file, kept = hosts_file(name), _all_reservations(connect, owner)
+    with _lock:
         _write(file, hosts_text(kept))
     return file
 
 
-def _of_all(connect: Any, owner: str) -> dict[str, str]:
+def _all_reservations(connect: Any, owner: str) -> dict[str, str]:
     found: dict[str, str] = {}
     for domain in connect.listAllDomains():
         try:
-            mark = mark_of(domain)
+            mark = query_mark(domain)
         except libvirt.libvirtError as error:
             if is_no_domain(error):
                 continue
@@ -73,49 +73,49 @@ def _of_all(connect: Any, owner: str) -> dict[str, str]:
     return found
 
 
-def keep(
-    connect: Any, name: str, owner: str, wanted: Mapping[str, str], gone: Collection[str] = ()
+def update_reservations(
+    connect: Any, name: str, owner: str, reservations: Mapping[str, str], released_macs: Collection[str] = ()
 ) -> None:
-    """Reserve the `wanted` addresses, by MAC, and release those of the MACs in `gone`.
+    """Reserve the `reservations` addresses, by MAC, and release those of the MACs in `released_macs`.
 
     Does nothing if this backend has no such network. A new network starts with all reservations.
     """
-    if not (wanted or gone):
+    if not (reservations or released_macs):
         return
     try:
         if name in connect.listNetworks():
-            with _turn:
-                _keep(connect, connect.networkLookupByName(name), owner, wanted, gone)
+            with _lock:
+                _update_reservations(connect, connect.networkLookupByName(name), owner, reservations, released_macs)
     except libvirt.libvirtError as error:
         if not (is_no_network(error) or is_wrong_state(error)):  # the network just stopped
             raise
 
 
-def _keep(
-    connect: Any, network: Any, owner: str, wanted: Mapping[str, str], gone: Collection[str]
+def _update_reservations(
+    connect: Any, network: Any, owner: str, reservations: Mapping[str, str], released_macs: Collection[str]
 ) -> None:
     found = read_network(network.XMLDesc())
     if found.owner != owner:
         return
-    file, kept = Path(found.hosts_file), found.kept
+    file, kept = Path(found.hosts_file), found.reservations
     if found.hosts_file:
         if not file.exists():  # the file was deleted externally
-            _write(file, hosts_text(_of_all(connect, owner)))
+            _write(file, hosts_text(_all_reservations(connect, owner)))
         kept = read_hosts(file.read_text())
-    wanted = {mac: ip for mac, ip in wanted.items() if is_guests(found.subnet, ip)}
+    reservations = {mac: ip for mac, ip in reservations.items() if is_guests(found.subnet, ip)}
     left = {
-        mac: ip for mac, ip in kept.items() if mac not in gone and ip not in wanted.values()
-    } | wanted
+        mac: ip for mac, ip in kept.items() if mac not in released_macs and ip not in reservations.values()
+    } | reservations
     if left == kept:
         return
     if found.hosts_file:
         _write(file, hosts_text(left))
-        _have_read(network.name())
+        _reload_dnsmasq(network.name())
     else:
-        _update(network, kept, left)
+        _update_through_libvirt(network, kept, left)
 
 
-def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, str]) -> None:
+def set_dns_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, str]) -> None:
     """Set a managed network's DNS names, by address. Without names, remove the file."""
     try:
         if name not in connect.listNetworks():
@@ -128,7 +128,7 @@ def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, st
     if found.owner != owner or not found.names_file:
         return
     file, text = Path(found.names_file), names_text(names)
-    with _turn:
+    with _lock:
         with file_errors("updating the DNS names of guests"):
             if text == (file.read_text() if file.exists() else ""):
                 return
@@ -136,7 +136,7 @@ def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, st
                 _write(file, text)
             else:
                 file.unlink()
-        _have_read(name)
+        _reload_dnsmasq(name)
 
 
 def _write(file: Path, text: str) -> None:
@@ -151,7 +151,7 @@ def _write(file: Path, text: str) -> None:
         partial.replace(file)
 
 
-def _have_read(name: str) -> None:
+def _reload_dnsmasq(name: str) -> None:
     """Signal the network's dnsmasq to reload its files, as libvirt does."""
     try:
         pid = int((_RUNTIME / f"{name}.pid").read_text())
@@ -161,12 +161,12 @@ def _have_read(name: str) -> None:
         _log.warning("failed to signal the DHCP server of network %s: %s", name, error)
 
 
-def _update(network: Any, kept: Mapping[str, str], left: Mapping[str, str]) -> None:
+def _update_through_libvirt(network: Any, current: Mapping[str, str], desired: Mapping[str, str]) -> None:
     """Apply the changes in as few calls as possible, skipping addresses already leased."""
     leased = {lease["mac"]: lease["ipaddr"] for lease in network.DHCPLeases()}
-    for mac, ip in kept.items():
-        if left.get(mac) != ip:
+    for mac, ip in current.items():
+        if desired.get(mac) != ip:
             network.update(_DELETE, _HOSTS, -1, host_xml(mac, ip), _LIVE)
-    for mac, ip in left.items():
-        if kept.get(mac) != ip and leased.get(mac) != ip:
+    for mac, ip in desired.items():
+        if current.get(mac) != ip and leased.get(mac) != ip:
             network.update(_ADD, _HOSTS, -1, host_xml(mac, ip), _LIVE)

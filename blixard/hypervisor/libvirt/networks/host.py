@@ -15,9 +15,9 @@ from typing import Any
 import libvirt
 
 from blixard.hypervisor.libvirt.connection.errors import is_no_network, is_wrong_state
-from blixard.hypervisor.libvirt.networks.dhcp import begin, keep
+from blixard.hypervisor.libvirt.networks.dhcp import create_hosts_file, update_reservations
 from blixard.hypervisor.libvirt.xml.network import nat_xml, read_network
-from blixard.hypervisor.libvirt.xml.nics import BRIDGE, NETWORK, Card
+from blixard.hypervisor.libvirt.xml.nics import BRIDGE, NETWORK, NicDefinition
 from blixard.hypervisor.networks.table import NetworkTable, colliding_route
 from blixard.model.errors import BlixardError, Code
 
@@ -27,7 +27,7 @@ _ROUTES = Path("/proc/net/route")
 
 def prepare(
     connect: Any,
-    cards: Iterable[Card],
+    nics: Iterable[NicDefinition],
     table: NetworkTable,
     owner: str,
     addresses: Mapping[str, str],
@@ -36,15 +36,15 @@ def prepare(
 
     Raises FAILED_PRECONDITION if a bridge is missing or the NAT network cannot be created.
     """
-    for index, card in enumerate(cards):
+    for index, card in enumerate(nics):
         if card.kind == BRIDGE:
             _check_bridge(index, card.source, table)
         elif card.kind == NETWORK and card.source == table.nat_name:
             _ensure_nat(connect, table, owner)
-    keep(connect, table.nat_name, owner, addresses)
+    update_reservations(connect, table.nat_name, owner, addresses)
 
 
-def leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
+def list_leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
     """Return a libvirt network's DHCP leases by MAC; empty if the network is not active."""
     network = _find(connect, name)
     if network is None:
@@ -59,7 +59,7 @@ def leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
     return {mac: tuple(sorted(addresses)) for mac, addresses in found.items()}
 
 
-def offered(connect: Any, /, *, table: NetworkTable, owner: str) -> tuple[str, dict[str, int]]:
+def describe_host_networks(connect: Any, /, *, table: NetworkTable, owner: str) -> tuple[str, dict[str, int]]:
     """Return the subnet of ``nat``, and the MTU of each configured network whose bridge exists.
 
     An existing network keeps the subnet that it was created with, even if the setting has changed.
@@ -78,7 +78,7 @@ def _mtu(bridge: str) -> int:
         return 0
 
 
-def _check_bridge(place: int, bridge: str, table: NetworkTable) -> None:
+def _check_bridge(index: int, bridge: str, table: NetworkTable) -> None:
     if (_INTERFACES / bridge / "bridge").is_dir():
         return
     names = sorted(name for name, known in table.bridges.items() if known == bridge)
@@ -89,53 +89,53 @@ def _check_bridge(place: int, bridge: str, table: NetworkTable) -> None:
         f"network {network!r} uses the bridge {bridge!r}, which {problem} on host "
         f"{socket.gethostname()}: create the bridge, or correct [networks.{network}] in the "
         "configuration",
-        field=f"nics.{place}.network",
+        field=f"nics.{index}.network",
     )
 
 
 def _ensure_nat(connect: Any, table: NetworkTable, owner: str) -> None:
     network = _find(connect, table.nat_name)
     if network is not None:
-        _check_ours(network, table, owner)
+        _check_managed(network, table, owner)
         return
     route = colliding_route(table.nat_subnet, table.nat_name, _ROUTES.read_text())
     if route:
-        raise _nat_problem(
+        raise _nat_error(
             f"{table.nat_subnet} overlaps the host's route {route}: set vm.nat_subnet to an "
             "unused subnet"
         )
     if (_INTERFACES / table.nat_name).exists():
-        raise _nat_problem(
+        raise _nat_error(
             f"the host has an interface {table.nat_name} that Blixard does not manage: remove the "
             "interface, or set vm.nat_network to another name"
         )
-    xml = nat_xml(table, owner, str(begin(connect, table.nat_name, owner)))
+    xml = nat_xml(table, owner, str(create_hosts_file(connect, table.nat_name, owner)))
     try:
         connect.networkCreateXMLFlags(xml, libvirt.VIR_NETWORK_CREATE_VALIDATE)
     except libvirt.libvirtError as error:
         if _find(connect, table.nat_name) is not None:
             return  # a concurrent start of another guest created the network
         if "dnsmasq" in str(error):
-            raise _nat_problem(
+            raise _nat_error(
                 f"the network requires dnsmasq: apt-get install dnsmasq-base ({error})"
             ) from error
-        raise _nat_problem(f"libvirt failed to create the network: {error}") from error
+        raise _nat_error(f"libvirt failed to create the network: {error}") from error
 
 
-def _check_ours(network: Any, table: NetworkTable, owner: str) -> None:
+def _check_managed(network: Any, table: NetworkTable, owner: str) -> None:
     found = read_network(network.XMLDesc()).owner
     if found != owner or not network.isActive():
         whose = "is not managed by Blixard" if found is None else f"belongs to node {found!r}"
         if found == owner:
             whose = "is not active"
-        raise _nat_problem(
+        raise _nat_error(
             f"the libvirt network {table.nat_name!r} {whose}, so it was left unchanged: remove it "
             f"(virsh net-destroy {table.nat_name}; virsh net-undefine {table.nat_name}), or set "
             "vm.nat_network to another name"
         )
 
 
-def _nat_problem(problem: str) -> BlixardError:
+def _nat_error(problem: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"network 'nat' is not available on host {socket.gethostname()}: {problem}",

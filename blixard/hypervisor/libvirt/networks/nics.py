@@ -18,20 +18,20 @@ from blixard.hypervisor.contract.backend import Nic
 from blixard.hypervisor.contract.network import USER_NETWORK_ADDRESS
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
 from blixard.hypervisor.libvirt.networks.host import prepare
-from blixard.hypervisor.libvirt.pci_addresses import seat
+from blixard.hypervisor.libvirt.pci_addresses import assign_root_port
 from blixard.hypervisor.libvirt.xml.domain import Definition
 from blixard.hypervisor.libvirt.xml.nics import (
     BRIDGE,
     NETWORK,
     USER,
-    Card,
-    card,
-    interface,
+    NicDefinition,
+    resolve_nic,
+    interface_element,
     interfaces,
-    kept_addresses,
-    read_card,
+    dhcp_reservations,
+    read_nic,
 )
-from blixard.hypervisor.networks.neighbours import neighbours
+from blixard.hypervisor.networks.neighbours import read_neighbours
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import NicModel
@@ -50,7 +50,7 @@ class Addresses(NamedTuple):
     leased: Mapping[str, str] = {}
 
 
-def bring(
+def update_nics(
     connect: Any,
     running: Any,
     nics: Sequence[Nic],
@@ -65,23 +65,23 @@ def bring(
     on to a NIC indefinitely. This function then raises UNAVAILABLE, and the next call continues.
     Raises FAILED_PRECONDITION if a network is missing or the guest has no free port.
     """
-    wanted = {nic.mac: card(nic, table) for nic in nics}
+    wanted = {nic.mac: resolve_nic(nic, table) for nic in nics}
     for mac, element in _interfaces(running).items():
-        if mac not in wanted or _is_other_device(element, wanted[mac]):
-            _take_out(running, element)
+        if mac not in wanted or _needs_replacement(element, wanted[mac]):
+            _detach(running, element)
     left = _interfaces(running)
-    stuck = [mac for mac in left if mac not in wanted or _is_other_device(left[mac], wanted[mac])]
+    stuck = [mac for mac in left if mac not in wanted or _needs_replacement(left[mac], wanted[mac])]
     due = [
         new
         for mac, new in wanted.items()
-        if mac not in stuck and (mac not in left or read_card(left[mac]) != new)
+        if mac not in stuck and (mac not in left or read_nic(left[mac]) != new)
     ]
-    prepare(connect, due, table, owner, kept_addresses(nics))
+    prepare(connect, due, table, owner, dhcp_reservations(nics))
     for new in due:
         if new.mac in left:
             _connect(running, left[new.mac], new)
         else:
-            _plug_in(
+            _attach(
                 running,
                 new,
                 next(nic.model for nic in nics if nic.mac == new.mac),
@@ -97,19 +97,19 @@ def bring(
         )
 
 
-def renew(running: Any, live: Definition, wanted: Mapping[str, str]) -> None:
+def renew_leases(running: Any, live: Definition, reservations: Mapping[str, str]) -> None:
     """Prompt a DHCP renewal for NICs whose reservation changed and is not yet leased.
 
     Most DHCP clients renew as soon as the link comes back up. The others renew halfway through
     their lease.
 
     :param live: the live definition from before the update.
-    :param wanted: the reserved address of each MAC.
+    :param reservations: the reserved address of each MAC.
     """
     had = {live_card.mac for live_card in live.cards if live_card.kind == NETWORK}
-    changed = {mac for mac in had & wanted.keys() if live.addresses.get(mac) != wanted[mac]}
-    leased = _leased(running) if changed else {}
-    due = {mac for mac in changed if wanted[mac] not in leased.get(mac, ())}
+    changed = {mac for mac in had & reservations.keys() if live.addresses.get(mac) != reservations[mac]}
+    leased = _leased_addresses(running) if changed else {}
+    due = {mac for mac in changed if reservations[mac] not in leased.get(mac, ())}
     if not due:
         return
     for state in ("down", "up"):
@@ -120,7 +120,7 @@ def renew(running: Any, live: Definition, wanted: Mapping[str, str]) -> None:
             time.sleep(LINK_DOWN_SECONDS)
 
 
-def addresses(running: Any, live: Definition) -> Addresses:
+def guest_addresses(running: Any, live: Definition) -> Addresses:
     """Return a running guest's known IP addresses, in NIC order.
 
     On ``user`` the address is fixed. On a libvirt network it comes from the DHCP lease. On a bridge
@@ -128,7 +128,7 @@ def addresses(running: Any, live: Definition) -> Addresses:
     exchanged packets. The table also covers a migrated guest whose lease is on another host.
     """
     kinds = {live_card.kind for live_card in live.cards}
-    leased = _leased(running) if NETWORK in kinds else {}
+    leased = _leased_addresses(running) if NETWORK in kinds else {}
     unleased = any(
         live_card.kind == NETWORK and live_card.mac not in leased for live_card in live.cards
     )
@@ -146,7 +146,7 @@ def addresses(running: Any, live: Definition) -> Addresses:
     return Addresses(tuple(dict.fromkeys(found)), {mac: ips[0] for mac, ips in leased.items()})
 
 
-def _leased(running: Any) -> dict[str, tuple[str, ...]]:
+def _leased_addresses(running: Any) -> dict[str, tuple[str, ...]]:
     found = running.interfaceAddresses(libvirt.VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_LEASE)
     return {
         entry["hwaddr"]: tuple(address["addr"] for address in entry["addrs"])
@@ -157,7 +157,7 @@ def _leased(running: Any) -> dict[str, tuple[str, ...]]:
 
 def _neighbours() -> dict[str, tuple[str, ...]]:
     try:
-        return neighbours()
+        return read_neighbours()
     except OSError as error:
         _log.warning("cannot read the host's neighbour table: %s", error)
         return {}
@@ -167,16 +167,16 @@ def _interfaces(running: Any) -> dict[str, Element]:
     return interfaces(fromstring(running.XMLDesc()))  # noqa: S314 - trusted XML from libvirtd
 
 
-def _is_other_device(element: Element, new: Card) -> bool:
+def _needs_replacement(element: Element, new: NicDefinition) -> bool:
     """Return whether a NIC must be replaced, as for any change to or from the user network."""
-    return (read_card(element).kind == USER) != (new.kind == USER)
+    return (read_nic(element).kind == USER) != (new.kind == USER)
 
 
-def _plug_in(running: Any, new: Card, model: NicModel, *, boot_rom: bool) -> None:
-    element = interface(new, model, boot_rom=boot_rom)
-    seat(element, fromstring(running.XMLDesc()))  # noqa: S314 - trusted XML from libvirtd
+def _attach(running: Any, new: NicDefinition, model: NicModel, *, boot_rom: bool) -> None:
+    element = interface_element(new, model, boot_rom=boot_rom)
+    assign_root_port(element, fromstring(running.XMLDesc()))  # noqa: S314 - trusted XML from libvirtd
     try:
-        running.attachDeviceFlags(_text(element), _LIVE)
+        running.attachDeviceFlags(_to_xml(element), _LIVE)
     except libvirt.libvirtError as error:
         if "PCI" not in str(error):
             raise
@@ -188,21 +188,21 @@ def _plug_in(running: Any, new: Card, model: NicModel, *, boot_rom: bool) -> Non
         ) from error
 
 
-def _connect(running: Any, element: Element, new: Card) -> None:
+def _connect(running: Any, element: Element, new: NicDefinition) -> None:
     """Connect an attached NIC to another network."""
     element.set("type", new.kind)
     for tag in ("source", "target"):
         for part in element.findall(tag):
             element.remove(part)
     SubElement(element, "source", {new.kind: new.source})
-    running.updateDeviceFlags(_text(element), _LIVE)
+    running.updateDeviceFlags(_to_xml(element), _LIVE)
 
 
-def _take_out(running: Any, element: Element) -> None:
+def _detach(running: Any, element: Element) -> None:
     """Set the link down and request the detach. libvirt waits a few seconds for the guest."""
     _set_link(running, element, "down")
     try:
-        running.detachDeviceFlags(_text(element), _LIVE)
+        running.detachDeviceFlags(_to_xml(element), _LIVE)
     except libvirt.libvirtError as error:
         if "process of unplug" not in str(error):  # an earlier request is still pending
             raise
@@ -214,8 +214,8 @@ def _set_link(running: Any, element: Element, state: str) -> None:
         link = SubElement(element, "link", state="up")
     if link.get("state") != state:
         link.set("state", state)
-        running.updateDeviceFlags(_text(element), _LIVE)
+        running.updateDeviceFlags(_to_xml(element), _LIVE)
 
 
-def _text(element: Element) -> str:
+def _to_xml(element: Element) -> str:
     return tostring(element, encoding="unicode")

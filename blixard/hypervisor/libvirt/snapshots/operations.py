@@ -16,15 +16,15 @@ from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
 
 import libvirt
 
-from blixard.hypervisor.contract.snapshots import SeenSnapshot
+from blixard.hypervisor.contract.snapshots import ObservedSnapshot
 from blixard.hypervisor.libvirt.connection.errors import is_no_snapshot, is_wrong_state
-from blixard.hypervisor.libvirt.domain.lookup import definition_of, our_domain
+from blixard.hypervisor.libvirt.domain.lookup import read_persistent_definition, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.networks.host import prepare
 from blixard.hypervisor.libvirt.xml.domain import REVERT_PREFIX, read_definition, revert_xml
 from blixard.hypervisor.libvirt.xml.machine import pin_added_vcpus
 from blixard.hypervisor.libvirt.xml.metadata import REVERT_NAMESPACE
-from blixard.hypervisor.libvirt.xml.nics import Card, cards
+from blixard.hypervisor.libvirt.xml.nics import NicDefinition, read_nics
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Power
@@ -34,26 +34,26 @@ TIMEOUT_SECONDS = 3600.0
 
 MIB = 1024 * 1024
 
-_POWERS = {"running": Power.RUNNING, "paused": Power.PAUSED}
-_FAILURES = {libvirt.VIR_ERR_OPERATION_FAILED, libvirt.VIR_ERR_INTERNAL_ERROR}
-_REFUSALS = {libvirt.VIR_ERR_OPERATION_UNSUPPORTED, libvirt.VIR_ERR_CONFIG_UNSUPPORTED}
+_POWER_BY_STATE = {"running": Power.RUNNING, "paused": Power.PAUSED}
+_FAILURE_CODES = {libvirt.VIR_ERR_OPERATION_FAILED, libvirt.VIR_ERR_INTERNAL_ERROR}
+_UNSUPPORTED_CODES = {libvirt.VIR_ERR_OPERATION_UNSUPPORTED, libvirt.VIR_ERR_CONFIG_UNSUPPORTED}
 
 
-def snapshots(connect: Any, /, *, uuid: str, owner: str) -> tuple[SeenSnapshot, ...]:
+def list_snapshots(connect: Any, /, *, uuid: str, owner: str) -> tuple[ObservedSnapshot, ...]:
     """Return the domain's snapshots, sorted by name."""
-    domain = our_domain(connect, uuid, owner)
-    return read(domain.listAllSnapshots())
+    domain = require_managed(connect, uuid, owner)
+    return parse_snapshots(domain.listAllSnapshots())
 
 
-def read(listed: Iterable[Any]) -> tuple[SeenSnapshot, ...]:
+def parse_snapshots(snapshot_objects: Iterable[Any]) -> tuple[ObservedSnapshot, ...]:
     """Parse ``virDomainSnapshot`` objects and sort them by name.
 
     A snapshot that was deleted after the listing is omitted.
     """
     found = []
-    for snapshot in listed:
+    for snapshot in snapshot_objects:
         try:
-            found.append(_seen(snapshot.getXMLDesc()))
+            found.append(_parse_snapshot(snapshot.getXMLDesc()))
         except libvirt.libvirtError as error:
             if not is_no_snapshot(error):
                 raise
@@ -62,7 +62,7 @@ def read(listed: Iterable[Any]) -> tuple[SeenSnapshot, ...]:
 
 def create(connect: Any, /, *, uuid: str, owner: str, name: str, description: str) -> None:
     """Take a snapshot, unless it exists or an earlier job on the domain creates it first."""
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     if _find(domain, name) is not None:
         return
     if not domain.isActive() and is_saved(domain):
@@ -73,16 +73,16 @@ def create(connect: Any, /, *, uuid: str, owner: str, name: str, description: st
         )
     _check_space(domain)
     try:
-        domain.snapshotCreateXML(_xml(name, description))
+        domain.snapshotCreateXML(_snapshot_xml(name, description))
     except libvirt.libvirtError as error:
         if _find(domain, name) is None:
-            _explain(domain, error)
+            _raise_if_known_cause(domain, error)
             raise
 
 
 def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
     """Remove a snapshot; later ones stay as they are."""
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     snapshot = _find(domain, name)
     if snapshot is None:
         return
@@ -93,11 +93,11 @@ def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
             raise
 
 
-def note_revert(connect: Any, /, *, uuid: str, owner: str, order: int) -> None:
+def record_revert(connect: Any, /, *, uuid: str, owner: str, request_number: int) -> None:
     """Record the request number in the persistent definition, which the revert replaces."""
-    our_domain(connect, uuid, owner).setMetadata(
+    require_managed(connect, uuid, owner).setMetadata(
         libvirt.VIR_DOMAIN_METADATA_ELEMENT,
-        revert_xml(order),
+        revert_xml(request_number),
         REVERT_PREFIX,
         REVERT_NAMESPACE,
         libvirt.VIR_DOMAIN_AFFECT_CONFIG,
@@ -119,15 +119,15 @@ def revert(
     FORCE permits the steps that libvirt considers risky: ending a running guest, and replacing a
     definition that has changed since the snapshot.
     """
-    domain = our_domain(connect, uuid, owner)
+    domain = require_managed(connect, uuid, owner)
     snapshot = _find(domain, name)
     if snapshot is None:
         raise BlixardError(
             Code.NOT_FOUND, f"domain {uuid} has no snapshot {name!r}", field="snapshot"
         )
-    kept = definition_of(domain).addresses
-    prepare(connect, cards_in_memory(snapshot.getXMLDesc()), networks, owner, kept)
-    _pin(domain, snapshot)
+    kept = read_persistent_definition(domain).addresses
+    prepare(connect, saved_nics(snapshot.getXMLDesc()), networks, owner, kept)
+    _pin_vcpus(domain, snapshot)
     flags = libvirt.VIR_DOMAIN_SNAPSHOT_REVERT_FORCE
     if run is not None:
         running, paused = (
@@ -141,20 +141,20 @@ def revert(
     domain.revertToSnapshot(snapshot, flags)
 
 
-def cards_in_memory(xml: str) -> tuple[Card, ...]:
+def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
     """Return the NICs of the guest whose memory a snapshot holds; none if it was off. No I/O."""
     root = fromstring(xml)  # noqa: S314 - see _parsed
     domain = root.find("domain")
-    if domain is None or root.findtext("state", "") not in _POWERS:
+    if domain is None or root.findtext("state", "") not in _POWER_BY_STATE:
         return ()
-    return cards(domain)
+    return read_nics(domain)
 
 
-def _pin(domain: Any, snapshot: Any) -> None:
+def _pin_vcpus(domain: Any, snapshot: Any) -> None:
     """Redefine a memory snapshot that has hot-plugged vCPUs, so that QEMU can load it."""
-    root = _parsed(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
+    root = _parse_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     definition = root.find("domain")
-    if _powered(root) is Power.STOPPED or definition is None or not pin_added_vcpus(definition):
+    if _power_state(root) is Power.STOPPED or definition is None or not pin_added_vcpus(definition):
         return
     flags = libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE
     if snapshot.isCurrent():
@@ -162,16 +162,16 @@ def _pin(domain: Any, snapshot: Any) -> None:
     domain.snapshotCreateXML(tostring(root, encoding="unicode"), flags)
 
 
-def _parsed(xml: str) -> Element:
+def _parse_xml(xml: str) -> Element:
     # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
     return fromstring(xml)  # noqa: S314
 
 
-def _powered(root: Element) -> Power:
-    return _POWERS.get(root.findtext("state", ""), Power.STOPPED)
+def _power_state(root: Element) -> Power:
+    return _POWER_BY_STATE.get(root.findtext("state", ""), Power.STOPPED)
 
 
-def _xml(name: str, description: str) -> str:
+def _snapshot_xml(name: str, description: str) -> str:
     root = Element("domainsnapshot")
     SubElement(root, "name").text = name
     if description:
@@ -181,11 +181,11 @@ def _xml(name: str, description: str) -> str:
     return tostring(root, encoding="unicode")
 
 
-def _seen(xml: str) -> SeenSnapshot:
-    root = _parsed(xml)
-    return SeenSnapshot(
+def _parse_snapshot(xml: str) -> ObservedSnapshot:
+    root = _parse_xml(xml)
+    return ObservedSnapshot(
         name=root.findtext("name", ""),
-        power=_powered(root),
+        power=_power_state(root),
         created_at_ms=int(root.findtext("creationTime", "0")) * 1000,
     )
 
@@ -215,7 +215,7 @@ def _check_space(domain: Any) -> None:
         return
     free = _free_bytes(domain)
     if free is not None and free < memory:
-        raise _no_room(free, memory)
+        raise _no_space_error(free, memory)
 
 
 def _free_bytes(domain: Any) -> int | None:
@@ -229,22 +229,22 @@ def _free_bytes(domain: Any) -> int | None:
     return found.f_bavail * found.f_frsize
 
 
-def _no_room(free: int, memory: int) -> BlixardError:
+def _no_space_error(free_bytes: int, memory_bytes: int) -> BlixardError:
     return BlixardError(
         Code.RESOURCE_EXHAUSTED,
-        f"not enough free space to save the guest's memory: {memory // MIB} MiB are needed, and "
-        f"{free // MIB} MiB are free",
+        f"not enough free space to save the guest's memory: {memory_bytes // MIB} MiB are needed, and "
+        f"{free_bytes // MIB} MiB are free",
     )
 
 
-def _explain(domain: Any, error: libvirt.libvirtError) -> None:
+def _raise_if_known_cause(domain: Any, error: libvirt.libvirtError) -> None:
     """Raise a clearer error in place of libvirt's if the cause is known."""
-    if error.get_error_code() in _FAILURES and domain.isActive():
+    if error.get_error_code() in _FAILURE_CODES and domain.isActive():
         # QEMU's message for a full disk varies by version, and may be "Input/output error".
         free, memory = _free_bytes(domain), domain.maxMemory() * 1024
         if free is not None and free < memory:
-            raise _no_room(free, memory) from error
-    if error.get_error_code() not in _REFUSALS:
+            raise _no_space_error(free, memory) from error
+    if error.get_error_code() not in _UNSUPPORTED_CODES:
         return
     flash = "pflash" in domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)
     why = (

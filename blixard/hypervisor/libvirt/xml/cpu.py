@@ -14,17 +14,17 @@ from blixard.hypervisor.contract.backend import Accelerator, Domain
 from blixard.model.host_cpu import HostCpu
 
 MACHINE = "q35"
-_VERSIONED = f"pc-{MACHINE}-"
+_VERSIONED_PREFIX = f"pc-{MACHINE}-"
 # Nested virtualization features. A CPU with vmx gets all of these that its host has.
-_NESTED = "vmx-"
+_VMX_FEATURE_PREFIX = "vmx-"
 
 
-def machine(domain: Domain) -> str:
+def machine_type(domain: Domain) -> str:
     """Return the machine type. libvirt expands an unversioned type to the newest version."""
     return MACHINE if domain.platform is None else domain.platform.machine
 
 
-def cpu(domain: Domain, accelerator: Accelerator) -> Element:
+def cpu_element(domain: Domain, accelerator: Accelerator) -> Element:
     """Return the CPU element for the domain's CPU baseline, or for the host's CPU.
 
     Features are not checked at start, so a host that lost a feature in an update starts its guests
@@ -50,7 +50,7 @@ def cpu(domain: Domain, accelerator: Accelerator) -> Element:
 
 def host_model(capabilities: str) -> str:
     """Return the host-model CPU in domain capabilities as a ``<cpu>`` element; '' if none."""
-    mode = _parsed(capabilities).find("cpu/mode[@name='host-model'][@supported='yes']")
+    mode = _parse_xml(capabilities).find("cpu/mode[@name='host-model'][@supported='yes']")
     if mode is None or mode.find("model") is None:
         return ""
     found = Element("cpu")
@@ -58,16 +58,16 @@ def host_model(capabilities: str) -> str:
     return tostring(found, encoding="unicode")
 
 
-def machines(capabilities: str) -> tuple[str, ...]:
+def machine_types(capabilities: str) -> tuple[str, ...]:
     """Return the versioned machine types in a host's capabilities, sorted."""
-    found = _parsed(capabilities).iterfind("guest/arch[@name='x86_64']/machine")
+    found = _parse_xml(capabilities).iterfind("guest/arch[@name='x86_64']/machine")
     names = {element.text or "" for element in found}
-    return tuple(sorted(name for name in names if name.startswith(_VERSIONED)))
+    return tuple(sorted(name for name in names if name.startswith(_VERSIONED_PREFIX)))
 
 
-def of_processor(cpu: HostCpu, capabilities: str) -> HostCpu:
+def with_processor_details(cpu: HostCpu, capabilities: str) -> HostCpu:
     """Add the processor signature and address width from a host's capabilities to `cpu`."""
-    host = _parsed(capabilities)
+    host = _parse_xml(capabilities)
     signature, width = host.find("host/cpu/signature"), host.find("host/cpu/maxphysaddr")
     fields = () if signature is None else map(signature.get, ("family", "model", "stepping"))
     return replace(
@@ -77,18 +77,18 @@ def of_processor(cpu: HostCpu, capabilities: str) -> HostCpu:
     )
 
 
-def read_cpu(short: str, whole: str, models: tuple[str, ...]) -> HostCpu:
+def read_cpu(baseline_xml: str, expanded_xml: str, models: tuple[str, ...]) -> HostCpu:
     """Parse libvirt's two descriptions of a CPU.
 
-    :param short: the model and the differences from that model.
-    :param whole: the expanded list of all features.
+    :param baseline_xml: the model and the differences from that model.
+    :param expanded_xml: the expanded list of all features.
     :param models: the model names that libvirt knows.
     """
-    brief = _parsed(short)
+    brief = _parse_xml(baseline_xml)
     return HostCpu(
         vendor=brief.findtext("vendor", ""),
         model=brief.findtext("model", ""),
-        features=_features(_parsed(whole), "require"),
+        features=_features(_parse_xml(expanded_xml), "require"),
         added=_features(brief, "require"),
         missing=_features(brief, "disable"),
         models=models,
@@ -99,9 +99,9 @@ def _features(element: Element, policy: str) -> tuple[str, ...]:
     found = (
         feature.get("name", "") for feature in element.iterfind(f"feature[@policy='{policy}']")
     )
-    return tuple(sorted(name for name in found if not name.startswith(_NESTED)))
+    return tuple(sorted(name for name in found if not name.startswith(_VMX_FEATURE_PREFIX)))
 
 
-def _parsed(xml: str) -> Element:
+def _parse_xml(xml: str) -> Element:
     # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
     return fromstring(xml)  # noqa: S314

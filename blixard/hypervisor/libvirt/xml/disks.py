@@ -10,7 +10,7 @@ from string import ascii_lowercase
 from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
-from blixard.hypervisor.libvirt.xml.hardware import connect
+from blixard.hypervisor.libvirt.xml.hardware import set_disk_target
 from blixard.model.hardware import DiskBus
 from blixard.model.validate import disk_serial
 
@@ -39,7 +39,7 @@ def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIR
     )
     SubElement(element, "source", file=disk.path)
     SubElement(element, "backingStore")
-    connect(element, target, bus)
+    set_disk_target(element, target, bus)
     if disk.read_only:
         SubElement(element, "readonly")
     SubElement(element, "serial").text = disk_serial(disk.name)
@@ -109,7 +109,7 @@ def free_target(root: Element) -> str:
     return next(name for name in _TARGETS if name not in taken)
 
 
-def disc(root: Element, drive: str = CDROM) -> str:
+def media_path(root: Element, drive: str = CDROM) -> str:
     """Return the path of the image in a CD-ROM drive; empty without a disc or drive."""
     for disk in root.iterfind("devices/disk"):
         if target(disk) == drive:
@@ -123,7 +123,7 @@ def has_drive(root: Element, drive: str = CDROM) -> bool:
     return any(target(disk) == drive for disk in root.iterfind("devices/disk"))
 
 
-def bus_of(root: Element) -> DiskBus:
+def disk_bus(root: Element) -> DiskBus:
     """Return the domain's disk bus, taken from its root disk."""
     found = root.find("devices/disk/target[@dev='vda']")
     named = "" if found is None else found.get("bus", "")

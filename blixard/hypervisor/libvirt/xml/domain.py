@@ -32,21 +32,21 @@ from blixard.hypervisor.libvirt.xml.disks import add_disks, add_drives
 from blixard.hypervisor.libvirt.xml.metadata import (
     NAMESPACE,
     REVERT_NAMESPACE,
-    number,
-    read_mark,
+    parse_number,
+    parse_mark,
     write_addresses,
 )
 from blixard.hypervisor.libvirt.xml.nics import (
-    Card,
-    card,
-    cards,
+    NicDefinition,
+    resolve_nic,
+    read_nics,
     has_boot_roms,
-    interface,
-    kept_addresses,
+    interface_element,
+    dhcp_reservations,
 )
 from blixard.hypervisor.libvirt.xml.pci_ports import add_hotplug_ports
-from blixard.hypervisor.libvirt.xml.shape import changed, shape
-from blixard.hypervisor.networks.table import BUILT_IN_ALONE, NetworkTable
+from blixard.hypervisor.libvirt.xml.shape import drifted_parts, hardware_summary
+from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus, GuestClock
 
@@ -60,7 +60,7 @@ _REVERT = f"{{{REVERT_NAMESPACE}}}revert"
 register_namespace(MARK_PREFIX, NAMESPACE)
 
 
-class Cache(StrEnum):
+class CacheMode(StrEnum):
     """How QEMU opens the root disk."""
 
     NONE = "none"  # O_DIRECT: only the guest caches data
@@ -88,7 +88,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     revision: int
     directory: str
     owner: str
-    cards: tuple[Card, ...]
+    cards: tuple[NicDefinition, ...]
     disk_path: str = ""
     changed: tuple[str, ...] = ()
     boot_revision: int = 0
@@ -107,15 +107,15 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
 def domain_xml(
     domain: Domain,
     accelerator: Accelerator,
-    cache: Cache,
+    cache: CacheMode,
     owner: str = "",
-    networks: NetworkTable = BUILT_IN_ALONE,
+    networks: NetworkTable = BUILT_IN_ONLY,
 ) -> str:
     """Return the persistent definition. Raises INVALID_ARGUMENT for an invalid value."""
     check_domain(domain, networks.names)
     root = Element("domain", type=_DOMAIN_TYPE[accelerator])
-    _text(root, "name", domain.name)
-    _text(root, "uuid", domain.uuid)
+    _add_text(root, "name", domain.name)
+    _add_text(root, "uuid", domain.uuid)
     mark = _mark(domain, owner, 0 if domain.platform is None else domain.platform.number)
     SubElement(root, "metadata").append(mark)
     machine_xml.add_memory(root, domain)
@@ -130,11 +130,11 @@ def domain_xml(
     hardware_xml.add_controllers(devices, domain)
     machine_xml.add_disk_queues(devices, domain)
     for nic in domain.nics:
-        devices.append(interface(card(nic, networks), nic.model, boot_rom=has_boot_roms(domain)))
+        devices.append(interface_element(resolve_nic(nic, networks), nic.model, boot_rom=has_boot_roms(domain)))
     _add_console(devices, domain.console_log)
-    _add_helpers(devices, domain)
+    _add_support_devices(devices, domain)
     hardware_xml.add_tpm(devices, domain)
-    mark.attrib |= shape(root)
+    mark.attrib |= hardware_summary(root)
     add_hotplug_ports(devices)
     indent(root)
     return tostring(root, encoding="unicode") + "\n"
@@ -153,7 +153,7 @@ def _mark(domain: Domain, owner: str, platform: int) -> Element:
     mark = {"revision": str(domain.revision), "directory": domain.directory}
     if platform:
         mark["platform"] = str(platform)
-    mark |= write_addresses(kept_addresses(domain.nics))
+    mark |= write_addresses(dhcp_reservations(domain.nics))
     if owner:
         mark["owner"] = check_owner(owner)
     return Element(_MARK, mark)
@@ -164,24 +164,24 @@ def read_definition(xml: str) -> Definition | None:
 
     Raises INTERNAL for text that is not XML.
     """
-    root = parsed(xml)
+    root = parse_xml(xml)
     element = root.find(f"metadata/{_MARK}")
     if element is None:
         return None
-    mark = read_mark(element.attrib)
+    mark = parse_mark(element.attrib)
     return Definition(
         uuid=root.findtext("uuid", ""),
         name=root.findtext("name", ""),
         revision=mark.revision,
         directory=mark.directory,
         owner=mark.owner,
-        cards=cards(root),
+        cards=read_nics(root),
         disk_path=root_disk_path(root),
-        changed=changed(element.attrib, root),
+        changed=drifted_parts(element.attrib, root),
         boot_revision=mark.boot_revision,
         has_display=root.find("devices/graphics") is not None,
         **machine_xml.read_sizes(root),
-        reverting=_reverting(root),
+        reverting=_revert_request_number(root),
         machine="" if (system := root.find("os/type")) is None else system.get("machine", ""),
         platform=mark.platform,
         addresses=mark.addresses,
@@ -191,11 +191,11 @@ def read_definition(xml: str) -> Definition | None:
 
 def unmarked_disk(xml: str) -> str:
     """Return the root disk's path if the definition has no mark; otherwise ''."""
-    root = parsed(xml)
+    root = parse_xml(xml)
     return "" if root.find(f"metadata/{_MARK}") is not None else root_disk_path(root)
 
 
-def parsed(xml: str) -> Element:
+def parse_xml(xml: str) -> Element:
     """Parse XML from libvirt. Raises INTERNAL if it is malformed."""
     try:
         # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
@@ -209,20 +209,20 @@ def agent_state(xml: str) -> str:
 
     Raises INTERNAL for text that is not XML.
     """
-    for target in parsed(xml).iterfind("devices/channel/target"):
+    for target in parse_xml(xml).iterfind("devices/channel/target"):
         if target.get("name") == AGENT_CHANNEL:
             return target.get("state", "")
     return ""
 
 
-def revert_xml(order: int) -> str:
+def revert_xml(request_number: int) -> str:
     """Return the metadata that records a revert request, for virDomainSetMetadata."""
-    return tostring(Element("revert", order=str(order)), encoding="unicode")
+    return tostring(Element("revert", order=str(request_number)), encoding="unicode")
 
 
-def _reverting(root: Element) -> int:
+def _revert_request_number(root: Element) -> int:
     note = root.find(f"metadata/{_REVERT}")
-    return 0 if note is None else number(note.get("order", ""))
+    return 0 if note is None else parse_number(note.get("order", ""))
 
 
 def root_disk_path(root: Element) -> str:
@@ -236,37 +236,37 @@ def root_disk_path(root: Element) -> str:
 
 _DOMAIN_TYPE = {Accelerator.KVM: "kvm", Accelerator.TCG: "qemu"}
 _ACCELERATOR = {name: accelerator for accelerator, name in _DOMAIN_TYPE.items()}
-_OFFSET = {GuestClock.UTC: "utc", GuestClock.LOCAL: "localtime"}
+_CLOCK_OFFSET = {GuestClock.UTC: "utc", GuestClock.LOCAL: "localtime"}
 
 
 def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
     system = SubElement(root, "os")
-    _text(system, "type", "hvm", arch="x86_64", machine=cpu_xml.machine(domain))
+    _add_text(system, "type", "hvm", arch="x86_64", machine=cpu_xml.machine_type(domain))
     machine_xml.add_firmware(system, domain)
     features = SubElement(root, "features")
     SubElement(features, "acpi")
     SubElement(features, "apic")
     hardware_xml.add_features(features, domain, accelerator)
-    cpu = cpu_xml.cpu(domain, accelerator)
+    cpu = cpu_xml.cpu_element(domain, accelerator)
     hardware_xml.add_topology(cpu, domain)
     root.append(cpu)
-    clock = SubElement(root, "clock", offset=_OFFSET[domain.clock])
+    clock = SubElement(root, "clock", offset=_CLOCK_OFFSET[domain.clock])
     SubElement(clock, "timer", name="rtc", tickpolicy="catchup")
     SubElement(clock, "timer", name="pit", tickpolicy="delay")
     SubElement(clock, "timer", name="hpet", present="no")
     if domain.hyperv:
         SubElement(clock, "timer", name="hypervclock", present="yes")
-    _text(root, "on_poweroff", "destroy")
-    _text(root, "on_reboot", "restart")
+    _add_text(root, "on_poweroff", "destroy")
+    _add_text(root, "on_reboot", "restart")
     # Do not restart: a crash must be visible, and only the node decides what starts.
-    _text(root, "on_crash", "destroy")
+    _add_text(root, "on_crash", "destroy")
     power = SubElement(root, "pm")
     # A suspended guest responds neither to the power button nor to monitoring.
     SubElement(power, "suspend-to-mem", enabled="no")
     SubElement(power, "suspend-to-disk", enabled="no")
 
 
-def _add_overlay(devices: Element, overlay: Overlay, cache: Cache, bus: DiskBus) -> None:
+def _add_overlay(devices: Element, overlay: Overlay, cache: CacheMode, bus: DiskBus) -> None:
     disk = SubElement(devices, "disk", type="file", device="disk")
     SubElement(
         disk,
@@ -284,7 +284,7 @@ def _add_overlay(devices: Element, overlay: Overlay, cache: Cache, bus: DiskBus)
     # Many domains share the base image, so libvirt must not change its owner.
     SubElement(base, "seclabel", model="dac", relabel="no")
     SubElement(backing, "backingStore")
-    hardware_xml.connect(disk, ROOT_DISK, bus)
+    hardware_xml.set_disk_target(disk, ROOT_DISK, bus)
     SubElement(disk, "boot", order="1")
 
 
@@ -294,7 +294,7 @@ def _add_seed(devices: Element, seed: Seed, bus: DiskBus) -> None:
     disk = SubElement(devices, "disk", type="file", device=kind)
     SubElement(disk, "driver", name="qemu", type="raw")
     SubElement(disk, "source", file=seed.path)
-    hardware_xml.connect(disk, "vdb", bus)
+    hardware_xml.set_disk_target(disk, "vdb", bus)
     SubElement(disk, "readonly")
 
 
@@ -307,16 +307,16 @@ def _add_console(devices: Element, log_path: str) -> None:
     SubElement(console, "target", type="serial", port="0")
 
 
-def _add_helpers(devices: Element, domain: Domain) -> None:
+def _add_support_devices(devices: Element, domain: Domain) -> None:
     machine_xml.add_usb(devices, domain)
     agent = SubElement(devices, "channel", type="unix")
     SubElement(agent, "target", type="virtio", name=AGENT_CHANNEL)
     machine_xml.add_screen(devices, domain)
     machine_xml.add_balloon(devices, domain)
     rng = SubElement(devices, "rng", model="virtio")
-    _text(rng, "backend", "/dev/urandom", model="random")
+    _add_text(rng, "backend", "/dev/urandom", model="random")
     SubElement(devices, "panic", model="isa")
 
 
-def _text(parent: Element, tag: str, text: str, **attributes: str) -> None:
+def _add_text(parent: Element, tag: str, text: str, **attributes: str) -> None:
     SubElement(parent, tag, attributes).text = text

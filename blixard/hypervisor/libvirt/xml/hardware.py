@@ -19,11 +19,11 @@ _SATA_SLOT = 0x18
 """A slot on the root bus, clear of the root ports. libvirt would otherwise add a PCI bridge."""
 
 _ENLIGHTENMENTS = ("relaxed", "vapic", "spinlocks")
-_ENLIGHTENMENTS_OF_KVM = ("vpindex", "runtime", "synic", "stimer", "tlbflush", "ipi")
+_KVM_ENLIGHTENMENTS = ("vpindex", "runtime", "synic", "stimer", "tlbflush", "ipi")
 """Enlightenments that QEMU's docs/system/i386/hyperv.rst recommends and that allow migration."""
 
 
-def connect(disk: Element, name: str, bus: DiskBus) -> None:
+def set_disk_target(disk: Element, name: str, bus: DiskBus) -> None:
     """Set a disk's target name, such as ``vdc``, and the bus address derived from that name."""
     SubElement(disk, "target", dev=name, bus=bus.value)
     if bus is DiskBus.VIRTIO:
@@ -61,7 +61,7 @@ def add_features(features: Element, domain: Domain, accelerator: Accelerator) ->
     """Add the Hyper-V enlightenments, and SMM, which protects the secure boot keys."""
     if domain.hyperv:
         hyperv = SubElement(features, "hyperv", mode="custom")
-        more = _ENLIGHTENMENTS_OF_KVM if accelerator is Accelerator.KVM else ()
+        more = _KVM_ENLIGHTENMENTS if accelerator is Accelerator.KVM else ()
         for name in (*_ENLIGHTENMENTS, *more):
             feature = SubElement(hyperv, name, state="on")
             if name == "spinlocks":

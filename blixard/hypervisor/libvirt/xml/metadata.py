@@ -12,7 +12,7 @@ _NUMBER = re.compile(r"[0-9]{1,19}")
 _ADDRESS = re.compile(r"\b([0-9a-f]{2}(?::[0-9a-f]{2}){5})=([0-9]{1,3}(?:\.[0-9]{1,3}){3})\b")
 
 
-class Mark(NamedTuple):
+class DomainMark(NamedTuple):
     """The content of a mark.
 
     In a live mark, ``boot_revision`` and ``platform`` (0 for none) are the values at boot.
@@ -38,23 +38,23 @@ def _read_addresses(text: str) -> dict[str, str]:
     return dict(found) if (found := _ADDRESS.findall(text)) else {}
 
 
-def read_mark(attributes: Mapping[str, str]) -> Mark:
+def parse_mark(attributes: Mapping[str, str]) -> DomainMark:
     """Parse a mark from its attributes.
 
     A non-numeric revision means that the mark was edited externally. It is read as 0, which is
     older than any revision, so the next define() repairs the mark.
     """
-    revision = number(attributes.get("revision", ""))
-    return Mark(
+    revision = parse_number(attributes.get("revision", ""))
+    return DomainMark(
         owner=attributes.get("owner", ""),
         directory=attributes.get("directory", ""),
         revision=revision,
-        boot_revision=number(attributes["boot"]) if "boot" in attributes else revision,
-        platform=number(attributes.get("platform", "")),
+        boot_revision=parse_number(attributes["boot"]) if "boot" in attributes else revision,
+        platform=parse_number(attributes.get("platform", "")),
         addresses=_read_addresses(attributes.get("addresses", "")),
     )
 
 
-def number(text: str) -> int:
+def parse_number(text: str) -> int:
     """Parse a non-negative integer; return 0 for any other text."""
     return int(text) if _NUMBER.fullmatch(text) else 0

@@ -22,13 +22,13 @@ from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.subnet import guests, hosts_address
 
 NAMESPACE = "https://blixard.dev/xmlns/network/1"
-DOMAIN = "blixard.internal"
+DNS_DOMAIN = "blixard.internal"
 """The guests' DNS search domain. systemd-resolved does not query DNS for single-label names."""
 _DNSMASQ = "http://libvirt.org/schemas/network/dnsmasq/1.0"
 _HOSTS_FILE = "dhcp-hostsfile="
 _NAMES_FILE = "addn-hosts="
 _MARK = f"{{{NAMESPACE}}}network"
-_UUIDS = uuid.UUID("4f0f3c4e-3a6b-5d0e-9a53-6f1d6f4e2a17")  # a fixed namespace for uuid5
+_UUID_NAMESPACE = uuid.UUID("4f0f3c4e-3a6b-5d0e-9a53-6f1d6f4e2a17")  # a fixed namespace for uuid5
 
 register_namespace("blixard-network", NAMESPACE)
 register_namespace("dnsmasq", _DNSMASQ)
@@ -38,14 +38,14 @@ class Network(NamedTuple):
     """The parsed state of a libvirt network. `owner` is None if it has no Blixard mark.
 
     `hosts_file` holds the DHCP reservations. A network created before version 0.7.0 has no such
-    file, and holds the reservations in its XML (`kept`, by MAC address). `names_file` holds the
+    file, and holds the reservations in its XML (`reservations`, by MAC address). `names_file` holds the
     guests' DNS names; a network created before version 0.9.0 has none.
     """
 
     owner: str | None
     subnet: str
     hosts_file: str = ""
-    kept: Mapping[str, str] = {}
+    reservations: Mapping[str, str] = {}
     names_file: str = ""
 
 
@@ -55,11 +55,11 @@ def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
     first, last = guests(table.nat_subnet)
     root = Element("network")
     SubElement(root, "name").text = table.nat_name
-    SubElement(root, "uuid").text = str(uuid.uuid5(_UUIDS, f"{owner}/{table.nat_name}"))
+    SubElement(root, "uuid").text = str(uuid.uuid5(_UUID_NAMESPACE, f"{owner}/{table.nat_name}"))
     SubElement(SubElement(root, "metadata"), _MARK, owner=owner)
     SubElement(root, "forward", mode="nat")
     SubElement(root, "bridge", name=table.nat_name, stp="off", delay="0")
-    SubElement(root, "mac", address=_hosts_mac(host))
+    SubElement(root, "mac", address=_gateway_mac(host))
     prefix = ipaddress.IPv4Network(table.nat_subnet).prefixlen
     address = SubElement(root, "ip", address=host, prefix=str(prefix))
     dhcp = SubElement(address, "dhcp")
@@ -72,8 +72,8 @@ def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
         f"{_NAMES_FILE}{hosts_file}-names",
         # Avoid libvirt's <domain>: dnsmasq would then tie names to leases, which outlive their VMs,
         # and would let each guest register any name in the domain.
-        f"local=/{DOMAIN}/",
-        f"dhcp-option=option:domain-name,{DOMAIN}",
+        f"local=/{DNS_DOMAIN}/",
+        f"dhcp-option=option:domain-name,{DNS_DOMAIN}",
     ):
         SubElement(options, f"{{{_DNSMASQ}}}option", value=value)
     indent(root)
@@ -92,7 +92,7 @@ def hosts_text(hosts: Mapping[str, str]) -> str:
 
 def names_text(names: Mapping[str, str]) -> str:
     """Return the content of dnsmasq's names file, in /etc/hosts format."""
-    lines = (f"{address} {name}.{DOMAIN} {name}\n" for address, name in sorted(names.items()))
+    lines = (f"{address} {name}.{DNS_DOMAIN} {name}\n" for address, name in sorted(names.items()))
     return "".join(lines)
 
 
@@ -118,12 +118,12 @@ def read_network(xml: str) -> Network:
         owner=None if mark is None else mark.get("owner", ""),
         subnet=subnet,
         hosts_file=files[0] if files else "",
-        kept={host.get("mac", ""): host.get("ip", "") for host in hosts},
+        reservations={host.get("mac", ""): host.get("ip", "") for host in hosts},
         names_file=names[0] if names else "",
     )
 
 
-def _hosts_mac(address: str) -> str:
+def _gateway_mac(address: str) -> str:
     """Return the gateway's MAC, which is the same on all hosts with the same gateway address.
 
     A migrated guest's ARP entry for the gateway therefore stays valid.

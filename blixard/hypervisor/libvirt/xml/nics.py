@@ -17,7 +17,7 @@ from blixard.model.hardware import NicModel
 USER, NETWORK, BRIDGE = "user", "network", "bridge"
 
 
-class Card(msgspec.Struct, frozen=True, kw_only=True):
+class NicDefinition(msgspec.Struct, frozen=True, kw_only=True):
     """A NIC as a domain definition describes it.
 
     :param kind: libvirt's interface type. Blixard uses only ``user``, ``network`` and ``bridge``.
@@ -29,16 +29,16 @@ class Card(msgspec.Struct, frozen=True, kw_only=True):
     source: str = ""
 
 
-def card(nic: Nic, table: NetworkTable) -> Card:
+def resolve_nic(nic: Nic, table: NetworkTable) -> NicDefinition:
     """Resolve a NIC's network to libvirt's interface type and source."""
     if nic.network == USER_NETWORK:
-        return Card(mac=nic.mac, kind=USER)
+        return NicDefinition(mac=nic.mac, kind=USER)
     if nic.network == NAT_NETWORK:
-        return Card(mac=nic.mac, kind=NETWORK, source=table.nat_name)
-    return Card(mac=nic.mac, kind=BRIDGE, source=table.bridges[nic.network])
+        return NicDefinition(mac=nic.mac, kind=NETWORK, source=table.nat_name)
+    return NicDefinition(mac=nic.mac, kind=BRIDGE, source=table.bridges[nic.network])
 
 
-def kept_addresses(nics: Iterable[Nic]) -> dict[str, str]:
+def dhcp_reservations(nics: Iterable[Nic]) -> dict[str, str]:
     """Return the DHCP reservations of these NICs, by MAC."""
     return {nic.mac: nic.address for nic in nics if nic.network == NAT_NETWORK and nic.address}
 
@@ -52,12 +52,12 @@ def has_boot_roms(domain: Domain) -> bool:
     return domain.platform is None or domain.platform.nic_boot_roms
 
 
-def interface(wanted: Card, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool = True) -> Element:
+def interface_element(nic: NicDefinition, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool = True) -> Element:
     """Return the ``<interface>`` element of a NIC."""
-    element = Element("interface", type=wanted.kind)
-    SubElement(element, "mac", address=wanted.mac)
-    if wanted.source:
-        SubElement(element, "source", {wanted.kind: wanted.source})
+    element = Element("interface", type=nic.kind)
+    SubElement(element, "mac", address=nic.mac)
+    if nic.source:
+        SubElement(element, "source", {nic.kind: nic.source})
     SubElement(element, "model", type=model.value)
     if not boot_rom:
         SubElement(element, "rom", enabled="no")
@@ -69,16 +69,16 @@ def interfaces(root: Element) -> dict[str, Element]:
     return {_mac(element): element for element in root.iterfind("devices/interface")}
 
 
-def cards(root: Element) -> tuple[Card, ...]:
+def read_nics(root: Element) -> tuple[NicDefinition, ...]:
     """Return a domain's NICs in definition order."""
-    return tuple(read_card(element) for element in root.iterfind("devices/interface"))
+    return tuple(read_nic(element) for element in root.iterfind("devices/interface"))
 
 
-def read_card(element: Element) -> Card:
+def read_nic(element: Element) -> NicDefinition:
     """Parse an ``<interface>`` element."""
     kind, source = element.get("type", ""), element.find("source")
     named = "" if source is None else source.get(kind, "")
-    return Card(mac=_mac(element), kind=kind, source=named)
+    return NicDefinition(mac=_mac(element), kind=kind, source=named)
 
 
 def _mac(element: Element) -> str:

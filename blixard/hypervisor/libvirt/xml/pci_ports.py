@@ -12,7 +12,7 @@ SPARE_PORTS = 8
 """The number of ports that a new definition leaves free for hot-plugging."""
 
 # Elements that occupy a port. "channel" stands for the controller of the agent's channel.
-_TAKES_A_PORT = frozenset({"disk", "interface", "channel", "memballoon", "rng"})
+_PORT_DEVICE_TAGS = frozenset({"disk", "interface", "channel", "memballoon", "rng"})
 
 
 def add_hotplug_ports(devices: Element) -> None:
@@ -21,7 +21,7 @@ def add_hotplug_ports(devices: Element) -> None:
     Call this after all devices have been added. libvirt assigns the devices to the first ports.
     """
     used = sum(
-        device.tag in _TAKES_A_PORT and device.get("device") != "cdrom" for device in devices
+        device.tag in _PORT_DEVICE_TAGS and device.get("device") != "cdrom" for device in devices
     )
     for index in range(1, used + SPARE_PORTS + 1):  # index 0 is the root complex itself
         SubElement(devices, "controller", type="pci", index=str(index), model="pcie-root-port")

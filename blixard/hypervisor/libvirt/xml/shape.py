@@ -10,13 +10,13 @@ from collections.abc import Mapping
 from xml.etree.ElementTree import Element
 
 # https://libvirt.org/formatdomain.html#memory-allocation: the default unit is KiB.
-_BYTES = {
+_UNIT_BYTES = {
     **{"b": 1, "bytes": 1, "KiB": 2**10, "k": 2**10},
     **{"MiB": 2**20, "M": 2**20, "GiB": 2**30, "G": 2**30, "TiB": 2**40, "T": 2**40},
 }
 
 
-def shape(domain: Element) -> dict[str, str]:
+def hardware_summary(domain: Element) -> dict[str, str]:
     """Return memory in KiB (maximum and current), vCPUs (all and online), disks and NICs."""
     memory = domain.find("memory")
     current = domain.find("currentMemory")
@@ -27,23 +27,23 @@ def shape(domain: Element) -> dict[str, str]:
     return {
         "memory": f"{_kib(memory)} {_kib(current)}",
         "vcpus": f"{maximum} {online}",
-        "disks": _each(domain, "devices/disk/target", "dev"),
-        "cards": _each(domain, "devices/interface/mac", "address"),
+        "disks": _join_attribute(domain, "devices/disk/target", "dev"),
+        "cards": _join_attribute(domain, "devices/interface/mac", "address"),
     }
 
 
-def changed(mark: Mapping[str, str], domain: Element) -> tuple[str, ...]:
+def drifted_parts(mark: Mapping[str, str], domain: Element) -> tuple[str, ...]:
     """Return the parts that differ from the mark, skipping parts that an older mark lacks."""
-    now = shape(domain)
+    now = hardware_summary(domain)
     return tuple(part for part in now if part in mark and mark[part] != now[part])
 
 
 def _kib(memory: Element | None) -> str:
     if memory is None or not (memory.text or "").strip().isdecimal():
         return ""
-    factor = _BYTES.get(memory.get("unit", "KiB"))
+    factor = _UNIT_BYTES.get(memory.get("unit", "KiB"))
     return "" if factor is None else str(int(memory.text or "") * factor // 1024)
 
 
-def _each(domain: Element, path: str, name: str) -> str:
+def _join_attribute(domain: Element, path: str, name: str) -> str:
     return " ".join(sorted(found.get(name, "").lower() for found in domain.iterfind(path)))

@@ -18,7 +18,7 @@ from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes
 from hyperframe.frame import Frame, GoAwayFrame
 
-from blixard.transport.allowance import Allowance
+from blixard.transport.allowance import MemoryBudget
 from blixard.transport.grpc.http2.faults import ConnectionFault
 from blixard.transport.grpc.http2.intake import PAYLOAD_BYTES_MAX
 from blixard.transport.grpc.http2.stream import WINDOW_BYTES, Headers, Stream
@@ -36,7 +36,7 @@ _CONNECTION_WINDOW_BYTES = 16 * MIB
 PART_BYTES = 16_384
 """The largest frame that is sent. Every client accepts this size."""
 
-_HELLO, _FAREWELL = b"blixard?", b"blixard!"
+_KEEPALIVE_PING, _GOAWAY_PING = b"blixard?", b"blixard!"
 
 # At debug level hpack logs every header, including tokens.
 logging.getLogger("hpack").setLevel(logging.INFO)
@@ -46,22 +46,22 @@ logging.getLogger("hpack").setLevel(logging.INFO)
 type.__setattr__(Frame, "__repr__", object.__repr__)
 
 
-class Calls(Protocol):
+class StreamListener(Protocol):
     """Receives a session's stream events. The callbacks may send on the session."""
 
-    def begin(self, stream: Stream, headers: Headers) -> None:
+    def on_stream_opened(self, stream: Stream, headers: Headers) -> None:
         """Handle a stream that the client has opened."""
         ...
 
-    def take(self, stream: Stream, data: bytes) -> None:
+    def on_data(self, stream: Stream, data: bytes) -> None:
         """Handle data on a stream. `stream.ended` is true if this is the last data."""
         ...
 
-    def broken(self, stream: Stream) -> None:
+    def on_reset(self, stream: Stream) -> None:
         """Handle a stream that the client has reset, or has not read for too long."""
         ...
 
-    def sent(self, stream: Stream) -> None:
+    def on_drained(self, stream: Stream) -> None:
         """Handle a stream whose buffered output has been sent."""
         ...
 
@@ -70,7 +70,7 @@ class _Connection(H2Connection):
     MAX_CLOSED_STREAMS = 4 * STREAMS_MAX
     """How many closed streams h2 remembers. The default is 65,536, at 200 bytes each."""
 
-    _exact_from = 0
+    _exact_count_threshold = 0
 
     @property
     def open_inbound_streams(self) -> int:
@@ -81,9 +81,9 @@ class _Connection(H2Connection):
         limit.
         """
         count = len(self.streams)
-        if count >= self._exact_from:
+        if count >= self._exact_count_threshold:
             count = super().open_inbound_streams
-            self._exact_from = min(2 * count + 32, STREAMS_MAX)
+            self._exact_count_threshold = min(2 * count + 32, STREAMS_MAX)
         return count
 
 
@@ -93,18 +93,18 @@ class Session:
     :param memory: this client's memory budget.
     """
 
-    def __init__(self, calls: Calls, memory: Allowance) -> None:
-        self._calls = calls
+    def __init__(self, listener: StreamListener, memory: MemoryBudget) -> None:
+        self._listener = listener
         self._memory = memory
         self._streams: dict[int, Stream] = {}
         # Streams with output to send, and streams blocked by flow control.
         self._ready: dict[Stream, None] = {}
-        self._held_up: dict[Stream, None] = {}
-        self._gone: set[int] = set()
+        self._blocked: dict[Stream, None] = {}
+        self._reset_stream_ids: set[int] = set()
         self._received = 0
-        self._leaving = self._over = False
-        self._farewell = b""
-        self.parted = False
+        self._draining = self._closed = False
+        self._goaway_frame = b""
+        self.goaway_acked = False
         """Whether the client has seen the server's GOAWAY, and so starts no more calls."""
         # No header validation: handlers check what they use, and nothing is proxied onward.
         self._http = _Connection(
@@ -127,13 +127,13 @@ class Session:
         # h2 would apply the limit only after the batch that contains the client's acknowledgement.
         self._http.max_inbound_frame_size = PAYLOAD_BYTES_MAX
         self._http.increment_flow_control_window(_CONNECTION_WINDOW_BYTES - WINDOW_BYTES)
-        self._hearers: dict[type[events.Event], Callable[[Any], None]] = {
-            events.RequestReceived: self._begun,
-            events.DataReceived: self._data,
-            events.TrailersReceived: self._trailers,
-            events.WindowUpdated: self._widened,
-            events.RemoteSettingsChanged: self._settings,
-            events.PingAckReceived: self._answered,
+        self._event_handlers: dict[type[events.Event], Callable[[Any], None]] = {
+            events.RequestReceived: self._on_request,
+            events.DataReceived: self._on_data,
+            events.TrailersReceived: self._on_trailers,
+            events.WindowUpdated: self._on_window_update,
+            events.RemoteSettingsChanged: self._on_settings,
+            events.PingAckReceived: self._on_ping_ack,
         }
 
     # Input.
@@ -148,27 +148,27 @@ class Session:
         except ProtocolError as error:
             raise ConnectionFault(error.error_code, str(error)) from error
         # h2 has already processed the complete batch, so streams reset in it cannot be answered.
-        self._gone = {
+        self._reset_stream_ids = {
             event.stream_id for event in received if isinstance(event, events.StreamReset)
         }
-        for number in self._gone:
-            self._reset(number)
+        for number in self._reset_stream_ids:
+            self._on_reset(number)
         for event in received:
-            if (handler := self._hearers.get(type(event))) is not None:
+            if (handler := self._event_handlers.get(type(event))) is not None:
                 handler(event)
 
-    def _begun(self, event: events.RequestReceived) -> None:
+    def _on_request(self, event: events.RequestReceived) -> None:
         number = event.stream_id
-        if number in self._gone:
+        if number in self._reset_stream_ids:
             return
-        if self._leaving or len(self._streams) >= STREAMS_MAX:
+        if self._draining or len(self._streams) >= STREAMS_MAX:
             self._http.reset_stream(number, ErrorCodes.REFUSED_STREAM)
             return
         stream = self._streams[number] = Stream(number)
         stream.ended = event.stream_ended is not None
-        self._calls.begin(stream, event.headers)
+        self._listener.on_stream_opened(stream, event.headers)
 
-    def _data(self, event: events.DataReceived) -> None:
+    def _on_data(self, event: events.DataReceived) -> None:
         size = event.flow_controlled_length
         self._received += size
         if self._received > _CONNECTION_WINDOW_BYTES // 2:
@@ -176,62 +176,62 @@ class Session:
             self._received = 0
         if (stream := self._streams.get(event.stream_id)) is not None:
             stream.ended = event.stream_ended is not None
-            stream.read += size - len(event.data)
-            self._calls.take(stream, event.data)
+            stream.uncredited_bytes += size - len(event.data)
+            self._listener.on_data(stream, event.data)
 
-    def _trailers(self, event: events.TrailersReceived) -> None:
+    def _on_trailers(self, event: events.TrailersReceived) -> None:
         if (stream := self._streams.get(event.stream_id)) is not None:
             stream.ended = True
-            self._calls.take(stream, b"")
+            self._listener.on_data(stream, b"")
 
-    def _reset(self, number: int) -> None:
-        if (stream := self._streams.get(number)) is not None:
-            self._forget(stream)
-            self._calls.broken(stream)
+    def _on_reset(self, stream_id: int) -> None:
+        if (stream := self._streams.get(stream_id)) is not None:
+            self._remove_stream(stream)
+            self._listener.on_reset(stream)
 
-    def _widened(self, event: events.WindowUpdated) -> None:
+    def _on_window_update(self, event: events.WindowUpdated) -> None:
         if not event.stream_id:
-            self._try_again()
-        elif (stream := self._streams.get(event.stream_id)) in self._held_up:
-            del self._held_up[stream]
+            self._unblock_streams()
+        elif (stream := self._streams.get(event.stream_id)) in self._blocked:
+            del self._blocked[stream]
             self._ready[stream] = None
 
-    def _settings(self, event: events.RemoteSettingsChanged) -> None:
+    def _on_settings(self, event: events.RemoteSettingsChanged) -> None:
         if SettingCodes.INITIAL_WINDOW_SIZE in event.changed_settings:
-            self._try_again()
+            self._unblock_streams()
 
-    def _answered(self, event: events.PingAckReceived) -> None:
-        self.parted = event.ping_data == _FAREWELL
+    def _on_ping_ack(self, event: events.PingAckReceived) -> None:
+        self.goaway_acked = event.ping_data == _GOAWAY_PING
 
-    def _try_again(self) -> None:
-        self._ready |= self._held_up
-        self._held_up.clear()
+    def _unblock_streams(self) -> None:
+        self._ready |= self._blocked
+        self._blocked.clear()
 
     # Output.
 
     @property
-    def ready(self) -> bool:
+    def has_output(self) -> bool:
         """Whether `output` has more to return."""
         return bool(self._ready)
 
     @property
-    def idle(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether no stream is open."""
         return not self._streams
 
-    def output(self, most: int) -> bytes:
-        """Return the bytes to write now, with about `most` bytes of data, round robin by stream."""
-        while self._ready and most > 0:
+    def output(self, max_bytes: int) -> bytes:
+        """Return the bytes to write now, with about `max_bytes` bytes of data, round robin by stream."""
+        while self._ready and max_bytes > 0:
             stream = next(iter(self._ready))
             del self._ready[stream]
-            most -= self._push(stream)
-        farewell, self._farewell = self._farewell, b""
+            max_bytes -= self._send_next_part(stream)
+        farewell, self._goaway_frame = self._goaway_frame, b""
         return farewell + self._http.data_to_send()
 
-    def begin(self, stream: Stream, headers: Headers) -> None:
+    def send_headers(self, stream: Stream, headers: Headers) -> None:
         """Queue the response headers."""
         if not stream.closed:
-            stream.first = headers
+            stream.headers = headers
             self._ready[stream] = None
 
     def send(self, stream: Stream, data: bytes) -> None:
@@ -240,112 +240,112 @@ class Session:
         :raises BlixardError: RESOURCE_EXHAUSTED if too much output is queued for this client.
         """
         if not stream.closed:
-            self._memory.spend(len(data))
-            stream.waiting += data
-            if stream not in self._held_up:
+            self._memory.charge(len(data))
+            stream.send_buffer += data
+            if stream not in self._blocked:
                 self._ready[stream] = None
 
-    def end(self, stream: Stream, headers: Headers, *, at_once: bool = False) -> None:
+    def send_trailers(self, stream: Stream, headers: Headers, *, at_once: bool = False) -> None:
         """Close a stream with its trailers, after all queued data has been sent.
 
         :param at_once: discard the queued data instead.
         """
         if stream.closed:
             return
-        stream.last = headers
+        stream.trailers = headers
         if at_once:
-            self._drop(stream)
-        if stream not in self._held_up:
+            self._discard_output(stream)
+        if stream not in self._blocked:
             self._ready[stream] = None
 
     def reset(self, stream: Stream, reason: ErrorCodes) -> None:
         """Reset a stream."""
         if not stream.closed:
-            self._forget(stream)
-            self._http.reset_stream(stream.number, reason)
+            self._remove_stream(stream)
+            self._http.reset_stream(stream.id, reason)
 
-    def widen(self, stream: Stream, size: int) -> None:
+    def grow_window(self, stream: Stream, size: int) -> None:
         """Enlarge a stream's receive window by `size` bytes."""
         if not stream.ended:
             stream.window += size
-            self._http.increment_flow_control_window(size, stream.number)
+            self._http.increment_flow_control_window(size, stream.id)
 
-    def consumed(self, stream: Stream, size: int) -> None:
+    def credit(self, stream: Stream, size: int) -> None:
         """Credit `size` consumed bytes to a stream's window. Window updates are batched."""
-        stream.read += size
-        if not stream.ended and not stream.closed and stream.read > stream.window // 4:
-            self._http.increment_flow_control_window(stream.read, stream.number)
-            stream.read = 0
+        stream.uncredited_bytes += size
+        if not stream.ended and not stream.closed and stream.uncredited_bytes > stream.window // 4:
+            self._http.increment_flow_control_window(stream.uncredited_bytes, stream.id)
+            stream.uncredited_bytes = 0
 
     def ping(self) -> None:
         """Send a keepalive ping."""
-        if not self._over:
-            self._http.ping(_HELLO)
+        if not self._closed:
+            self._http.ping(_KEEPALIVE_PING)
 
-    def look(self) -> None:
+    def reset_stalled_streams(self) -> None:
         """Reset the blocked streams that have made no progress since the previous call."""
-        for stream in tuple(self._held_up):
-            if stream.sent == stream.seen:
+        for stream in tuple(self._blocked):
+            if stream.sent_bytes == stream.sent_at_last_check:
                 self.reset(stream, ErrorCodes.CANCEL)
-                self._calls.broken(stream)
-            stream.seen = stream.sent
+                self._listener.on_reset(stream)
+            stream.sent_at_last_check = stream.sent_bytes
 
-    def leave(self) -> None:
-        """Stop accepting streams. Open streams continue; `parted` is set when no more can arrive.
+    def drain(self) -> None:
+        """Stop accepting streams. Open streams continue; `goaway_acked` is set when no more can arrive.
 
         h2 closes the connection when it sends GOAWAY (python-hyper/h2 issue 1181), so this GOAWAY
         frame bypasses h2.
         """
-        if self._over:
+        if self._closed:
             return
-        self._leaving = True
+        self._draining = True
         farewell = GoAwayFrame(last_stream_id=self._http.highest_inbound_stream_id)
-        self._farewell += self._http.data_to_send() + farewell.serialize()
-        self._http.ping(_FAREWELL)
+        self._goaway_frame += self._http.data_to_send() + farewell.serialize()
+        self._http.ping(_GOAWAY_PING)
 
     def close(self, reason: ErrorCodes = ErrorCodes.NO_ERROR) -> None:
         """Discard all queued output and end the connection with `reason`."""
-        self._over = True
+        self._closed = True
         for stream in tuple(self._streams.values()):
-            self._forget(stream)
+            self._remove_stream(stream)
         self._http.clear_outbound_data_buffer()
         self._http.close_connection(reason)
 
-    def _push(self, stream: Stream) -> int:
+    def _send_next_part(self, stream: Stream) -> int:
         """Send a stream's next part, as flow control permits. Return the number of data bytes."""
-        http, number, waiting = self._http, stream.number, stream.waiting
-        if stream.first is not None:
-            http.send_headers(number, stream.first)
-            stream.first = None
+        http, number, waiting = self._http, stream.id, stream.send_buffer
+        if stream.headers is not None:
+            http.send_headers(number, stream.headers)
+            stream.headers = None
         size = 0
         if waiting:
             size = min(len(waiting), http.local_flow_control_window(number), PART_BYTES)
             if size <= 0:
-                self._held_up[stream] = None
+                self._blocked[stream] = None
                 return 0
             http.send_data(number, bytes(waiting[:size]))
             del waiting[:size]
-            stream.sent += size
-            self._memory.regain(size)
+            stream.sent_bytes += size
+            self._memory.release(size)
             if waiting:
                 self._ready[stream] = None
                 return size
-            self._calls.sent(stream)
-        if stream.last is not None:
-            http.send_headers(number, stream.last, end_stream=True)
+            self._listener.on_drained(stream)
+        if stream.trailers is not None:
+            http.send_headers(number, stream.trailers, end_stream=True)
             if not stream.ended:
                 # Section 8.1: the response is complete and the rest of the request is not needed.
                 http.reset_stream(number, ErrorCodes.NO_ERROR)
-            self._forget(stream)
+            self._remove_stream(stream)
         return size
 
-    def _forget(self, stream: Stream) -> None:
+    def _remove_stream(self, stream: Stream) -> None:
         stream.closed = True
-        self._drop(stream)
+        self._discard_output(stream)
         self._ready.pop(stream, None)
-        del self._streams[stream.number]
+        del self._streams[stream.id]
 
-    def _drop(self, stream: Stream) -> None:
-        self._memory.regain(len(stream.waiting))
-        stream.waiting.clear()
-        self._held_up.pop(stream, None)
+    def _discard_output(self, stream: Stream) -> None:
+        self._memory.release(len(stream.send_buffer))
+        stream.send_buffer.clear()
+        self._blocked.pop(stream, None)

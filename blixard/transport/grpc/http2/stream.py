@@ -16,28 +16,28 @@ class Stream:
     __slots__ = (
         "closed",
         "ended",
-        "first",
-        "last",
-        "number",
-        "read",
-        "seen",
-        "sent",
-        "waiting",
+        "headers",
+        "trailers",
+        "id",
+        "uncredited_bytes",
+        "sent_at_last_check",
+        "sent_bytes",
+        "send_buffer",
         "window",
     )
 
-    def __init__(self, number: int) -> None:
-        self.number = number
+    def __init__(self, stream_id: int) -> None:
+        self.id = stream_id
         self.window = WINDOW_BYTES
-        self.read = 0
+        self.uncredited_bytes = 0
         """Consumed bytes that have not been returned in a window update yet."""
-        self.first: Headers | None = None
+        self.headers: Headers | None = None
         """The headers to send before the queued data."""
-        self.waiting = bytearray()
-        self.last: Headers | None = None
+        self.send_buffer = bytearray()
+        self.trailers: Headers | None = None
         """The trailers that follow the queued data and end the stream."""
-        self.sent = 0
+        self.sent_bytes = 0
         """Data bytes sent so far."""
-        self.seen = -1
-        """The value of `sent` at the last stall check."""
+        self.sent_at_last_check = -1
+        """The value of `sent_bytes` at the last stall check."""
         self.ended = self.closed = False

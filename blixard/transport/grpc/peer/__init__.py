@@ -4,6 +4,6 @@ Carries Raft messages, proposals, snapshots, peer streams and forwarded API call
 `blixard.transport.grpc.peer.wire`.
 """
 
-from blixard.transport.grpc.peer.wire import Peers, PeerWire
+from blixard.transport.grpc.peer.wire import PeerCallbacks, PeerNetwork
 
-__all__ = ["PeerWire", "Peers"]
+__all__ = ["PeerNetwork", "PeerCallbacks"]

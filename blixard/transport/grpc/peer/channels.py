@@ -23,7 +23,7 @@ INCARNATION_KEY = "blixard-incarnation"
 PING_SECONDS = 3.0
 """Keepalive interval and timeout. A silently broken link is detected within twice this time."""
 
-_OLD_SECONDS = 24 * 3600.0
+_REPLACED_GRACE_SECONDS = 24 * 3600.0
 
 KEEPALIVE_OPTIONS = (
     ("grpc.keepalive_time_ms", int(PING_SECONDS * 1000)),
@@ -53,7 +53,7 @@ _OPTIONS = (
 _log = structlog.get_logger(__name__)
 
 
-class Lane(Enum):
+class TrafficClass(Enum):
     """The traffic class of a connection. To avoid head-of-line blocking, images do not share a
     connection with Raft messages or with calls.
     """
@@ -65,30 +65,30 @@ class Lane(Enum):
 
 @dataclass
 class Connection:
-    """A channel to one node. `old`: the channel was replaced, as for a new address or key."""
+    """A channel to one node. `is_superseded`: the channel was replaced, as for a new address or key."""
 
     channel: Any
     target: str
-    old: bool = False
+    is_superseded: bool = False
 
 
 class Channels:
     """One connection per node and traffic class, created on first use.
 
-    :param me: this node's identity.
+    :param identity: this node's identity.
     :param incarnation: the cluster incarnation as this node knows it.
     :param address: this node's advertised ``HOST:PORT``, sent with each call.
-    :param find: returns a node's address for its number, or '' if unknown.
+    :param find_address: returns a node's address for its number, or '' if unknown.
     """
 
     def __init__(
-        self, me: NodeIdentity, *, incarnation: int, address: str, find: Callable[[int], str]
+        self, identity: NodeIdentity, *, incarnation: int, address: str, find_address: Callable[[int], str]
     ) -> None:
-        self.me = me
+        self.identity = identity
         self._incarnation = incarnation
-        self.moved(address)
-        self._find = find
-        self._open: dict[tuple[int, Lane], Connection] = {}
+        self.advertise(address)
+        self._find_address = find_address
+        self._connections: dict[tuple[int, TrafficClass], Connection] = {}
         self._credentials: Any = None
         self._closing: dict[asyncio.Task[None], Any] = {}
 
@@ -97,22 +97,22 @@ class Channels:
         self._credentials = grpc.ssl_channel_credentials(
             credentials.ca_cert_pem, credentials.key_pem, credentials.cert_pem
         )
-        for member, lane in tuple(self._open):
-            self.renew(member, lane)
+        for member, lane in tuple(self._connections):
+            self.replace(member, lane)
 
-    def moved(self, address: str) -> None:
+    def advertise(self, address: str) -> None:
         """Advertise a new address for this node."""
         self.metadata = ((INCARNATION_KEY, str(self._incarnation)), (ADDRESS_KEY, address))
 
-    def to(self, member: int, lane: Lane) -> Connection:
+    def connection_to(self, member: int, traffic_class: TrafficClass) -> Connection:
         """Return the connection to a node.
 
         :raises BlixardError: UNAVAILABLE if the node's address is not known.
         """
-        target = self._find(member)
-        held = self._open.get((member, lane))
+        target = self._find_address(member)
+        held = self._connections.get((member, traffic_class))
         if held is not None and held.target != target:
-            self.renew(member, lane)
+            self.replace(member, traffic_class)
             held = None
         if held is None:
             if not target:
@@ -121,46 +121,46 @@ class Channels:
                     f"the address of member {member} is not known",
                     retry_after=1.0,
                 )
-            held = self._open[member, lane] = Connection(self._channel(member, target), target)
+            held = self._connections[member, traffic_class] = Connection(self._new_channel(member, target), target)
         return held
 
-    def heard(self, member: int) -> None:
+    def on_contact(self, member: int) -> None:
         """Handle contact from a node: use its current address, and skip any reconnect backoff."""
-        target = self._find(member)
-        for lane in Lane:
-            held = self._open.get((member, lane))
+        target = self._find_address(member)
+        for lane in TrafficClass:
+            held = self._connections.get((member, lane))
             if held is not None and held.target != target:
-                self.leave(member, lane)
-            self.revive(member, lane)
+                self.replace_outdated(member, lane)
+            self.reset_backoff(member, lane)
 
-    def revive(self, member: int, lane: Lane) -> None:
+    def reset_backoff(self, member: int, traffic_class: TrafficClass) -> None:
         """Replace a failed connection, so that the next use reconnects without backoff."""
-        held = self._open.get((member, lane))
+        held = self._connections.get((member, traffic_class))
         failed = grpc.ChannelConnectivity.TRANSIENT_FAILURE
         if held is not None and held.channel.get_state() is failed:
-            self.renew(member, lane)
+            self.replace(member, traffic_class)
 
-    def leave(self, member: int, lane: Lane) -> None:
+    def replace_outdated(self, member: int, traffic_class: TrafficClass) -> None:
         """Replace a connection to an outdated address. Calls continue only if it is connected."""
-        ready = self._open[member, lane].channel.get_state() is grpc.ChannelConnectivity.READY
-        self.renew(member, lane, _OLD_SECONDS if ready else None)
+        ready = self._connections[member, traffic_class].channel.get_state() is grpc.ChannelConnectivity.READY
+        self.replace(member, traffic_class, _REPLACED_GRACE_SECONDS if ready else None)
 
-    def renew(self, member: int, lane: Lane, grace: float | None = _OLD_SECONDS) -> None:
+    def replace(self, member: int, traffic_class: TrafficClass, grace: float | None = _REPLACED_GRACE_SECONDS) -> None:
         """Make the next use open a new connection. Existing calls get `grace` seconds."""
-        held = self._open.pop((member, lane), None)
+        held = self._connections.pop((member, traffic_class), None)
         if held is not None:
-            held.old = True
+            held.is_superseded = True
             self._close(held, grace)
 
     def forget(self, member: int) -> None:
         """End all calls to a node."""
-        for lane in Lane:
-            if (held := self._open.pop((member, lane), None)) is not None:
+        for lane in TrafficClass:
+            if (held := self._connections.pop((member, lane), None)) is not None:
                 self._close(held, None)
 
     async def close(self) -> None:
         """End all calls, including those on replaced connections."""
-        for member, _ in tuple(self._open):
+        for member, _ in tuple(self._connections):
             self.forget(member)
         channels = tuple(self._closing.values())
         for task in self._closing:
@@ -168,18 +168,18 @@ class Channels:
         await asyncio.gather(*self._closing, return_exceptions=True)
         await asyncio.gather(*(channel.close() for channel in channels))
 
-    def _channel(self, member: int, target: str) -> Any:
+    def _new_channel(self, member: int, target: str) -> Any:
         assert self._credentials is not None, "present() must be called first"
-        peer = NodeIdentity(cluster_id=self.me.cluster_id, name="", number=member)
+        peer = NodeIdentity(cluster_id=self.identity.cluster_id, name="", number=member)
         # Verify the node's identity in the certificate, regardless of the address used.
         options = (*_OPTIONS, ("grpc.ssl_target_name_override", peer.host))
         return grpc.aio.secure_channel(target, self._credentials, options=options)
 
-    def _close(self, held: Connection, grace: float | None) -> None:
-        task = spawn(held.channel.close(grace), name=f"close {held.target}", on_failure=_failed)
-        self._closing[task] = held.channel
+    def _close(self, connection: Connection, grace: float | None) -> None:
+        task = spawn(connection.channel.close(grace), name=f"close {connection.target}", on_failure=_log_close_failure)
+        self._closing[task] = connection.channel
         task.add_done_callback(self._closing.pop)
 
 
-def _failed(error: BaseException) -> None:
+def _log_close_failure(error: BaseException) -> None:
     _log.error("failed to close a connection to a member", exc_info=error)

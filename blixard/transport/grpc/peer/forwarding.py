@@ -12,15 +12,15 @@ from blixard.transport import carrying
 from blixard.transport.admission import origin_of
 from blixard.transport.calls import Origin
 from blixard.transport.grpc.client import GrpcClient
-from blixard.transport.grpc.peer.channels import Channels, Lane
-from blixard.transport.grpc.peer.guard import Guard
+from blixard.transport.grpc.peer.channels import Channels, TrafficClass
+from blixard.transport.grpc.peer.guard import MembershipGuard
 
 PRINCIPAL_KEY = "blixard-principal-bin"
 ADDRESS_KEY = "blixard-address"
 
 
 class Forwarder:
-    """Implements `blixard.services.routing.Peers` and `blixard.transport.strategy.peers.Wire`."""
+    """Implements `blixard.services.routing.Peers` and `blixard.transport.strategy.peers.PeerTransport`."""
 
     def __init__(self, channels: Channels) -> None:
         self._channels = channels
@@ -37,13 +37,13 @@ class Forwarder:
 
     def endpoint(self, to: int, call: Call | None) -> GrpcClient:
         """As Wire.endpoint."""
-        connection = self._channels.to(to, Lane.BULK)
+        connection = self._channels.connection_to(to, TrafficClass.BULK)
         metadata: tuple[tuple[str, str | bytes], ...] = self._channels.metadata
         if call is not None:
-            metadata = (*metadata, (PRINCIPAL_KEY, call.principal.told()))
+            metadata = (*metadata, (PRINCIPAL_KEY, call.principal.encode()))
             if call.address:
                 metadata = (*metadata, (ADDRESS_KEY, call.address))
-        return GrpcClient.over(
+        return GrpcClient.from_channel(
             connection.channel,
             connection.target,
             caller="" if call is None else call.caller,
@@ -51,7 +51,7 @@ class Forwarder:
         )
 
 
-def origin(guard: Guard, context: Any) -> Origin:
+def forwarded_origin(guard: MembershipGuard, context: Any) -> Origin:
     """Return the origin of a call from another node, trusting the principal that it forwards.
 
     Without a forwarded principal, the sending node itself is the caller.

@@ -20,7 +20,7 @@ FRAME_BYTES = 256 * 1024
 """A longer batch is split. This size takes 20 ms at 100 Mbit/s."""
 
 
-class _Content(IntEnum):
+class _FrameKind(IntEnum):
     BATCH = 0
     PIECE = 1
     LAST_PIECE = 2
@@ -30,53 +30,53 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(tuple[Message, ...])
 
 
-class Encoder:
-    """Encodes messages. Entries shared by several messages are cached until `forget`."""
+class MessageEncoder:
+    """Encodes messages. Entries shared by several messages are cached until `clear_cache`."""
 
     def __init__(self) -> None:
-        self._shared: dict[int, tuple[tuple[Entry, ...], msgspec.Raw]] = {}
+        self._entry_cache: dict[int, tuple[tuple[Entry, ...], msgspec.Raw]] = {}
 
     def encode(self, message: Message) -> bytes:
-        """Encode one message for `batch`."""
+        """Encode one message for `encode_batch`."""
         if not message.entries:
             return _encoder.encode(message)
-        raw: Any = self._entries(message.entries)
+        raw: Any = self._encode_entries(message.entries)
         return _encoder.encode(replace(message, entries=raw))
 
-    def forget(self) -> None:
+    def clear_cache(self) -> None:
         """Clear the cache of encoded entries."""
-        self._shared.clear()
+        self._entry_cache.clear()
 
-    def _entries(self, entries: tuple[Entry, ...]) -> msgspec.Raw:
+    def _encode_entries(self, entries: tuple[Entry, ...]) -> msgspec.Raw:
         # Keyed by identity, because comparing entries costs as much as encoding them.
-        held = self._shared.get(id(entries))
+        held = self._entry_cache.get(id(entries))
         if held is None:
             held = entries, msgspec.Raw(_encoder.encode(entries))
-            self._shared[id(entries)] = held
+            self._entry_cache[id(entries)] = held
         return held[1]
 
 
-def batch(messages: Sequence[bytes]) -> bytes:
-    """Combine messages from `Encoder.encode` into a batch."""
+def encode_batch(messages: Sequence[bytes]) -> bytes:
+    """Combine messages from `MessageEncoder.encode` into a batch."""
     return _encoder.encode([msgspec.Raw(message) for message in messages])
 
 
-def cut(content: bytes) -> list[bytes]:
+def split_into_frames(content: bytes) -> list[bytes]:
     """Return the frames that carry a batch, in order."""
     if len(content) <= FRAME_BYTES:
-        return [_frame(_Content.BATCH, content)]
+        return [_frame(_FrameKind.BATCH, content)]
     pieces = [content[at : at + FRAME_BYTES] for at in range(0, len(content), FRAME_BYTES)]
     return [
-        *(_frame(_Content.PIECE, piece) for piece in pieces[:-1]),
-        _frame(_Content.LAST_PIECE, pieces[-1]),
+        *(_frame(_FrameKind.PIECE, piece) for piece in pieces[:-1]),
+        _frame(_FrameKind.LAST_PIECE, pieces[-1]),
     ]
 
 
-def _frame(kind: _Content, content: bytes) -> bytes:
+def _frame(kind: _FrameKind, content: bytes) -> bytes:
     return bytes((kind,)) + content
 
 
-class Joiner:
+class BatchAssembler:
     """Reassembles the batches of one stream."""
 
     def __init__(self) -> None:
@@ -88,13 +88,13 @@ class Joiner:
         :raises BlixardError: INVALID_ARGUMENT for an invalid frame.
         """
         kind, content = frame[:1], frame[1:]
-        if kind == bytes((_Content.PIECE,)):
+        if kind == bytes((_FrameKind.PIECE,)):
             self._pieces.append(content)
             return ()
-        if kind == bytes((_Content.LAST_PIECE,)):
+        if kind == bytes((_FrameKind.LAST_PIECE,)):
             content = b"".join((*self._pieces, content))
             self._pieces.clear()
-        elif kind != bytes((_Content.BATCH,)):
+        elif kind != bytes((_FrameKind.BATCH,)):
             raise BlixardError(
                 Code.INVALID_ARGUMENT, f"unknown type {kind!r} of a Raft message frame"
             )

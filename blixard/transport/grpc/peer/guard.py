@@ -9,30 +9,30 @@ from functools import lru_cache
 from typing import Any
 
 from blixard.model.errors import BlixardError
-from blixard.security.node_identity import NodeIdentity, identity_in
-from blixard.transport.admission import NO_IDENTITY, NO_MEMBER, UNPROVED, Admission
+from blixard.security.node_identity import NodeIdentity, identity_from_pem
+from blixard.transport.admission import NO_IDENTITY, NOT_A_MEMBER, UNAUTHENTICATED, Admission
 from blixard.transport.grpc.peer.channels import INCARNATION_KEY
 
-_identity = lru_cache(maxsize=256)(identity_in)
+_cached_identity = lru_cache(maxsize=256)(identity_from_pem)
 
 
-class Guard:
+class MembershipGuard:
     """Checks each caller's membership and tracks its calls.
 
-    :param admits: returns whether (name, number) is a current member.
+    :param is_member: returns whether (name, number) is a current member.
     :param on_refusal: called for each refusal, with a reason from `blixard.transport.admission`.
     """
 
     def __init__(
         self,
-        me: NodeIdentity,
+        identity: NodeIdentity,
         *,
         incarnation: int,
-        admits: Callable[[str, int], bool],
+        is_member: Callable[[str, int], bool],
         on_refusal: Callable[[str], None],
     ) -> None:
         self._admission = Admission(
-            me, incarnation=incarnation, admits=admits, on_refusal=on_refusal
+            identity, incarnation=incarnation, is_member=is_member, on_refusal=on_refusal
         )
         self._calls: dict[int, set[asyncio.Timeout]] = {}
 
@@ -42,15 +42,15 @@ class Guard:
         """
         pem = context.auth_context().get("x509_pem_cert", [b""])[0]
         try:
-            peer = _identity(pem)
+            peer = _cached_identity(pem)
         except BlixardError as error:
-            raise self._admission.refused(NO_IDENTITY, context.peer(), error.message) from error
+            raise self._admission.refuse(NO_IDENTITY, context.peer(), error.message) from error
         incarnation = dict(context.invocation_metadata() or ()).get(INCARNATION_KEY, "")
         self._admission.check(peer, str(incarnation), context.peer())
         return peer
 
     @asynccontextmanager
-    async def call(self, context: Any) -> AsyncIterator[NodeIdentity]:
+    async def admit_call(self, context: Any) -> AsyncIterator[NodeIdentity]:
         """Admit a node's call and track the call while the context is open.
 
         :raises BlixardError: PERMISSION_DENIED if the node is not a member, or is removed during
@@ -67,18 +67,18 @@ class Guard:
             if not limit.expired():
                 raise
             message = f"{peer.name} ({peer.number}) is no longer a member of this cluster"
-            raise self._admission.refused(NO_MEMBER, context.peer(), message) from error
+            raise self._admission.refuse(NOT_A_MEMBER, context.peer(), message) from error
         finally:
             calls.discard(limit)
 
-    def end(self, member: int) -> None:
+    def end_calls(self, member: int) -> None:
         """End all calls of a node immediately."""
         now = asyncio.get_running_loop().time()
         for limit in self._calls.pop(member, ()):
             limit.reschedule(now)
 
-    def unproved(self) -> None:
+    def record_unauthenticated(self) -> None:
         """Record a connection that ended or stalled before its peer was authenticated."""
-        self._admission.refused(
-            UNPROVED, "", "a caller did not present a certificate signed by this cluster's CA"
+        self._admission.refuse(
+            UNAUTHENTICATED, "", "a caller did not present a certificate signed by this cluster's CA"
         )

@@ -10,47 +10,47 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-LIMIT_SECONDS = 30.0
+FIRST_CALL_SECONDS = 30.0
 """How long a node may take from connecting to its first call."""
 
 # The kernel does not reuse a connection's port within this time.
-_SAME_SECONDS = 60.0
+_SAME_CONNECTION_SECONDS = 60.0
 _ADDRESSES_MAX = 1000
 
 
-class Handshakes:
+class HandshakeTracker:
     """Compares the number of started connections with the number of authenticated connections.
 
-    :param unproved: called for each connection on which no authenticated call arrived.
+    :param on_unauthenticated: called for each connection on which no authenticated call arrived.
     """
 
-    def __init__(self, unproved: Callable[[], None]) -> None:
-        self._unproved = unproved
-        self._under_way = 0
-        self._proved = 0
+    def __init__(self, on_unauthenticated: Callable[[], None]) -> None:
+        self._on_unauthenticated = on_unauthenticated
+        self._pending = 0
+        self._authenticated = 0
         self._seen: dict[str, float] = {}
 
-    def began(self) -> None:
+    def record_started(self) -> None:
         """Record the start of a connection."""
-        self._under_way += 1
-        asyncio.get_running_loop().call_later(LIMIT_SECONDS, self._due)
+        self._pending += 1
+        asyncio.get_running_loop().call_later(FIRST_CALL_SECONDS, self._on_timeout)
 
-    def proved(self, address: str) -> None:
+    def record_authenticated(self, address: str) -> None:
         """Record a call from `address` with a certificate from the cluster CA."""
         now = asyncio.get_running_loop().time()
         seen = self._seen.get(address)
-        if seen is None or now - seen > _SAME_SECONDS:
+        if seen is None or now - seen > _SAME_CONNECTION_SECONDS:
             # Capped, so that an old connection that resumes cannot mask a later failed handshake.
-            self._proved = min(self._proved + 1, self._under_way)
+            self._authenticated = min(self._authenticated + 1, self._pending)
             if len(self._seen) >= _ADDRESSES_MAX:
                 self._seen = {
-                    at: when for at, when in self._seen.items() if now - when < _SAME_SECONDS
+                    at: when for at, when in self._seen.items() if now - when < _SAME_CONNECTION_SECONDS
                 }
         self._seen[address] = now
 
-    def _due(self) -> None:
-        self._under_way -= 1
-        if self._proved:
-            self._proved -= 1
+    def _on_timeout(self) -> None:
+        self._pending -= 1
+        if self._authenticated:
+            self._authenticated -= 1
         else:
-            self._unproved()
+            self._on_unauthenticated()

@@ -9,29 +9,29 @@ from contextlib import asynccontextmanager
 from blixard.model.errors import BlixardError, Code
 
 
-class Newest:
+class ExclusiveCalls:
     """Ends a peer's previous call before its new call starts. After a reconnect, data from the old
     connection therefore cannot arrive after newer data.
     """
 
     def __init__(self) -> None:
-        self._limits: dict[Hashable, asyncio.Timeout] = {}
-        self._turns: dict[Hashable, asyncio.Lock] = {}
+        self._timeouts: dict[Hashable, asyncio.Timeout] = {}
+        self._locks: dict[Hashable, asyncio.Lock] = {}
 
     @asynccontextmanager
-    async def turn(self, key: Hashable) -> AsyncIterator[None]:
+    async def supersede(self, key: Hashable) -> AsyncIterator[None]:
         """End the previous call for `key`, wait for it, and run until the next call arrives.
 
         :raises BlixardError: UNAVAILABLE when a newer call arrives.
         """
-        before = self._limits.get(key)
+        before = self._timeouts.get(key)
         limit = asyncio.timeout(None)
         try:
             async with limit:
-                self._limits[key] = limit
+                self._timeouts[key] = limit
                 if before is not None:
                     before.reschedule(asyncio.get_running_loop().time())
-                async with self._turns.setdefault(key, asyncio.Lock()):
+                async with self._locks.setdefault(key, asyncio.Lock()):
                     yield
         except TimeoutError as error:
             if not limit.expired():
@@ -40,5 +40,5 @@ class Newest:
                 Code.UNAVAILABLE, "superseded by a newer call from the same member"
             ) from error
         finally:
-            if self._limits.get(key) is limit:
-                del self._limits[key]
+            if self._timeouts.get(key) is limit:
+                del self._timeouts[key]

@@ -25,7 +25,7 @@ class Outbox:
         return bool(self._heartbeat or self._frames or self._messages)
 
     @property
-    def amid(self) -> bool:
+    def is_mid_batch(self) -> bool:
         """Whether only some frames of a batch have been taken."""
         return bool(self._frames)
 
@@ -41,14 +41,14 @@ class Outbox:
         """Queue a heartbeat, which supersedes any heartbeat that is still queued."""
         self._heartbeat = message
 
-    def take(self) -> bytes:
+    def next_frame(self) -> bytes:
         """Return the next frame. The outbox must not be empty."""
         if self._heartbeat:
-            (frame,) = frames.cut(frames.batch([self._heartbeat]))
+            (frame,) = frames.split_into_frames(frames.encode_batch([self._heartbeat]))
             self._heartbeat = b""
             return frame
         if not self._frames:
-            self._frames.extend(frames.cut(frames.batch(self._next_batch())))
+            self._frames.extend(frames.split_into_frames(frames.encode_batch(self._next_batch())))
         return self._frames.popleft()
 
     def clear(self) -> bool:

@@ -12,10 +12,10 @@ from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.core.messages import Message, MessageKind
 from blixard.model.errors import BlixardError
 from blixard.transport.grpc.peer.outbox import Outbox
-from blixard.transport.lines import MESSAGES, Lines
+from blixard.transport.lines import MESSAGES, PeerStreams
 
-PAUSE_MIN_SECONDS = 0.05
-PAUSE_MAX_SECONDS = 0.5
+BACKOFF_MIN_SECONDS = 0.05
+BACKOFF_MAX_SECONDS = 0.5
 
 _log = structlog.get_logger(__name__)
 
@@ -24,35 +24,35 @@ class Sender:
     """Queues and sends the Raft messages for one node.
 
     :param encode: encodes a message.
-    :param lost: called on the event loop when recent messages may have been lost.
-    :param met: called with the node and the ``HOST:PORT`` at which the node was reached.
-    :param absent: called with the node and the address at which the node was not reached.
+    :param on_lost: called on the event loop when recent messages may have been lost.
+    :param on_reached: called with the node and the ``HOST:PORT`` at which the node was reached.
+    :param on_unreachable: called with the node and the address at which the node was not reached.
     :param on_failure: called with an unexpected exception.
     """
 
     def __init__(
         self,
         member: int,
-        lines: Lines,
+        streams: PeerStreams,
         *,
         encode: Callable[[Message], bytes],
-        lost: Callable[[int], None],
-        met: Callable[[int, str], None],
-        absent: Callable[[int, str], None],
+        on_lost: Callable[[int], None],
+        on_reached: Callable[[int, str], None],
+        on_unreachable: Callable[[int, str], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._member = member
-        self._lines = lines
+        self._streams = streams
         self._encode = encode
-        self._lost = lost
-        self._met = met
-        self._absent = absent
+        self._on_lost = on_lost
+        self._on_reached = on_reached
+        self._on_unreachable = on_unreachable
         self._outbox = Outbox()
         self._work = asyncio.Event()
-        self._awake = asyncio.Event()
-        self._pause = PAUSE_MIN_SECONDS
+        self._retry_now = asyncio.Event()
+        self._backoff = BACKOFF_MIN_SECONDS
         self._connected = False
-        self._said = self._target = ""
+        self._last_logged_error = self._target = ""
         self._task = spawn(self._run(), name=f"send to member {member}", on_failure=on_failure)
 
     def send(self, messages: Iterable[Message]) -> None:
@@ -65,12 +65,12 @@ class Sender:
                 all_queued &= self._outbox.put(self._encode(message))
         if not all_queued:
             # Deferred, to avoid re-entering the Raft code that is calling.
-            asyncio.get_running_loop().call_soon(self._lost, self._member)
+            asyncio.get_running_loop().call_soon(self._on_lost, self._member)
         self._work.set()
 
     def wake(self) -> None:
         """Connect now unless already connected, because the node is known to be up."""
-        self._awake.set()
+        self._retry_now.set()
         self._work.set()
 
     async def close(self) -> None:
@@ -80,30 +80,30 @@ class Sender:
     async def _run(self) -> None:
         while True:
             await self._work.wait()
-            self._awake.clear()
+            self._retry_now.clear()
             try:
-                await self._converse()
+                await self._run_stream()
             except BlixardError as error:
-                self._broken(error)
+                self._on_stream_failure(error)
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(self._pause):
-                        await self._awake.wait()
-                self._pause = min(2 * self._pause, PAUSE_MAX_SECONDS)
+                    async with asyncio.timeout(self._backoff):
+                        await self._retry_now.wait()
+                self._backoff = min(2 * self._backoff, BACKOFF_MAX_SECONDS)
 
-    async def _converse(self) -> None:
+    async def _run_stream(self) -> None:
         """Send until a better connection exists.
         :raises BlixardError: if the stream fails.
         """
-        line = self._lines.open(self._member, MESSAGES, on_end=self._work.set)
+        line = self._streams.open(self._member, MESSAGES, on_end=self._work.set)
         self._target = line.target
         try:
-            await line.accepted()
+            await line.wait_accepted()
             _log.info("connected to a member", member=self._member, address=line.target)
-            self._connected, self._said, self._pause = True, "", PAUSE_MIN_SECONDS
-            self._met(self._member, line.target)
-            while self._outbox.amid or not line.old:
+            self._connected, self._last_logged_error, self._backoff = True, "", BACKOFF_MIN_SECONDS
+            self._on_reached(self._member, line.target)
+            while self._outbox.is_mid_batch or not line.is_superseded:
                 if self._outbox:
-                    await line.write(self._outbox.take())
+                    await line.write(self._outbox.next_frame())
                 else:
                     line.check()
                     self._work.clear()
@@ -112,18 +112,18 @@ class Sender:
         finally:
             line.close()
 
-    def _broken(self, error: BlixardError) -> None:
+    def _on_stream_failure(self, error: BlixardError) -> None:
         """Drop the queue, which would be stale after a reconnect, and let Raft resend."""
-        if str(error) != self._said:
+        if str(error) != self._last_logged_error:
             _log.warning(
                 "failed to send Raft messages to a member", member=self._member, error=str(error)
             )
-        self._said = str(error)
+        self._last_logged_error = str(error)
         if not self._connected:
-            self._absent(self._member, self._target)
-        self._lines.revive(self._member, MESSAGES)
+            self._on_unreachable(self._member, self._target)
+        self._streams.reset_backoff(self._member, MESSAGES)
         if self._outbox.clear() or self._connected:
-            self._lost(self._member)
+            self._on_lost(self._member)
         self._connected = False
-        if not self._awake.is_set():
+        if not self._retry_now.is_set():
             self._work.clear()

@@ -13,14 +13,14 @@ from blixard.consensus.raft.ports import Inbox
 from blixard.model.errors import BlixardError, Code
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
-from blixard.transport.grpc.certificate import ShownCertificate
+from blixard.transport.grpc.certificate import ServerCertificate
 from blixard.transport.grpc.handlers import abort
 from blixard.transport.grpc.peer import following, proposing, snapshots
 from blixard.transport.grpc.peer.channels import ADDRESS_KEY, KEEPALIVE_OPTIONS
-from blixard.transport.grpc.peer.frames import Joiner
-from blixard.transport.grpc.peer.guard import Guard
-from blixard.transport.grpc.peer.handshakes import Handshakes
-from blixard.transport.grpc.peer.newest import Newest
+from blixard.transport.grpc.peer.frames import BatchAssembler
+from blixard.transport.grpc.peer.guard import MembershipGuard
+from blixard.transport.grpc.peer.handshakes import HandshakeTracker
+from blixard.transport.grpc.peer.newest import ExclusiveCalls
 from blixard.transport.grpc.peer.stream import SERVICE
 from blixard.transport.grpc.window import WINDOW_OPTIONS
 from blixard.transport.lines import (
@@ -32,37 +32,37 @@ from blixard.transport.lines import (
     PURPOSES,
     READ_INDEX,
     SNAPSHOT,
-    STANDBY,
-    Answers,
-    Write,
+    REPLICATION,
+    StreamHandler,
+    WriteFrame,
 )
 
-_KINDS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
+_HANDLER_ATTRIBUTES = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
 """The attributes of grpc.RpcMethodHandler that can hold its function, by streaming mode."""
 
 
 class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
     """Serves only cluster members: `guard` checks every call first.
 
-    :param heard: called with (number, address) when a node opens a MESSAGES or FOLLOW stream.
+    :param on_contact: called with (number, address) when a node opens a MESSAGES or FOLLOW stream.
     """
 
-    def __init__(self, guard: Guard, *, heard: Callable[[int, str], None]) -> None:
+    def __init__(self, guard: MembershipGuard, *, on_contact: Callable[[int, str], None]) -> None:
         self._guard = guard
-        self._heard = heard
-        self._handshakes = Handshakes(guard.unproved)
-        self._newest = Newest()
+        self._on_contact = on_contact
+        self._handshakes = HandshakeTracker(guard.record_unauthenticated)
+        self._exclusive_calls = ExclusiveCalls()
         self._inbox: Inbox
         self._api: Any = None
-        self._certificate = ShownCertificate()
+        self._certificate = ServerCertificate()
         self._server: Any = None
         self._loop = asyncio.get_running_loop()
-        self._answers: dict[str, Answers] = {
-            MESSAGES: self._messages,
-            PROPOSE: self._propose,
-            SNAPSHOT: self._snapshot,
-            FOLLOW: self._follow,
-            READ_INDEX: self._read_index,
+        self._stream_handlers: dict[str, StreamHandler] = {
+            MESSAGES: self._serve_messages,
+            PROPOSE: self._serve_proposals,
+            SNAPSHOT: self._serve_snapshot,
+            FOLLOW: self._serve_follow,
+            READ_INDEX: self._serve_read_index,
         }
 
     async def listen(self, address: str, inbox: Inbox) -> int:
@@ -71,7 +71,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         self._inbox = inbox
-        credentials = self._certificate.credentials(callers_too=True, asked=self._begun)
+        credentials = self._certificate.credentials(require_client_auth=True, on_handshake=self._on_handshake)
         server = grpc.aio.server(
             options=(
                 ("grpc.so_reuseport", 0),
@@ -84,7 +84,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
             )
         )
         server.add_generic_rpc_handlers((self,))
-        port = _bound(address, lambda: server.add_secure_port(address, credentials))
+        port = _bind_port(address, lambda: server.add_secure_port(address, credentials))
         await server.start()
         self._server = server
         return port
@@ -93,17 +93,17 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         """Start serving API calls. `api` is a grpc.GenericRpcHandler."""
         self._api = api
 
-    def serve_standbys(self, answers: Answers) -> None:
+    def serve_replication(self, handler: StreamHandler) -> None:
         """Start serving replication streams."""
-        self._answers[STANDBY] = answers
+        self._stream_handlers[REPLICATION] = handler
 
-    def serve_images(self, answers: Answers) -> None:
+    def serve_images(self, handler: StreamHandler) -> None:
         """Start serving image streams."""
-        self._answers[IMAGE] = answers
+        self._stream_handlers[IMAGE] = handler
 
     def present(self, credentials: NodeCredentials) -> None:
         """Present this certificate on future connections."""
-        self._certificate.show(credentials.key_pem, credentials.cert_pem, credentials.ca_cert_pem)
+        self._certificate.replace(credentials.key_pem, credentials.cert_pem, credentials.ca_cert_pem)
 
     async def close(self, grace_seconds: float) -> None:
         """Stop accepting, let calls finish for `grace_seconds`, and cancel the rest."""
@@ -115,92 +115,92 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         path: str = details.method
         purpose = path.removeprefix(SERVICE)
         if purpose != path and purpose in PURPOSES:
-            return grpc.stream_stream_rpc_method_handler(self._line(purpose))
+            return grpc.stream_stream_rpc_method_handler(self._peer_stream_handler(purpose))
         handler = None if self._api is None else self._api.service(details)
-        return self._guarded(handler or grpc.stream_stream_rpc_method_handler(self._nothing))
+        return self._with_membership_check(handler or grpc.stream_stream_rpc_method_handler(self._reject_unknown_call))
 
     @asynccontextmanager
-    async def _admitted(self, context: Any, *, streams: bool) -> AsyncIterator[NodeIdentity]:
+    async def _admit(self, context: Any, *, streams: bool) -> AsyncIterator[NodeIdentity]:
         """Admit a node's call, and turn a BlixardError into the call's status."""
-        self._handshakes.proved(context.peer())
+        self._handshakes.record_authenticated(context.peer())
         if streams:
             await _send_headers(context)
         try:
-            async with self._guard.call(context) as member:
+            async with self._guard.admit_call(context) as member:
                 yield member
         except BlixardError as error:
             await abort(context, error)
 
-    def _guarded(self, handler: Any) -> Any:
+    def _with_membership_check(self, handler: Any) -> Any:
         """Wrap an API handler in the membership check."""
-        kind = next(kind for kind in _KINDS if getattr(handler, kind) is not None)
+        kind = next(kind for kind in _HANDLER_ATTRIBUTES if getattr(handler, kind) is not None)
         answer = getattr(handler, kind)
 
-        async def admitted(request: Any, context: Any) -> Any:
-            async with self._admitted(context, streams=handler.response_streaming):
+        async def checked_handler(request: Any, context: Any) -> Any:
+            async with self._admit(context, streams=handler.response_streaming):
                 return await answer(request, context)
 
-        return handler._replace(**{kind: admitted})
+        return handler._replace(**{kind: checked_handler})
 
-    def _line(self, purpose: str) -> Any:
+    def _peer_stream_handler(self, purpose: str) -> Any:
         """Return a peer stream's handler: a coroutine, because grpc does not close generators."""
 
         async def call(frames: AsyncIterator[bytes], context: Any) -> None:
-            async with self._admitted(context, streams=True) as member:
+            async with self._admit(context, streams=True) as member:
                 metadata = dict(context.invocation_metadata() or ())
                 address = str(metadata.get(ADDRESS_KEY, ""))
-                await self.answer(member.number, purpose, address, frames, context.write)
+                await self.serve_stream(member.number, purpose, address, frames, context.write)
 
         return call
 
-    async def answer(
-        self, member: int, purpose: str, address: str, frames: AsyncIterator[bytes], write: Write
+    async def serve_stream(
+        self, member: int, purpose: str, address: str, frames: AsyncIterator[bytes], write: WriteFrame
     ) -> None:
-        """Implement `blixard.transport.lines.Answer` for any transport.
+        """Implement `blixard.transport.lines.ServeStream` for any transport.
 
         Except for images and replication, a new stream ends the node's previous stream of the same
         purpose and waits for it.
         """
-        if purpose not in self._answers:
+        if purpose not in self._stream_handlers:
             raise BlixardError(
                 Code.UNAVAILABLE, "this node is not serving requests yet", retry_after=1.0
             )
         turn = (
-            nullcontext() if purpose in (IMAGE, STANDBY) else self._newest.turn((member, purpose))
+            nullcontext() if purpose in (IMAGE, REPLICATION) else self._exclusive_calls.supersede((member, purpose))
         )
         async with turn:
             if purpose in (MESSAGES, FOLLOW):
-                self._heard(member, address)
+                self._on_contact(member, address)
             await write(ACCEPTED)
-            async with aclosing(self._answers[purpose](member, frames)) as items:
+            async with aclosing(self._stream_handlers[purpose](member, frames)) as items:
                 async for item in items:
                     await write(item)
 
-    async def _messages(
+    async def _serve_messages(
         self, member: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
-        joiner = Joiner()
+        joiner = BatchAssembler()
         async for frame in frames:
             if messages := joiner.add(frame):
                 self._inbox.receive(member, messages)
         yield ACCEPTED
 
-    async def _propose(
+    async def _serve_proposals(
         self, member: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
         async for frame in frames:
-            yield await proposing.answer(self._inbox, frame)
+            yield await proposing.serve_proposals(self._inbox, frame)
 
-    def _snapshot(self, member: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    def _serve_snapshot(self, member: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
         return snapshots.receive(self._inbox, member, frames)
 
-    def _follow(self, member: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-        return following.feed(self._inbox, member, frames)
+    def _serve_follow(self, member: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+        return following.serve_follow(self._inbox, member, frames)
 
-    def _read_index(self, member: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-        return following.answer_index(self._inbox)
+    def _serve_read_index(self, member: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+        return following.serve_read_index(self._inbox)
 
-    async def _nothing(self, _: Any, context: Any) -> None:
+    async def _reject_unknown_call(self, _: Any, context: Any) -> None:
         error = (
             BlixardError(Code.UNAVAILABLE, "this node is not serving requests yet", retry_after=1.0)
             if self._api is None
@@ -208,9 +208,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         )
         await abort(context, error)
 
-    def _begun(self) -> None:
+    def _on_handshake(self) -> None:
         """Record a new connection. Called on a grpc thread."""
-        self._loop.call_soon_threadsafe(self._handshakes.began)
+        self._loop.call_soon_threadsafe(self._handshakes.record_started)
 
 
 async def _send_headers(context: Any) -> None:
@@ -226,7 +226,7 @@ async def _send_headers(context: Any) -> None:
         raise asyncio.CancelledError from gone
 
 
-def _bound(address: object, bind: Callable[[], int]) -> int:
+def _bind_port(address: object, bind: Callable[[], int]) -> int:
     """Return the port from `bind`.
     :raises BlixardError: FAILED_PRECONDITION on failure.
     """

@@ -9,32 +9,32 @@ import msgspec
 from blixard.aiokit.blocking import in_thread
 from blixard.consensus.core.messages import Message
 from blixard.consensus.raft.ports import Inbox
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.lines import SNAPSHOT, Lines
+from blixard.transport.lines import SNAPSHOT, PeerStreams
 
 
-class _Opening(msgspec.Struct, frozen=True, array_like=True):
+class _Header(msgspec.Struct, frozen=True, array_like=True):
     message: Message
-    offer: Offer
+    offer: SnapshotOffer
 
 
 _END = b""
 _encoder = msgspec.msgpack.Encoder()
-_opening = msgspec.msgpack.Decoder(_Opening)
-_offset = msgspec.msgpack.Decoder(int)
+_header_decoder = msgspec.msgpack.Decoder(_Header)
+_offset_decoder = msgspec.msgpack.Decoder(int)
 
 
-async def send(lines: Lines, to: int, message: Message, snapshot: SnapshotFile) -> None:
+async def send(streams: PeerStreams, to: int, message: Message, snapshot: SnapshotFile) -> None:
     """As Network.send_snapshot. Holds one piece in memory at a time, plus socket buffers."""
-    lines.revive(to, SNAPSHOT)
-    line = lines.open(to, SNAPSHOT)
+    streams.reset_backoff(to, SNAPSHOT)
+    line = streams.open(to, SNAPSHOT)
     try:
-        await line.accepted()
-        offer = Offer(meta=snapshot.meta, ref=snapshot.ref)
-        await line.write(_encoder.encode(_Opening(message, offer)))
-        pieces = snapshot.raw(_offset.decode(await line.read()))
+        await line.wait_accepted()
+        offer = SnapshotOffer(meta=snapshot.meta, ref=snapshot.ref)
+        await line.write(_encoder.encode(_Header(message, offer)))
+        pieces = snapshot.read_raw(_offset_decoder.decode(await line.read()))
         while piece := await in_thread(lambda: next(pieces, _END)):
             await line.write(piece)
         await line.write(_END)
@@ -55,7 +55,7 @@ async def receive(
     first = await anext(frames, None)
     if first is None:
         return  # the sender has disconnected
-    opening = _opening.decode(first)
+    opening = _header_decoder.decode(first)
     inbound = await inbox.open_snapshot(sender, opening.message, opening.offer)
     try:
         offset = inbound.offset

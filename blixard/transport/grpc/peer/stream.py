@@ -9,38 +9,38 @@ from typing import Any
 import grpc
 
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.grpc.errors import closing_is_a_failure, said_now
-from blixard.transport.grpc.peer.channels import Channels, Connection, Lane
-from blixard.transport.lines import IMAGE, SNAPSHOT, STANDBY
+from blixard.transport.grpc.errors import translate_channel_close, current_errors
+from blixard.transport.grpc.peer.channels import Channels, Connection, TrafficClass
+from blixard.transport.lines import IMAGE, SNAPSHOT, REPLICATION
 from blixard.transport.unreachable import Unreachable
 
 SERVICE = "/blixard.peer.v1.Raft/"
 
 
-class GrpcLines:
-    """Implements `blixard.transport.lines.Lines`."""
+class GrpcPeerStreams:
+    """Implements `blixard.transport.lines.PeerStreams`."""
 
     def __init__(self, channels: Channels) -> None:
         self._channels = channels
 
     def open(
         self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None
-    ) -> Stream:
+    ) -> GrpcPeerStream:
         """As Lines.open."""
-        connection = self._channels.to(member, _lane(purpose))
-        return Stream(connection, SERVICE + purpose, self._channels.metadata, on_end=on_end)
+        connection = self._channels.connection_to(member, _traffic_class(purpose))
+        return GrpcPeerStream(connection, SERVICE + purpose, self._channels.metadata, on_end=on_end)
 
-    def revive(self, member: int, purpose: str) -> None:
+    def reset_backoff(self, member: int, purpose: str) -> None:
         """As Lines.revive."""
-        self._channels.revive(member, _lane(purpose))
+        self._channels.reset_backoff(member, _traffic_class(purpose))
 
 
-def _lane(purpose: str) -> Lane:
-    return {SNAPSHOT: Lane.BULK, IMAGE: Lane.IMAGES, STANDBY: Lane.BULK}.get(purpose, Lane.RAFT)
+def _traffic_class(purpose: str) -> TrafficClass:
+    return {SNAPSHOT: TrafficClass.BULK, IMAGE: TrafficClass.IMAGES, REPLICATION: TrafficClass.BULK}.get(purpose, TrafficClass.RAFT)
 
 
-class Stream:
-    """Implements `blixard.transport.lines.Line` with one gRPC call."""
+class GrpcPeerStream:
+    """Implements `blixard.transport.lines.PeerStream` with one gRPC call."""
 
     def __init__(
         self,
@@ -52,9 +52,9 @@ class Stream:
     ) -> None:
         self._connection = connection
         self._call = connection.channel.stream_stream(path)(metadata=metadata)
-        self._said: list[BlixardError] = []
+        self._remote_errors: list[BlixardError] = []
         self._on_end = on_end
-        self._call.add_done_callback(self._done)
+        self._call.add_done_callback(self._on_done)
 
     @property
     def target(self) -> str:
@@ -62,60 +62,60 @@ class Stream:
         return self._connection.target
 
     @property
-    def old(self) -> bool:
+    def is_superseded(self) -> bool:
         """As Line.old."""
-        return self._connection.old
+        return self._connection.is_superseded
 
-    async def accepted(self) -> None:
+    async def wait_accepted(self) -> None:
         """As Line.accepted."""
         await self.read()
 
     async def read(self) -> bytes:
         """As Line.read."""
         try:
-            with closing_is_a_failure(self.target):
+            with translate_channel_close(self.target):
                 frame = await self._call.read()
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
-            raise self._why(error) from error
+            raise self._translate_error(error) from error
         if frame is grpc.aio.EOF:
-            raise self._why(None)
+            raise self._translate_error(None)
         return bytes(frame)
 
     async def write(self, frame: bytes) -> None:
         """As Line.write."""
         try:
-            with closing_is_a_failure(self.target):
+            with translate_channel_close(self.target):
                 await self._call.write(frame)
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
-            raise self._why(error) from error
+            raise self._translate_error(error) from error
 
     def check(self) -> None:
         """As Line.check."""
         if self._call.done():
-            raise self._why(None)
+            raise self._translate_error(None)
 
     async def finish(self) -> None:
         """As Line.finish."""
         try:
-            with closing_is_a_failure(self.target):
+            with translate_channel_close(self.target):
                 await self._call.done_writing()
                 while await self._call.read() is not grpc.aio.EOF:
                     continue
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
-            raise self._why(error) from error
+            raise self._translate_error(error) from error
 
     def close(self) -> None:
         """As Line.close."""
         self._call.cancel()
 
-    def _done(self, call: Any) -> None:
-        self._said.extend(said_now(call))
+    def _on_done(self, call: Any) -> None:
+        self._remote_errors.extend(current_errors(call))
         self._on_end()
 
-    def _why(self, error: BaseException | None) -> BlixardError:
+    def _translate_error(self, error: BaseException | None) -> BlixardError:
         _check_cancelled()
-        if self._said:
-            return self._said[0]
+        if self._remote_errors:
+            return self._remote_errors[0]
         details = error.details() if isinstance(error, grpc.aio.AioRpcError) else ""
         reason = details or "the call has ended"
         return Unreachable(

@@ -10,55 +10,55 @@ from functools import partial
 import structlog
 
 from blixard.consensus.core.messages import Message
-from blixard.consensus.raft.ports import Inbox, Placed
+from blixard.consensus.raft.ports import Inbox, LogPosition
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.services.base.call import Dispatcher
 from blixard.transport.address_book import AddressBook
-from blixard.transport.calls import Observer, unobserved
-from blixard.transport.grpc.handlers import Methods
+from blixard.transport.calls import Observer, null_observer
+from blixard.transport.grpc.handlers import MethodHandlers
 from blixard.transport.grpc.peer import following, snapshots
 from blixard.transport.grpc.peer.channels import Channels
-from blixard.transport.grpc.peer.forwarding import Forwarder, origin
-from blixard.transport.grpc.peer.frames import Encoder
-from blixard.transport.grpc.peer.guard import Guard
+from blixard.transport.grpc.peer.forwarding import Forwarder, forwarded_origin
+from blixard.transport.grpc.peer.frames import MessageEncoder
+from blixard.transport.grpc.peer.guard import MembershipGuard
 from blixard.transport.grpc.peer.proposing import Proposer
 from blixard.transport.grpc.peer.sender import Sender
 from blixard.transport.grpc.peer.server import PeerServer
-from blixard.transport.grpc.peer.stream import GrpcLines
+from blixard.transport.grpc.peer.stream import GrpcPeerStreams
 from blixard.transport.limits import Limits
-from blixard.transport.lines import Answers, Lines
+from blixard.transport.lines import StreamHandler, PeerStreams
 
-WIRE = "peer"
+TRANSPORT_NAME = "peer"
 
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Peers:
+class PeerCallbacks:
     """Callbacks about the other nodes. The lookups use the latest state.
 
-    - `admits`: whether (name, number) is a current member. Before any state exists, every node is.
+    - `is_member`: whether (name, number) is a current member. Before any state exists, every node is.
     - `address`: a node's ``HOST:PORT`` in the members table, or ''.
-    - `refused`: called with the reason (see `blixard.transport.admission`) for each refused caller,
+    - `on_refusal`: called with the reason (see `blixard.transport.admission`) for each refused caller,
       for ``blixard_peers_refused_total``.
     """
 
-    admits: Callable[[str, int], bool]
+    is_member: Callable[[str, int], bool]
     address: Callable[[int], str]
-    refused: Callable[[str], None] = lambda reason: None
+    on_refusal: Callable[[str], None] = lambda reason: None
 
 
-def _log_defect(error: BaseException) -> None:
+def _log_failure(error: BaseException) -> None:
     _log.critical("unexpected error in communication with a member", exc_info=error)
 
 
-class PeerWire:
+class PeerNetwork:
     """A node's connections to other nodes. Implements `blixard.consensus.raft.ports.Network`.
 
-    Nothing is sent before `listen` is called. Raft traffic uses `lines`, which may be replaced
-    until then. `answer` serves incoming peer streams from any transport. `forwarder` is for
+    Nothing is sent before `listen` is called. Raft traffic uses `streams`, which may be replaced
+    until then. `serve_stream` serves incoming peer streams from any transport. `forwarder` is for
     `blixard.services.routing.Router`. `addresses` tracks the other nodes' addresses.
 
     :param address: this node's advertised ``HOST:PORT``.
@@ -68,27 +68,27 @@ class PeerWire:
 
     def __init__(
         self,
-        me: NodeIdentity,
+        identity: NodeIdentity,
         credentials: NodeCredentials,
-        peers: Peers,
+        peers: PeerCallbacks,
         *,
         incarnation: int,
         address: str,
-        on_failure: Callable[[BaseException], None] = _log_defect,
+        on_failure: Callable[[BaseException], None] = _log_failure,
     ) -> None:
         self._on_failure = on_failure
         self.addresses = AddressBook(peers.address)
         self._channels = Channels(
-            me, incarnation=incarnation, address=address, find=self.addresses.find
+            identity, incarnation=incarnation, address=address, find_address=self.addresses.find
         )
-        self._guard = Guard(
-            me, incarnation=incarnation, admits=peers.admits, on_refusal=peers.refused
+        self._guard = MembershipGuard(
+            identity, incarnation=incarnation, is_member=peers.is_member, on_refusal=peers.on_refusal
         )
-        self._server = PeerServer(self._guard, heard=self.heard)
+        self._server = PeerServer(self._guard, on_contact=self.record_address)
         self.forwarder = Forwarder(self._channels)
-        self.answer = self._server.answer
-        self.lines: Lines = GrpcLines(self._channels)
-        self._encoder = Encoder()
+        self.serve_stream = self._server.serve_stream
+        self.streams: PeerStreams = GrpcPeerStreams(self._channels)
+        self._encoder = MessageEncoder()
         self._senders: dict[int, Sender] = {}
         self._proposers: dict[int, Proposer] = {}
         self._inbox: Inbox
@@ -106,45 +106,45 @@ class PeerWire:
         self,
         dispatcher: Dispatcher,
         *,
-        observer: Observer = unobserved,
+        observer: Observer = null_observer,
         limits: Limits | None = None,
     ) -> None:
         """Start serving the API calls that other nodes forward."""
         self._server.serve(
-            Methods(
+            MethodHandlers(
                 dispatcher,
-                partial(origin, self._guard),
+                partial(forwarded_origin, self._guard),
                 observer=observer,
                 limits=limits or Limits(),
-                wire=WIRE,
+                transport=TRANSPORT_NAME,
             )
         )
 
-    def serve_standbys(self, answers: Answers) -> None:
+    def serve_replication(self, handler: StreamHandler) -> None:
         """Start serving replication streams."""
-        self._server.serve_standbys(answers)
+        self._server.serve_replication(handler)
 
-    def serve_images(self, answers: Answers) -> None:
+    def serve_images(self, handler: StreamHandler) -> None:
         """Start serving image streams, over any transport."""
-        self._server.serve_images(answers)
+        self._server.serve_images(handler)
 
     def present(self, credentials: NodeCredentials) -> None:
         """Use this certificate on future connections. Open connections continue."""
         self._server.present(credentials)
         self._channels.present(credentials)
 
-    def moved(self, address: str) -> None:
+    def advertise(self, address: str) -> None:
         """Advertise a new address for this node, starting with the next call."""
-        self._channels.moved(address)
+        self._channels.advertise(address)
 
-    def greet(self, members: Sequence[int]) -> None:
+    def connect_to(self, members: Sequence[int]) -> None:
         """Connect to nodes now, so that they notice this node's return immediately."""
         for member in members:
             self._sender(member).wake()
 
     async def forget(self, member: int) -> None:
         """End the calls to and from a removed node."""
-        self._guard.end(member)
+        self._guard.end_calls(member)
         self.addresses.forget(member)
         self._channels.forget(member)
         if (sender := self._senders.pop(member, None)) is not None:
@@ -156,25 +156,25 @@ class PeerWire:
         """As Network.send."""
         self._sender(to).send(messages)
         # A Raft round sends all its messages before the loop runs anything else.
-        asyncio.get_running_loop().call_soon(self._encoder.forget)
+        asyncio.get_running_loop().call_soon(self._encoder.clear_cache)
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
         """As Network.send_snapshot."""
-        await snapshots.send(self.lines, to, message, snapshot)
+        await snapshots.send(self.streams, to, message, snapshot)
 
-    async def propose(self, to: int, payloads: Sequence[bytes]) -> Placed:
+    async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         """As Network.propose."""
         if (proposer := self._proposers.get(to)) is None:
-            proposer = self._proposers[to] = Proposer(to, self.lines, on_failure=self._on_failure)
+            proposer = self._proposers[to] = Proposer(to, self.streams, on_failure=self._on_failure)
         return await proposer.propose(payloads)
 
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
         """As Network.follow."""
-        return following.follow(self.lines, to, after)
+        return following.follow(self.streams, to, after)
 
     async def read_index(self, to: int) -> int:
         """As Network.read_index."""
-        return await following.read_index(self.lines, to)
+        return await following.read_index(self.streams, to)
 
     async def close(self, grace_seconds: float = 1.0) -> None:
         """End all calls. Incoming calls get `grace_seconds` to finish."""
@@ -189,18 +189,18 @@ class PeerWire:
         if (sender := self._senders.get(member)) is None:
             sender = self._senders[member] = Sender(
                 member,
-                self.lines,
+                self.streams,
                 encode=self._encoder.encode,
-                lost=self._inbox.unreachable,
-                met=self.addresses.met,
-                absent=self.addresses.absent,
+                on_lost=self._inbox.report_unreachable,
+                on_reached=self.addresses.record_reached,
+                on_unreachable=self.addresses.record_unreachable,
                 on_failure=self._on_failure,
             )
         return sender
 
-    def heard(self, member: int, address: str) -> None:
+    def record_address(self, member: int, address: str) -> None:
         """Record an address announced by the node or by an administrator, and connect to it."""
-        self.addresses.heard(member, address)
-        self._channels.heard(member)
+        self.addresses.record_announced(member, address)
+        self._channels.on_contact(member)
         if (sender := self._senders.get(member)) is not None:
             sender.wake()

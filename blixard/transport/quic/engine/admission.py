@@ -15,41 +15,41 @@ from aioquic.quic.retry import QuicRetryTokenHandler
 
 from blixard.transport.quic.engine.udp import Address
 
-FREE = 32
-FROM_ONE_HOST = 64
-FROM_ALL = 512
+WITHOUT_RETRY_MAX = 32
+PER_HOST_MAX = 64
+TOTAL_MAX = 512
 
 _ID_BYTES = 8
 
 
-class TooMany(Exception):
+class TooManyHandshakes(Exception):
     """The handshake is not admitted now. A legitimate client retries automatically."""
 
 
-class Admission:
+class HandshakeLimiter:
     """Counts the handshakes in progress."""
 
     def __init__(self) -> None:
         self._hosts: Counter[str] = Counter()
         self._tokens = QuicRetryTokenHandler()
 
-    def enter(self, host: str) -> None:
+    def handshake_started(self, host: str) -> None:
         """Count a handshake that starts."""
         self._hosts[host] += 1
 
-    def leave(self, host: str) -> None:
+    def handshake_finished(self, host: str) -> None:
         """Count a handshake that has succeeded or failed."""
         self._hosts[host] -= 1
         if not self._hosts[host]:
             del self._hosts[host]
 
-    def judge(self, header: QuicHeader, address: Address, now: float) -> tuple[bytes | None, bytes]:
+    def admit(self, header: QuicHeader, address: Address, now: float) -> tuple[bytes | None, bytes]:
         """Decide whether an Initial packet may start a handshake.
 
         :return: the client's original connection ID if the packet follows a Retry, else None; and
             the Retry packet to send instead of admitting the client, or b'' if the client is
             admitted.
-        :raises TooMany: if the packet must be dropped without a response.
+        :raises TooManyHandshakes: if the packet must be dropped without a response.
         """
         if header.token:
             try:
@@ -60,16 +60,16 @@ class Admission:
                     now=now,
                 )
             except ValueError:
-                raise TooMany from None
-        elif self._hosts.total() >= FREE:
-            return None, self._retry(header, address, now)
+                raise TooManyHandshakes from None
+        elif self._hosts.total() >= WITHOUT_RETRY_MAX:
+            return None, self._retry_packet(header, address, now)
         else:
             original = None
-        if self._hosts[str(address[0])] >= FROM_ONE_HOST or self._hosts.total() >= FROM_ALL:
-            raise TooMany
+        if self._hosts[str(address[0])] >= PER_HOST_MAX or self._hosts.total() >= TOTAL_MAX:
+            raise TooManyHandshakes
         return original, b""
 
-    def _retry(self, header: QuicHeader, address: Address, now: float) -> bytes:
+    def _retry_packet(self, header: QuicHeader, address: Address, now: float) -> bytes:
         assert header.version is not None
         source = os.urandom(_ID_BYTES)
         return encode_quic_retry(

@@ -14,36 +14,36 @@ from aioquic.quic.stream import QuicStream
 
 from blixard.transport.quic.engine.bulk import BulkConnection
 
-SHORT = 1000
+SHORT_STREAM_BYTES = 1000
 """The number of stream bytes that fit into any datagram."""
 
-_WHOLE_STREAM = 0x0B
+_FINAL_STREAM_FRAME = 0x0B
 """The type of a STREAM frame with a length, no offset and the FIN bit."""
 
-_FRAME_BYTES = 1 + 8 + 2
+_FRAME_HEADER_BYTES = 1 + 8 + 2
 
 
-class BriefConnection(BulkConnection):
+class ShortStreamConnection(BulkConnection):
     """A QuicConnection that sends each short, finished stream as a single frame."""
 
-    _in_turn = False
+    _short_streams_only = False
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
-        self._said: list[QuicStream] = []
+        self._short_streams: list[QuicStream] = []
 
     @property
-    def said(self) -> int:
+    def short_stream_count(self) -> int:
         """The number of short streams that were finished since datagrams were last built."""
-        return len(self._said)
+        return len(self._short_streams)
 
-    def said_to_send(self, now: float) -> list[tuple[bytes, Any]]:
+    def short_stream_datagrams(self, now: float) -> list[tuple[bytes, Any]]:
         """Return datagrams with only the short streams. `datagrams_to_send` must follow."""
-        self._in_turn = True
+        self._short_streams_only = True
         try:
             return self.datagrams_to_send(now)
         finally:
-            self._in_turn = False
+            self._short_streams_only = False
 
     def send_stream_data(self, stream_id: int, data: bytes, end_stream: bool = False) -> None:
         """As QuicConnection."""
@@ -52,27 +52,27 @@ class BriefConnection(BulkConnection):
             super().send_stream_data(stream_id, data, end_stream)
             return
         stream.sender.write(data, end_stream=end_stream)
-        if end_stream and 0 < stream.sender._buffer_stop <= SHORT:
-            self._said.append(stream)
+        if end_stream and 0 < stream.sender._buffer_stop <= SHORT_STREAM_BYTES:
+            self._short_streams.append(stream)
 
     def _write_application(
         self, builder: QuicPacketBuilder, network_path: QuicNetworkPath, now: float
     ) -> None:
-        short_streams, self._said = self._said, []
+        short_streams, self._short_streams = self._short_streams, []
         if short_streams and self._handshake_confirmed and network_path.is_validated:
-            self._write_said(builder, short_streams, now)
-        if not self._in_turn:
+            self._write_short_streams(builder, short_streams, now)
+        if not self._short_streams_only:
             super()._write_application(builder, network_path, now)
 
-    def _write_said(self, builder: QuicPacketBuilder, said: list[QuicStream], now: float) -> None:
+    def _write_short_streams(self, builder: QuicPacketBuilder, streams: list[QuicStream], now: float) -> None:
         """Write the short streams that may be sent now. aioquic's normal path sends the rest."""
-        space, keys = self._keys()
+        space, keys = self._one_rtt_keys()
         pacer = self._loss._pacer
         begun = False
-        for stream in said:
-            if not self._is_whole(stream):
+        for stream in streams:
+            if not self._fits_one_frame(stream):
                 continue
-            needed = stream.sender._buffer_stop + _FRAME_BYTES
+            needed = stream.sender._buffer_stop + _FRAME_HEADER_BYTES
             if not begun or builder.remaining_flight_space < needed:
                 if begun:
                     pacer.update_after_send(now)
@@ -84,11 +84,11 @@ class BriefConnection(BulkConnection):
                     self._write_ack_frame(builder, space, now)
                 if builder.remaining_flight_space < needed:
                     return
-            self._write_whole(builder, stream)
+            self._write_single_frame(builder, stream)
         if begun:
             pacer.update_after_send(now)
 
-    def _is_whole(self, stream: QuicStream) -> bool:
+    def _fits_one_frame(self, stream: QuicStream) -> bool:
         """Return whether the stream is unsent, not reset, and fits the flow control limits."""
         sender = stream.sender
         allowed = min(
@@ -101,13 +101,13 @@ class BriefConnection(BulkConnection):
             and sender._buffer_stop <= allowed
         )
 
-    def _write_whole(self, builder: QuicPacketBuilder, stream: QuicStream) -> None:
+    def _write_single_frame(self, builder: QuicPacketBuilder, stream: QuicStream) -> None:
         sender = stream.sender
         length = sender._buffer_stop
         assert stream.stream_id is not None
         buffer = builder.start_frame(
-            _WHOLE_STREAM,
-            capacity=length + _FRAME_BYTES,
+            _FINAL_STREAM_FRAME,
+            capacity=length + _FRAME_HEADER_BYTES,
             handler=sender.on_data_delivery,
             handler_args=(0, length, True),
         )

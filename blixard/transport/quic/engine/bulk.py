@@ -27,10 +27,10 @@ _LONG_HEADER, _RESERVED, _SPIN = 0x80, 0x18, 0x20
 _SHORT_HEADER_BYTES = 3
 """Bytes of a short header besides the connection ID: flags and a two-byte packet number."""
 
-_STREAM_FRAME, _WITH_OFFSET_AND_LENGTH, _LAST = 0x08, 0x06, 0x01
-_FRAME_BYTES = 1 + 8 + 8 + 2
+_STREAM_FRAME, _WITH_OFFSET_AND_LENGTH, _FIN = 0x08, 0x06, 0x01
+_FRAME_HEADER_BYTES = 1 + 8 + 8 + 2
 _TAG_BYTES = 16
-_LEFT_FOR_OTHERS = 3
+_RESERVED_DATAGRAMS = 3
 """Datagrams of the congestion window reserved for ACKs, flow control and similar frames."""
 
 
@@ -38,7 +38,7 @@ class BulkConnection(QuicConnection):
     """A QuicConnection with fast paths for short-header packets and full stream packets."""
 
     _one_rtt: tuple[QuicPacketSpace, CryptoPair] | None = None
-    _idle_from = 0.0
+    _idle_timer_reset_at = 0.0
 
     def receive_datagram(self, data: bytes, addr: Any, now: float) -> None:
         """As QuicConnection."""
@@ -51,12 +51,12 @@ class BulkConnection(QuicConnection):
                 and not data[0] & _LONG_HEADER
                 and data.startswith(self.host_cid, 1)
             ):
-                self._receive_short(data, path, now)
+                self._receive_short_header(data, path, now)
                 return
         super().receive_datagram(data, addr, now)
 
-    def _receive_short(self, data: bytes, path: QuicNetworkPath, now: float) -> None:
-        space, keys = self._keys()
+    def _receive_short_header(self, data: bytes, path: QuicNetworkPath, now: float) -> None:
+        space, keys = self._one_rtt_keys()
         try:
             header, payload, number = keys.decrypt_packet(
                 data, 1 + len(self.host_cid), space.expected_packet_number
@@ -81,8 +81,8 @@ class BulkConnection(QuicConnection):
             return
         if self._close_event is not None:
             return
-        if now != self._idle_from:
-            self._idle_from = now
+        if now != self._idle_timer_reset_at:
+            self._idle_timer_reset_at = now
             self._close_at = now + self._idle_timeout()
         self._ack_eliciting_sent_since_receipt = False
         if number > space.largest_received_packet:
@@ -95,7 +95,7 @@ class BulkConnection(QuicConnection):
         if wants_answer and space.ack_at is None:
             space.ack_at = now + self._ack_delay
 
-    def _keys(self) -> tuple[QuicPacketSpace, CryptoPair]:
+    def _one_rtt_keys(self) -> tuple[QuicPacketSpace, CryptoPair]:
         if self._one_rtt is None:
             self._one_rtt = self._spaces[Epoch.ONE_RTT], self._cryptos[Epoch.ONE_RTT]
         return self._one_rtt
@@ -113,14 +113,14 @@ class BulkConnection(QuicConnection):
         self, builder: QuicPacketBuilder, stream: QuicStream, now: float
     ) -> None:
         """Fill as many datagrams with a stream's next bytes as may be sent now."""
-        _, keys = self._keys()
+        _, keys = self._one_rtt_keys()
         sender, pacer, size = stream.sender, self._loss._pacer, self._max_datagram_size
         assert stream.stream_id is not None
         assert builder.max_flight_bytes is not None
         number = (stream.stream_id | 0xC0 << 56).to_bytes(8, "big")
         header_bytes = _SHORT_HEADER_BYTES + len(self._peer_cid.cid)
-        capacity = size - header_bytes - _FRAME_BYTES - _TAG_BYTES
-        room = builder.max_flight_bytes - _LEFT_FOR_OTHERS * size
+        capacity = size - header_bytes - _FRAME_HEADER_BYTES - _TAG_BYTES
+        room = builder.max_flight_bytes - _RESERVED_DATAGRAMS * size
         while room >= size:
             # Leave less than a full packet to aioquic, which can add other frames.
             allowed = min(

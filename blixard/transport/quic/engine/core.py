@@ -27,7 +27,7 @@ from aioquic.tls import Epoch
 from cryptography import x509
 
 from blixard.transport.quic.engine.bbr import Bbr
-from blixard.transport.quic.engine.frugal import FrugalConnection
+from blixard.transport.quic.engine.frugal import DelayedAckConnection
 from blixard.transport.quic.engine.path_mtu import PathMtu
 from blixard.transport.quic.engine.stateless_reset import TOKEN_BYTES, ResetTokens
 
@@ -35,14 +35,14 @@ from blixard.transport.quic.engine.stateless_reset import TOKEN_BYTES, ResetToke
 # the relevant cases.
 logging.getLogger("quic").setLevel(logging.CRITICAL)
 
-_UNANSWERED = 2
+_MTU_RESET_THRESHOLD = 2
 """Threshold of unanswered probes, or of losses of only long datagrams, for resetting the MTU."""
 
-_STEPS = 4
+_CREDIT_STEPS = 4
 """Flow control credit is sent once a quarter of a window has accumulated, not per packet."""
 
 
-class Core(FrugalConnection):
+class CoreConnection(DelayedAckConnection):
     """One QUIC connection, without I/O.
 
     Unlike aioquic, this class requests a client certificate, and grants flow control credit only
@@ -53,7 +53,7 @@ class Core(FrugalConnection):
     :param tokens: the source of stateless reset tokens, on a server.
     """
 
-    packets_a_key = 2**22
+    packets_per_key = 2**22
     """Half of what AES-GCM may encrypt with one key (RFC 9001, section 6.6)."""
 
     def __init__(
@@ -71,16 +71,16 @@ class Core(FrugalConnection):
             original_destination_connection_id=original_destination,
             retry_source_connection_id=retry_source,
         )
-        self._new_keys_at = self.packets_a_key
-        self._stream_step = configuration.max_stream_data // _STEPS
+        self._key_update_at = self.packets_per_key
+        self._stream_step = configuration.max_stream_data // _CREDIT_STEPS
         for limit, value in (
             (self._local_max_streams_bidi, streams),
             (self._local_max_streams_uni, 0),
         ):
             limit.value = limit.sent = value
         self._credits = (
-            (self._local_max_data, configuration.max_data // _STEPS),
-            (self._local_max_streams_bidi, max(1, streams // _STEPS)),
+            (self._local_max_data, configuration.max_data // _CREDIT_STEPS),
+            (self._local_max_streams_bidi, max(1, streams // _CREDIT_STEPS)),
         )
 
         self._mtu = PathMtu(datagram_bytes)
@@ -88,25 +88,25 @@ class Core(FrugalConnection):
         if tokens is not None:
             first = self._host_cids[0]
             first.stateless_reset_token = tokens.token(first.cid)
-        self._control = self._loss._cc
-        if isinstance(self._control, Bbr):
-            self._loss._pacer = self._control  # type: ignore[assignment]  # a valid pacer
+        self._congestion_control = self._loss._cc
+        if isinstance(self._congestion_control, Bbr):
+            self._loss._pacer = self._congestion_control  # type: ignore[assignment]  # a valid pacer
 
     def datagrams_to_send(self, now: float) -> list[tuple[bytes, Any]]:
         """As QuicConnection."""
         if self._max_datagram_size > SMALLEST_MAX_DATAGRAM_SIZE:
-            self._judge_size()
+            self._check_mtu()
         datagrams = super().datagrams_to_send(now)
-        control = self._control
+        control = self._congestion_control
         if isinstance(control, Bbr):
             room = control.congestion_window - control.bytes_in_flight
-            more = self._in_turn or self._pacing_at is not None or room < self._max_datagram_size
-            control.built(all_data=not more)
+            more = self._short_streams_only or self._pacing_at is not None or room < self._max_datagram_size
+            control.on_batch_built(all_data=not more)
         usable = self._handshake_confirmed and self._close_event is None
-        if usable and self._packet_number >= self._new_keys_at:
-            self._new_keys_at = self._packet_number + self.packets_a_key
+        if usable and self._packet_number >= self._key_update_at:
+            self._key_update_at = self._packet_number + self.packets_per_key
             self.request_key_update()
-        if usable and (size := self._mtu.to_try()):
+        if usable and (size := self._mtu.next_probe_size()):
             datagrams += self._probe_path(size, now)
         return datagrams
 
@@ -116,12 +116,12 @@ class Core(FrugalConnection):
         return bool(token) and hmac.compare_digest(datagram[-TOKEN_BYTES:], token)
 
     @property
-    def first_destination(self) -> bytes:
+    def initial_destination_id(self) -> bytes:
         """The connection ID that the client uses until it learns the server's ID."""
         return self._retry_source_connection_id or self._original_destination_connection_id
 
     @property
-    def confirmed(self) -> bool:
+    def is_confirmed(self) -> bool:
         """Whether both sides know that the handshake is complete."""
         return self._handshake_confirmed
 
@@ -131,12 +131,12 @@ class Core(FrugalConnection):
         return next(iter(self.tls.peer_certificates), None)
 
     @property
-    def end(self) -> ConnectionTerminated | None:
+    def termination(self) -> ConnectionTerminated | None:
         """Why the connection is closing. aioquic's event comes only after the last packets."""
         return self._close_event
 
     @property
-    def ended_by_peer(self) -> bool:
+    def closed_by_peer(self) -> bool:
         """Whether the peer closed the connection."""
         return self._state is QuicConnectionState.DRAINING
 
@@ -146,11 +146,11 @@ class Core(FrugalConnection):
         return self.tls.alpn_negotiated or ""
 
     @property
-    def quiet(self) -> bool:
+    def is_fully_acked(self) -> bool:
         """Whether the peer has acknowledged all data on all streams."""
         return all(stream.sender.is_finished for stream in self._streams.values())
 
-    def abandon(self, stream_id: int, code: int) -> None:
+    def abort_stream(self, stream_id: int, code: int) -> None:
         """Abort both directions of a stream."""
         stream = self._streams.get(stream_id)
         if stream is not None:
@@ -158,7 +158,7 @@ class Core(FrugalConnection):
             if not stream.receiver.is_finished:
                 self.stop_stream(stream_id, code)
 
-    def unconfirmed(self, stream_id: int) -> int:
+    def unacked_bytes(self, stream_id: int) -> int:
         """Return how many bytes written to a stream are not acknowledged yet."""
         stream = self._streams.get(stream_id)
         return len(stream.sender._buffer) if stream is not None else 0
@@ -171,7 +171,7 @@ class Core(FrugalConnection):
         stream = self._streams.get(stream_id)
         if stream is not None and not stream.receiver.is_finished:
             stream.max_stream_data_local += count
-            due = due or self._stream_due(stream)
+            due = due or self._is_stream_credit_due(stream)
         return due
 
     def _initialize(self, peer_cid: bytes) -> None:
@@ -209,24 +209,24 @@ class Core(FrugalConnection):
         )
 
     def _on_probe_delivery(self, delivery: QuicDeliveryState, size: int) -> None:
-        self._mtu.tried(size, arrived=delivery is QuicDeliveryState.ACKED)
-        self._use_size()
+        self._mtu.record_probe(size, arrived=delivery is QuicDeliveryState.ACKED)
+        self._apply_mtu()
 
-    def _judge_size(self) -> None:
+    def _check_mtu(self) -> None:
         """Fall back to the minimum datagram size if long datagrams do not arrive."""
-        control = self._control
-        lost = control.long_lost if isinstance(control, Bbr) else 0
-        if self._loss._pto_count >= _UNANSWERED or lost > _UNANSWERED:
-            self._mtu.doubt()
-            self._use_size()
+        control = self._congestion_control
+        lost = control.large_datagram_losses if isinstance(control, Bbr) else 0
+        if self._loss._pto_count >= _MTU_RESET_THRESHOLD or lost > _MTU_RESET_THRESHOLD:
+            self._mtu.reset()
+            self._apply_mtu()
 
-    def _use_size(self) -> None:
+    def _apply_mtu(self) -> None:
         self._max_datagram_size = self._mtu.size
-        if isinstance(self._control, Bbr):
-            self._control.datagram = self._mtu.size
-            self._control.long_lost = 0
+        if isinstance(self._congestion_control, Bbr):
+            self._congestion_control.datagram_size = self._mtu.size
+            self._congestion_control.large_datagram_losses = 0
 
-    def _stream_due(self, stream: QuicStream) -> bool:
+    def _is_stream_credit_due(self, stream: QuicStream) -> bool:
         return stream.max_stream_data_local - stream.max_stream_data_local_sent >= self._stream_step
 
     # Overridden because aioquic doubles both limits as data arrives, even if nobody reads it.
@@ -249,7 +249,7 @@ class Core(FrugalConnection):
     def _write_stream_limits(
         self, builder: QuicPacketBuilder, space: QuicPacketSpace, stream: QuicStream
     ) -> None:
-        if stream.receiver.is_finished or not self._stream_due(stream):
+        if stream.receiver.is_finished or not self._is_stream_credit_due(stream):
             return
         assert stream.stream_id is not None
         frame = builder.start_frame(

@@ -12,7 +12,7 @@ CERTIFICATE_REQUIRED = QuicErrorCode.CRYPTO_ERROR + AlertDescription.certificate
 BAD_CERTIFICATE = QuicErrorCode.CRYPTO_ERROR + AlertDescription.bad_certificate
 NO_ALPN = QuicErrorCode.CRYPTO_ERROR + AlertDescription.no_application_protocol
 
-_CERTIFICATES = frozenset(
+_CERTIFICATE_ERRORS = frozenset(
     QuicErrorCode.CRYPTO_ERROR + alert
     for alert in (
         AlertDescription.bad_certificate,
@@ -29,33 +29,33 @@ _CERTIFICATES = frozenset(
 _NO_VERSION = "Could not find a common protocol version"
 
 # Application close codes for refusals start here, in the order of Code.
-_REFUSED = 0x100
+_REFUSAL_BASE = 0x100
 _CODES = tuple(Code)
 
 
-def refusal(error: BlixardError) -> int:
+def refusal_code(error: BlixardError) -> int:
     """Return the close code for a connection that `accept` refuses with `error`."""
-    return _REFUSED + _CODES.index(error.code)
+    return _REFUSAL_BASE + _CODES.index(error.code)
 
 
-def words(end: ConnectionTerminated) -> str:
+def describe(termination: ConnectionTerminated) -> str:
     """Return a readable reason for the end of a connection."""
-    if end.reason_phrase:
-        return end.reason_phrase
-    if end.error_code in _CERTIFICATES:
+    if termination.reason_phrase:
+        return termination.reason_phrase
+    if termination.error_code in _CERTIFICATE_ERRORS:
         return "the certificate was rejected"
-    return f"closed with code {end.error_code:#x}" if end.error_code else "closed"
+    return f"closed with code {termination.error_code:#x}" if termination.error_code else "closed"
 
 
-def not_connected(end: ConnectionTerminated, where: str) -> BlixardError:
+def connect_error(termination: ConnectionTerminated, target: str) -> BlixardError:
     """Return the error that `connect` raises for a failed handshake."""
-    message = f"{where}: {words(end)}"
-    if end.frame_type is None:
-        place = end.error_code - _REFUSED
+    message = f"{target}: {describe(termination)}"
+    if termination.frame_type is None:
+        place = termination.error_code - _REFUSAL_BASE
         code = _CODES[place] if 0 <= place < len(_CODES) else Code.UNAVAILABLE
-    elif end.error_code in _CERTIFICATES:
+    elif termination.error_code in _CERTIFICATE_ERRORS:
         code = Code.UNAUTHENTICATED
-    elif end.error_code == NO_ALPN or end.reason_phrase == _NO_VERSION:
+    elif termination.error_code == NO_ALPN or termination.reason_phrase == _NO_VERSION:
         code = Code.UNSUPPORTED
     else:
         code = Code.UNAVAILABLE

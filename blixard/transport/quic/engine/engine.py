@@ -11,12 +11,12 @@ from contextlib import suppress
 from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials
 from blixard.transport.quic.engine import endings
-from blixard.transport.quic.engine.core import Core
-from blixard.transport.quic.engine.door import Door
-from blixard.transport.quic.engine.identity import Identity
+from blixard.transport.quic.engine.core import CoreConnection
+from blixard.transport.quic.engine.door import QuicAcceptor
+from blixard.transport.quic.engine.identity import TlsIdentity
 from blixard.transport.quic.engine.link import Link
 from blixard.transport.quic.engine.port import Port
-from blixard.transport.quic.engine.refusals import Refusals
+from blixard.transport.quic.engine.refusals import RefusalLog
 from blixard.transport.quic.engine.settings import Settings
 from blixard.transport.quic.engine.udp import Address
 from blixard.transport.quic.ports import Accept, Connection, PeerAddress
@@ -37,16 +37,16 @@ class QuicEngine:
         settings: Settings | None = None,
         on_refusal: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self._identity = Identity(credentials)
+        self._identity = TlsIdentity(credentials)
         self._settings = settings or Settings()
-        self._refused = Refusals(on_refusal)
-        self._doors: list[Door] = []
+        self._refusals = RefusalLog(on_refusal)
+        self._acceptors: list[QuicAcceptor] = []
         self._ports: list[Port] = []
         self._closed = False
 
     def present(self, credentials: NodeCredentials) -> None:
         """Present this certificate on future connections. Open connections continue."""
-        self._identity = Identity(credentials)
+        self._identity = TlsIdentity(credentials)
 
     async def connect(self, address: PeerAddress, *, alpn: str, server_name: str) -> Connection:
         """As ports.Engine."""
@@ -63,44 +63,44 @@ class QuicEngine:
         return await self._connect(last, where, alpn, server_name)
 
     async def _connect(
-        self, found: tuple[int, Address], where: str, alpn: str, server_name: str
+        self, resolved: tuple[int, Address], label: str, alpn: str, server_name: str
     ) -> Link:
-        family, target = found
+        family, target = resolved
         try:
-            port = self._port(family)
+            port = self._outgoing_port(family)
         except OSError as error:
-            raise BlixardError(Code.UNAVAILABLE, f"{where}: {error.strerror or error}") from error
-        configuration = self._identity.client(self._settings, alpn=alpn, server_name=server_name)
-        core = Core(
+            raise BlixardError(Code.UNAVAILABLE, f"{label}: {error.strerror or error}") from error
+        configuration = self._identity.client_configuration(self._settings, alpn=alpn, server_name=server_name)
+        core = CoreConnection(
             configuration,
             streams=self._settings.streams,
             datagram_bytes=self._settings.datagram_bytes,
         )
         core.connect(target, asyncio.get_running_loop().time())
-        link = Link(core, port, self._settings, client=True, greet=lambda _: None)
-        link.settle()
+        link = Link(core, port, self._settings, is_client=True, authenticate=lambda _: None)
+        link.flush()
         try:
-            await link.settled
+            await link.handshake_done
         except asyncio.CancelledError:
             link.close()
             raise
-        if link.end is not None:
-            raise endings.not_connected(link.end, where)
+        if link.termination is not None:
+            raise endings.connect_error(link.termination, label)
         return link
 
     async def listen(self, host: str, port: int, *, alpns: Sequence[str], accept: Accept) -> int:
         """As ports.Engine."""
         family, target = (await _resolve(PeerAddress(host, port)))[0]
-        door = Door(
+        door = QuicAcceptor(
             tuple(alpns),
             accept,
             self._settings,
             identity=lambda: self._identity,
-            refused=self._refused,
+            refusals=self._refusals,
         )
-        listening = Port(_bound(family, target), door.stranger)
-        door.way = listening
-        self._doors.append(door)
+        listening = Port(_bind_socket(family, target), door.handle_unrouted)
+        door.port = listening
+        self._acceptors.append(door)
         self._ports.append(listening)
         number: int = listening.address[1]
         return number
@@ -108,8 +108,8 @@ class QuicEngine:
     async def close(self, *, grace_seconds: float = 0) -> None:
         """As ports.Engine."""
         self._closed = True
-        for door in self._doors:
-            door.open = False
+        for door in self._acceptors:
+            door.is_open = False
         links = [link for port in self._ports for link in port.links]
         if grace_seconds and links:
             with suppress(TimeoutError):
@@ -117,19 +117,19 @@ class QuicEngine:
                     await asyncio.gather(*(link.drain() for link in links))
         for link in links:
             link.close(reason="the node is shutting down")
-            link.settle()
-            link.abandon()
+            link.flush()
+            link.cancel_timers()
         for port in self._ports:
             port.close()
         self._ports.clear()
 
-    def _port(self, family: int) -> Port:
+    def _outgoing_port(self, family: int) -> Port:
         """Return a port for outgoing connections of this family, reusing a wildcard listener."""
         for port in self._ports:
             if port.family == family and ipaddress.ip_address(port.address[0]).is_unspecified:
                 return port
         anywhere = ("::", 0) if family == socket.AF_INET6 else ("0.0.0.0", 0)  # noqa: S104 - client port: accepts no connections
-        port = Port(_bound(family, anywhere))
+        port = Port(_bind_socket(family, anywhere))
         self._ports.append(port)
         return port
 
@@ -147,7 +147,7 @@ async def _resolve(address: PeerAddress) -> list[tuple[int, Address]]:
     return [(family, target) for family, _, _, _, target in found]
 
 
-def _bound(family: int, address: Address) -> socket.socket:
+def _bind_socket(family: int, address: Address) -> socket.socket:
     bound = socket.socket(family, socket.SOCK_DGRAM)
     try:
         if family == socket.AF_INET6:

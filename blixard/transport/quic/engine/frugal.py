@@ -14,20 +14,20 @@ from aioquic.quic.recovery import QuicPacketSpace
 from aioquic.quic.stream import QuicStream
 from aioquic.tls import Epoch
 
-from blixard.transport.quic.engine.brief import BriefConnection
+from blixard.transport.quic.engine.brief import ShortStreamConnection
 
-ALONE_SECONDS = 0.02
+ACK_DELAY_SECONDS = 0.02
 """The ACK delay for a single packet. Peers allow for 25 ms (RFC 9000, section 18.2). A second
 packet ends the delay, as section 13.2.2 recommends.
 """
 
-_LEAST_ROOM = 32
+_FRAME_SPACE_MIN = 32
 
 
-class FrugalConnection(BriefConnection):
+class DelayedAckConnection(ShortStreamConnection):
     """A QuicConnection that sends ACKs together with stream data where possible."""
 
-    _speaks = False
+    _has_stream_data = False
 
     def receive_datagram(self, data: bytes, addr: Any, now: float) -> None:
         """As QuicConnection."""
@@ -36,22 +36,22 @@ class FrugalConnection(BriefConnection):
         super().receive_datagram(data, addr, now)
         if space is not None and space.ack_at is not None:
             if before is None:
-                space.ack_at = now + ALONE_SECONDS
+                space.ack_at = now + ACK_DELAY_SECONDS
             else:
                 space.ack_at = min(before, now + self._ack_delay)
 
     def send_stream_data(self, stream_id: int, data: bytes, end_stream: bool = False) -> None:
         """As QuicConnection."""
         super().send_stream_data(stream_id, data, end_stream)
-        self._speaks = True
+        self._has_stream_data = True
 
     def _write_application(
         self, builder: QuicPacketBuilder, network_path: QuicNetworkPath, now: float
     ) -> None:
         space = self._spaces[Epoch.ONE_RTT]
-        if self._speaks and space.ack_at is not None:
+        if self._has_stream_data and space.ack_at is not None:
             space.ack_at = min(space.ack_at, now)
-        self._speaks = False
+        self._has_stream_data = False
         super()._write_application(builder, network_path, now)
 
     def _write_stream_frame(
@@ -63,6 +63,6 @@ class FrugalConnection(BriefConnection):
     ) -> int:
         # aioquic polls all streams for each packet, even a full one. Check only the buffer space,
         # not the congestion window, because loss probes must be able to carry data.
-        if builder.remaining_buffer_space < _LEAST_ROOM:
+        if builder.remaining_buffer_space < _FRAME_SPACE_MIN:
             return 0
         return super()._write_stream_frame(builder, space, stream, max_offset)

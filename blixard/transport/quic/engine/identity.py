@@ -16,7 +16,7 @@ from blixard.transport.quic.engine.settings import Settings
 from blixard.transport.quic.engine.stateless_reset import ResetTokens
 
 
-class Identity:
+class TlsIdentity:
     """A node's certificate and its cluster's CA, ready for handshakes."""
 
     def __init__(self, credentials: NodeCredentials) -> None:
@@ -26,29 +26,29 @@ class Identity:
         self._ca_pem = credentials.ca_cert_pem
         self._trusted = Store(x509.load_pem_x509_certificates(credentials.ca_cert_pem))
 
-    def accepts(self, client: x509.Certificate) -> str:
+    def certificate_error(self, certificate: x509.Certificate) -> str:
         """Return why a client certificate is refused, or '' if it is valid under the cluster CA.
 
         aioquic verifies server certificates, but not client certificates.
         """
         now = datetime.now(UTC)
         verifier = PolicyBuilder().store(self._trusted).time(now).build_client_verifier()
-        if now >= client.not_valid_after_utc:  # the verifier has a resolution of one second
-            return f"its certificate has expired ({client.not_valid_after_utc:%Y-%m-%d %H:%M}Z)"
+        if now >= certificate.not_valid_after_utc:  # the verifier has a resolution of one second
+            return f"its certificate has expired ({certificate.not_valid_after_utc:%Y-%m-%d %H:%M}Z)"
         try:
-            verifier.verify(client, [])
+            verifier.verify(certificate, [])
         except VerificationError as error:
             return f"its certificate was not issued by this cluster's CA: {error}"
         return ""
 
-    def client(self, settings: Settings, *, alpn: str, server_name: str) -> QuicConfiguration:
+    def client_configuration(self, settings: Settings, *, alpn: str, server_name: str) -> QuicConfiguration:
         """Return the configuration for connecting to `server_name`."""
         configuration = self._configuration(settings, [alpn], is_client=True)
         configuration.server_name = server_name
         configuration.cadata = self._ca_pem
         return configuration
 
-    def server(self, settings: Settings, *, alpns: Sequence[str]) -> QuicConfiguration:
+    def server_configuration(self, settings: Settings, *, alpns: Sequence[str]) -> QuicConfiguration:
         """Return the configuration for incoming connections."""
         return self._configuration(settings, list(alpns), is_client=False)
 

@@ -6,43 +6,43 @@ from dataclasses import dataclass, field
 
 from aioquic.quic import events
 
-from blixard.transport.quic.engine.core import Core
+from blixard.transport.quic.engine.core import CoreConnection
 
 
 @dataclass(slots=True)
-class News:
+class EventBatch:
     """The events of one burst.
 
-    :param arrived: the received data by stream, in order.
-    :param ended: streams that the peer has finished.
-    :param broken: streams that the peer has aborted, with the error code.
-    :param issued: new connection IDs.
-    :param retired: retired connection IDs.
-    :param gone: the connection has terminated completely.
+    :param received: the received data by stream, in order.
+    :param finished: streams that the peer has finished.
+    :param resets: streams that the peer has aborted, with the error code.
+    :param issued_ids: new connection IDs.
+    :param retired_ids: retired connection IDs.
+    :param terminated: the connection has terminated completely.
     """
 
-    arrived: dict[int, list[bytes]] = field(default_factory=dict)
-    ended: set[int] = field(default_factory=set)
-    broken: list[tuple[int, int]] = field(default_factory=list)
-    issued: list[bytes] = field(default_factory=list)
-    retired: list[bytes] = field(default_factory=list)
-    gone: bool = False
+    received: dict[int, list[bytes]] = field(default_factory=dict)
+    finished: set[int] = field(default_factory=set)
+    resets: list[tuple[int, int]] = field(default_factory=list)
+    issued_ids: list[bytes] = field(default_factory=list)
+    retired_ids: list[bytes] = field(default_factory=list)
+    terminated: bool = False
 
 
-def take(core: Core) -> News:
+def collect_events(node_ctx: CoreConnection) -> EventBatch:
     """Remove and return the connection's pending events."""
-    news = News()
-    while (event := core.next_event()) is not None:
+    news = EventBatch()
+    while (event := node_ctx.next_event()) is not None:
         if isinstance(event, events.StreamDataReceived):
-            news.arrived.setdefault(event.stream_id, []).append(event.data)
+            news.received.setdefault(event.stream_id, []).append(event.data)
             if event.end_stream:
-                news.ended.add(event.stream_id)
+                news.finished.add(event.stream_id)
         elif isinstance(event, events.StreamReset | events.StopSendingReceived):
-            news.broken.append((event.stream_id, event.error_code))
+            news.resets.append((event.stream_id, event.error_code))
         elif isinstance(event, events.ConnectionIdIssued):
-            news.issued.append(event.connection_id)
+            news.issued_ids.append(event.connection_id)
         elif isinstance(event, events.ConnectionIdRetired):
-            news.retired.append(event.connection_id)
+            news.retired_ids.append(event.connection_id)
         elif isinstance(event, events.ConnectionTerminated):
-            news.gone = True
+            news.terminated = True
     return news

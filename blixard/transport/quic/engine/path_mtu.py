@@ -25,18 +25,18 @@ class PathMtu:
         self._sizes = tuple(size for size in SIZES if size <= largest)
         self._next = 0
         self._tries = 0
-        self._under_way = False
+        self._probe_in_flight = False
 
-    def to_try(self) -> int:
-        """Return a size to probe now, or 0. Report the result with `tried`."""
-        if self._under_way or self._next == len(self._sizes) or self._tries == _TRIES:
+    def next_probe_size(self) -> int:
+        """Return a size to probe now, or 0. Report the result with `record_probe`."""
+        if self._probe_in_flight or self._next == len(self._sizes) or self._tries == _TRIES:
             return 0
-        self._under_way = True
+        self._probe_in_flight = True
         return self._sizes[self._next]
 
-    def tried(self, size: int, *, arrived: bool) -> None:
+    def record_probe(self, size: int, *, arrived: bool) -> None:
         """Record the result of a probe."""
-        self._under_way = False
+        self._probe_in_flight = False
         if arrived:
             self.size = size
             self._next += 1
@@ -44,7 +44,7 @@ class PathMtu:
         else:
             self._tries += 1
 
-    def doubt(self) -> None:
+    def reset(self) -> None:
         """Restart from the minimum size, because losses suggest that the path has changed."""
         self.size = SMALLEST_MAX_DATAGRAM_SIZE
         self._next = self._tries = 0

@@ -18,22 +18,22 @@ LONG_HEADER = 0x80
 class Port:
     """Delivers datagrams to their connections.
 
-    :param stranger: called for a datagram of no known connection. Returns the connection that the
+    :param on_unrouted: called for a datagram of no known connection. Returns the connection that the
         datagram starts, if any.
     """
 
     def __init__(
         self,
-        bound: socket.socket,
-        stranger: Callable[[bytes, Address], Link | None] = lambda _, __: None,
+        sock: socket.socket,
+        on_unrouted: Callable[[bytes, Address], Link | None] = lambda _, __: None,
     ) -> None:
         self._routes: dict[bytes, Link] = {}
-        self._ours: set[Link] = set()
-        self._touched: dict[Link, None] = {}
-        self._stranger = stranger
+        self._outgoing: set[Link] = set()
+        self._burst_links: dict[Link, None] = {}
+        self._on_unrouted = on_unrouted
         self._loop = asyncio.get_running_loop()
         self._socket = UdpSocket(
-            bound, received=self._received, settled=self._settled, refused=self._refused
+            sock, on_datagrams=self._on_datagrams, on_burst_end=self._on_burst_end, on_port_unreachable=self._on_port_unreachable
         )
         self.send = self._socket.send
         self.family = self._socket.family
@@ -50,48 +50,48 @@ class Port:
             self._routes.pop(connection_id, None)
         else:
             self._routes[connection_id] = link
-            if link.client:
-                self._ours.add(link)
+            if link.is_client:
+                self._outgoing.add(link)
 
     def close(self) -> None:
         """Close the socket. The connections must be closed first."""
         self._socket.close()
 
-    def _received(self, burst: Sequence[bytes], address: Address) -> None:
+    def _on_datagrams(self, burst: Sequence[bytes], address: Address) -> None:
         now = self._loop.time()
         for datagram in burst:
-            link = self._routes.get(destination(datagram))
+            link = self._routes.get(destination_id(datagram))
             if link is None:
-                if self._is_reset(datagram):
+                if self._handle_stateless_reset(datagram):
                     continue
-                link = self._stranger(datagram, address)
+                link = self._on_unrouted(datagram, address)
             if link is not None:
                 link.receive(datagram, address, now)
-                self._touched[link] = None
+                self._burst_links[link] = None
 
-    def _is_reset(self, datagram: bytes) -> bool:
+    def _handle_stateless_reset(self, datagram: bytes) -> bool:
         """Return whether the datagram is a stateless reset, and close its connection if so."""
         if not datagram or datagram[0] & LONG_HEADER:
             return False
-        return any(link.reset_by(datagram) for link in self._connected())
+        return any(link.handle_stateless_reset(datagram) for link in self._outgoing_links())
 
-    def _refused(self, address: Address) -> None:
-        for link in self._connected():
-            if link.goes_to(address):
-                link.vigil.doubt()
+    def _on_port_unreachable(self, address: Address) -> None:
+        for link in self._outgoing_links():
+            if link.has_peer_address(address):
+                link.keepalive.on_port_unreachable()
 
-    def _connected(self) -> tuple[Link, ...]:
+    def _outgoing_links(self) -> tuple[Link, ...]:
         """Return the open outgoing connections."""
-        self._ours = {link for link in self._ours if link.end is None}
-        return tuple(self._ours)
+        self._outgoing = {link for link in self._outgoing if link.termination is None}
+        return tuple(self._outgoing)
 
-    def _settled(self) -> None:
-        touched, self._touched = self._touched, {}
+    def _on_burst_end(self) -> None:
+        touched, self._burst_links = self._burst_links, {}
         for link in touched:
-            link.heard()
+            link.on_burst_end()
 
 
-def destination(datagram: bytes) -> bytes:
+def destination_id(datagram: bytes) -> bytes:
     """Return a datagram's destination connection ID (RFC 8999), or b'' if it has none."""
     if datagram and datagram[0] & LONG_HEADER:
         return datagram[6 : 6 + datagram[5]] if len(datagram) > 6 else b""

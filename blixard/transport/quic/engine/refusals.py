@@ -14,25 +14,25 @@ UNKNOWN_VERSION = "unknown_version"
 BROKEN_HANDSHAKE = "broken_handshake"
 TOO_MANY = "too_many_handshakes"
 
-_QUIET_SECONDS = 60.0
+_LOG_INTERVAL_SECONDS = 60.0
 
 _log = structlog.get_logger(__name__)
 
 
-class Refusals:
+class RefusalLog:
     """Records refused peers.
 
-    :param count: called for each refusal, with one of the reasons defined in this module.
+    :param on_refusal: called for each refusal, with one of the reasons defined in this module.
     """
 
-    def __init__(self, count: Callable[[str], None]) -> None:
-        self._count = count
+    def __init__(self, on_refusal: Callable[[str], None]) -> None:
+        self._on_refusal = on_refusal
         self._logged: dict[str, float] = {}
 
-    def add(self, reason: str, host: str, why: str = "") -> None:
+    def record(self, reason: str, host: str, detail: str = "") -> None:
         """Record that a peer was refused."""
-        self._count(reason)
+        self._on_refusal(reason)
         now = asyncio.get_running_loop().time()
         if now >= self._logged.get(reason, now):
-            self._logged[reason] = now + _QUIET_SECONDS
-            _log.warning("refused a peer", wire="quic", reason=reason, address=host, why=why)
+            self._logged[reason] = now + _LOG_INTERVAL_SECONDS
+            _log.warning("refused a peer", wire="quic", reason=reason, address=host, why=detail)

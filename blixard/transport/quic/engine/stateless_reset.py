@@ -11,7 +11,7 @@ import hmac
 import os
 
 TOKEN_BYTES = 16
-_SHORTEST = 21
+_RESET_BYTES_MIN = 21
 
 
 class ResetTokens:
@@ -27,14 +27,14 @@ class ResetTokens:
         """Return the token for a connection ID."""
         return hmac.digest(self._key, connection_id, hashlib.sha256)[:TOKEN_BYTES]
 
-    def answer(self, datagram: bytes, connection_id: bytes) -> bytes:
+    def reset_packet(self, datagram: bytes, connection_id: bytes) -> bytes:
         """Return the reset for a datagram of an unknown connection, or b'' if it is too short.
 
         A reset is always shorter than its trigger, so that two nodes cannot reset each other
         forever.
         """
-        length = min(len(datagram) - 1, 2 * _SHORTEST)
-        if length < _SHORTEST:
+        length = min(len(datagram) - 1, 2 * _RESET_BYTES_MIN)
+        if length < _RESET_BYTES_MIN:
             return b""
         noise = bytearray(os.urandom(length - TOKEN_BYTES))
         noise[0] = 0x40 | noise[0] & 0x3F  # indistinguishable from a short-header packet

@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from blixard.transport.quic.engine.core import Core
-from blixard.transport.quic.engine.news import News
+from blixard.transport.quic.engine.core import CoreConnection
+from blixard.transport.quic.engine.news import EventBatch
 from blixard.transport.quic.engine.settings import KIB
 from blixard.transport.quic.engine.stream import CoreStream
 from blixard.transport.quic.ports import Reader, Stream
 
-LAST_BYTES = KIB * 64
+FINAL_UNACKED_BYTES = KIB * 64
 """After a stream's last write, the writer is notified when half of this is left unacknowledged."""
 
-AT_ONCE = 32
+SHORT_STREAM_BATCH = 32
 """Short streams are sent in batches of this size without waiting for the end of the event loop
 iteration, so that the peer can start working on them.
 """
@@ -23,7 +23,7 @@ REFUSED = 0x1
 """The reset code for streams that were never processed, which are safe to retry elsewhere."""
 
 
-class Streams:
+class StreamTable:
     """All streams of one connection.
 
     :param write_buffer: how many bytes a stream holds before its writer must wait.
@@ -33,22 +33,22 @@ class Streams:
 
     def __init__(
         self,
-        core: Core,
+        node_ctx: CoreConnection,
         *,
-        client: bool,
+        is_client: bool,
         write_buffer: int,
         wake: Callable[[], None],
         send: Callable[[], object],
     ) -> None:
-        self._core = core
+        self._core = node_ctx
         self._send = send
         self._write_buffer = write_buffer
         self._wake = wake
         self._open: dict[int, CoreStream] = {}
-        self._full: set[CoreStream] = set()
-        self._next_theirs = 1 if client else 0
+        self._blocked: set[CoreStream] = set()
+        self._next_peer_stream_id = 1 if is_client else 0
         self._draining = False
-        self._quiet = asyncio.Event()
+        self._drained = asyncio.Event()
         self.accept: Callable[[Stream], Reader] | None = None
         """Called for each stream that the peer opens. If None, such streams are reset."""
 
@@ -56,8 +56,8 @@ class Streams:
         """Open a stream."""
         stream = CoreStream(self, self._core.get_next_available_stream_id())
         stream.reader = reader
-        self._open[stream.number] = stream
-        self._core.send_stream_data(stream.number, b"")  # sends nothing; reserves the stream ID
+        self._open[stream.id] = stream
+        self._core.send_stream_data(stream.id, b"")  # sends nothing; reserves the stream ID
         return stream
 
     @property
@@ -68,101 +68,101 @@ class Streams:
     async def drain(self) -> None:
         """Refuse new streams, and wait until all streams are finished and acknowledged."""
         self._draining = True
-        self.look_whether_quiet()
-        await self._quiet.wait()
+        self.check_drained()
+        await self._drained.wait()
 
     # Calls from a stream.
 
     def write(self, stream: CoreStream, data: bytes, end: bool) -> bool:
         """Send data, and return whether the stream accepts more."""
-        self._core.send_stream_data(stream.number, data, end)
+        self._core.send_stream_data(stream.id, data, end)
         self._wake()
         if end:
-            self._leave_if_done(stream)
-            if self._core.said >= AT_ONCE:
+            self._remove_if_done(stream)
+            if self._core.short_stream_count >= SHORT_STREAM_BATCH:
                 self._send()
-        if self._core.unconfirmed(stream.number) < (LAST_BYTES if end else self._write_buffer):
+        if self._core.unacked_bytes(stream.id) < (FINAL_UNACKED_BYTES if end else self._write_buffer):
             return True
-        self._full.add(stream)
+        self._blocked.add(stream)
         return False
 
-    def credit(self, number: int, count: int) -> None:
+    def credit(self, stream_id: int, count: int) -> None:
         """Grant flow control credit for bytes that the application has consumed."""
-        if self._core.credit(number, count):
+        if self._core.credit(stream_id, count):
             self._wake()
 
-    def give_up(self, stream: CoreStream, code: int) -> None:
+    def abort(self, stream: CoreStream, code: int) -> None:
         """Reset both directions."""
-        stream.over = True
-        stream.consumed(stream.owed)
-        self._full.discard(stream)
-        self._open.pop(stream.number, None)
-        self._core.abandon(stream.number, code)
-        self.look_whether_quiet()
+        stream.aborted = True
+        stream.consumed(stream.unconsumed_bytes)
+        self._blocked.discard(stream)
+        self._open.pop(stream.id, None)
+        self._core.abort_stream(stream.id, code)
+        self.check_drained()
         self._wake()
 
     # Events.
 
-    def tell(self, news: News) -> None:
+    def dispatch(self, batch: EventBatch) -> None:
         """Deliver events to the readers, with each stream's data in one piece."""
-        for number, _ in news.broken:
+        for number, _ in batch.resets:
             if (stream := self._open.get(number)) is not None:
-                stream.stopped = True
-        for number, pieces in news.arrived.items():
+                stream.aborted_by_peer = True
+        for number, pieces in batch.received.items():
             data = pieces[0] if len(pieces) == 1 else b"".join(pieces)
-            self._received(number, data, number in news.ended)
-        for number, code in news.broken:
-            if (stream := self._open.get(number) or self._opened(number)) is not None:
-                self.give_up(stream, code)
-                stream.reader.broken(code)
+            self._deliver_data(number, data, number in batch.finished)
+        for number, code in batch.resets:
+            if (stream := self._open.get(number) or self._accept_up_to(number)) is not None:
+                self.abort(stream, code)
+                stream.reader.on_reset(code)
 
-    def tell_writable(self) -> None:
+    def notify_writable(self) -> None:
         """Notify the writers whose streams have buffer space again."""
-        for stream in tuple(self._full):
-            room = LAST_BYTES if stream.said_end else self._write_buffer
-            if self._core.unconfirmed(stream.number) <= room // 2:
-                self._full.discard(stream)
-                stream.reader.writable()
+        for stream in tuple(self._blocked):
+            room = FINAL_UNACKED_BYTES if stream.fin_sent else self._write_buffer
+            if self._core.unacked_bytes(stream.id) <= room // 2:
+                self._blocked.discard(stream)
+                stream.reader.on_writable()
 
-    def look_whether_quiet(self) -> None:
+    def check_drained(self) -> None:
         """Complete a pending `drain` if the peer has acknowledged the last bytes."""
-        if self._draining and not self._open and self._core.quiet:
-            self._quiet.set()
+        if self._draining and not self._open and self._core.is_fully_acked:
+            self._drained.set()
 
-    def end(self, code: int) -> None:
+    def reset_all(self, code: int) -> None:
         """Break all streams, because the connection has ended."""
-        streams = {*self._open.values(), *self._full}
+        streams = {*self._open.values(), *self._blocked}
         self._open.clear()
-        self._full.clear()
+        self._blocked.clear()
         self._draining = True
         for stream in streams:
-            stream.over = True
-            stream.reader.broken(code)
-        self._quiet.set()
+            stream.aborted = True
+            stream.reader.on_reset(code)
+        self._drained.set()
 
-    def _received(self, number: int, data: bytes, end: bool) -> None:
-        stream = self._open.get(number) or self._opened(number)
+    def _deliver_data(self, stream_id: int, data: bytes, end: bool) -> None:
+        stream = self._open.get(stream_id) or self._accept_up_to(stream_id)
         if stream is None:
-            self._core.credit(number, len(data))  # the stream was already aborted
+            self._core.credit(stream_id, len(data))  # the stream was already aborted
             return
-        stream.owed += len(data)
-        stream.heard_end = end
-        stream.reader.received(data, end)
+        stream.unconsumed_bytes += len(data)
+        stream.fin_received = end
+        stream.reader.on_data(data, end)
         if end:
-            self._leave_if_done(stream)
+            self._remove_if_done(stream)
 
-    def _opened(self, number: int) -> CoreStream | None:
-        """Open the peer's streams up to `number` and return that stream, or None if closed."""
-        while self._next_theirs <= number and number % 4 == self._next_theirs % 4:
-            stream = CoreStream(self, self._next_theirs)
-            self._next_theirs += 4
+    def _accept_up_to(self, stream_id: int) -> CoreStream | None:
+        """Open the peer's streams up to `stream_id` and return that stream, or None if closed."""
+        while self._next_peer_stream_id <= stream_id and stream_id % 4 == self._next_peer_stream_id % 4:
+            stream = CoreStream(self, self._next_peer_stream_id)
+            self._next_peer_stream_id += 4
             if self._draining or self.accept is None:
-                self.give_up(stream, REFUSED)
+                self.abort(stream, REFUSED)
             else:
-                self._open[stream.number] = stream
+                self._open[stream.id] = stream
                 stream.reader = self.accept(stream)
-        return self._open.get(number)
+        return self._open.get(stream_id)
 
-    def _leave_if_done(self, stream: CoreStream) -> None:
-        if stream.heard_end and stream.said_end and stream.number in self._open:
-            del self._open[stream.number]  # `tell_writable` may still notify the writer
+    def _remove_if_done(self, stream: CoreStream) -> None:
+        if stream.fin_received and stream.fin_sent and stream.id in self._open:
+            del self._open[stream.id]  # `notify_writable` may still notify the writer

@@ -34,7 +34,7 @@ _IPV6_RECVERR = 25
 
 _SEGMENTS_MAX = 64
 _BURST_BYTES = 65_000
-_DATAGRAMS_A_TURN = 128
+_DATAGRAMS_PER_READ = 128
 """Datagrams read before yielding to the event loop: a few milliseconds of work."""
 
 _BUFFER_BYTES = 4 * 1024 * 1024
@@ -44,49 +44,49 @@ _BACKLOG_MAX = 4096
 class UdpSocket:
     """One bound socket on the running loop.
 
-    :param received: called with each burst from one sender.
-    :param settled: called after each round of reads.
-    :param refused: called with an address that returned ICMP "port unreachable".
+    :param on_datagrams: called with each burst from one sender.
+    :param on_burst_end: called after each round of reads.
+    :param on_port_unreachable: called with an address that returned ICMP "port unreachable".
     """
 
     def __init__(
         self,
-        bound: socket.socket,
+        sock: socket.socket,
         *,
-        received: Callable[[Sequence[bytes], Address], None],
-        settled: Callable[[], None],
-        refused: Callable[[Address], None] = lambda _: None,
+        on_datagrams: Callable[[Sequence[bytes], Address], None],
+        on_burst_end: Callable[[], None],
+        on_port_unreachable: Callable[[Address], None] = lambda _: None,
     ) -> None:
-        self._socket = bound
-        self._received = received
-        self._settled = settled
-        self._refused = refused
+        self._socket = sock
+        self._on_datagrams = on_datagrams
+        self._on_burst_end = on_burst_end
+        self._on_port_unreachable = on_port_unreachable
         self._loop = asyncio.get_running_loop()
         self.closed = False
-        self._waiting: deque[tuple[list[bytes], Address]] = deque()
-        bound.setblocking(False)
+        self._backlog: deque[tuple[list[bytes], Address]] = deque()
+        sock.setblocking(False)
         for option, beyond in (
             (socket.SO_RCVBUF, _SO_RCVBUFFORCE),
             (socket.SO_SNDBUF, _SO_SNDBUFFORCE),
         ):
             try:
-                bound.setsockopt(socket.SOL_SOCKET, beyond, _BUFFER_BYTES)
+                sock.setsockopt(socket.SOL_SOCKET, beyond, _BUFFER_BYTES)
             except PermissionError:
-                bound.setsockopt(socket.SOL_SOCKET, option, _BUFFER_BYTES)  # capped by the kernel
+                sock.setsockopt(socket.SOL_SOCKET, option, _BUFFER_BYTES)  # capped by the kernel
         with suppress(OSError):
-            bound.setsockopt(socket.SOL_UDP, _UDP_GRO, 1)
+            sock.setsockopt(socket.SOL_UDP, _UDP_GRO, 1)
         # Datagrams above the path MTU must be dropped, not fragmented. See
         # `blixard.transport.quic.engine.path_mtu`.
-        bound.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _PMTUDISC_PROBE)
-        bound.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
-        if bound.family == socket.AF_INET6:
-            bound.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PMTUDISC_PROBE)
-            bound.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
-        self._segments = _can_segment(bound)
+        sock.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _PMTUDISC_PROBE)
+        sock.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
+        if sock.family == socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PMTUDISC_PROBE)
+            sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
+        self._can_segment = _can_segment(sock)
         # uvloop permanently stops watching a socket that has a pending error. uvloop therefore
         # watches these epoll objects, which become readable when the socket needs attention.
         self._readable, self._writable = select.epoll(), select.epoll()
-        self._readable.register(bound.fileno(), select.EPOLLIN)
+        self._readable.register(sock.fileno(), select.EPOLLIN)
         self._loop.add_reader(self._readable.fileno(), self._read)
 
     @property
@@ -104,9 +104,9 @@ class UdpSocket:
         """Send datagrams in order. As usual with UDP, datagrams may be lost."""
         if self.closed:
             return
-        for run in _runs(datagrams, self._segments):
-            if self._waiting or not self._write(*run):
-                self._wait(run)
+        for run in _group_runs(datagrams, self._can_segment):
+            if self._backlog or not self._write(*run):
+                self._enqueue(run)
 
     def close(self) -> None:
         """Close the socket and drop the queued datagrams."""
@@ -118,7 +118,7 @@ class UdpSocket:
 
     def _read(self) -> None:
         taken = 0
-        while taken < _DATAGRAMS_A_TURN:
+        while taken < _DATAGRAMS_PER_READ:
             try:
                 data, extra, _, address = self._socket.recvmsg(65535, socket.CMSG_SPACE(4))
             except OSError as error:
@@ -135,8 +135,8 @@ class UdpSocket:
             else:
                 burst = [data]
             taken += len(burst)
-            self._received(burst, address)
-        self._settled()
+            self._on_datagrams(burst, address)
+        self._on_burst_end()
 
     def _read_errors(self) -> None:
         """Read the ICMP errors for sent datagrams (ip(7), IP_RECVERR)."""
@@ -147,7 +147,7 @@ class UdpSocket:
                 return
             codes = [int.from_bytes(value[:4], sys.byteorder) for _, _, value in extra]
             if errno.ECONNREFUSED in codes:
-                self._refused(address)
+                self._on_port_unreachable(address)
 
     def _write(self, run: list[bytes], address: Address) -> bool:
         """Send a run of datagrams. Return False if the socket would block."""
@@ -165,27 +165,27 @@ class UdpSocket:
         except OSError as error:
             if len(run) > 1 and error.errno in (errno.EIO, errno.EINVAL, errno.EOPNOTSUPP):
                 # Segmentation is unavailable: some devices have no checksum offload.
-                self._segments = False
+                self._can_segment = False
                 return all(self._write([datagram], address) for datagram in run)
         return True
 
-    def _wait(self, run: tuple[list[bytes], Address]) -> None:
-        if not self._waiting:
+    def _enqueue(self, run: tuple[list[bytes], Address]) -> None:
+        if not self._backlog:
             self._writable.register(self._socket.fileno(), select.EPOLLOUT)
-            self._loop.add_reader(self._writable.fileno(), self._go_on)
-        if len(self._waiting) < _BACKLOG_MAX:
-            self._waiting.append(run)
+            self._loop.add_reader(self._writable.fileno(), self._send_backlog)
+        if len(self._backlog) < _BACKLOG_MAX:
+            self._backlog.append(run)
 
-    def _go_on(self) -> None:
-        while self._waiting and self._write(*self._waiting[0]):
-            self._waiting.popleft()
-        if not self._waiting:
+    def _send_backlog(self) -> None:
+        while self._backlog and self._write(*self._backlog[0]):
+            self._backlog.popleft()
+        if not self._backlog:
             self._loop.remove_reader(self._writable.fileno())
             self._writable.unregister(self._socket.fileno())
 
 
-def _runs(
-    datagrams: Sequence[tuple[bytes, Address]], segments: bool
+def _group_runs(
+    datagrams: Sequence[tuple[bytes, Address]], can_segment: bool
 ) -> list[tuple[list[bytes], Address]]:
     """Group datagrams into writes: same address and same size, except for a shorter last."""
     runs: list[tuple[list[bytes], Address]] = []
@@ -193,7 +193,7 @@ def _runs(
     for data, address in datagrams:
         length = len(data)
         if (
-            segments
+            can_segment
             and runs
             and length <= size
             and length <= room
@@ -208,9 +208,9 @@ def _runs(
     return runs
 
 
-def _can_segment(bound: socket.socket) -> bool:
+def _can_segment(sock: socket.socket) -> bool:
     try:
-        bound.getsockopt(socket.SOL_UDP, _UDP_SEGMENT)
+        sock.getsockopt(socket.SOL_UDP, _UDP_SEGMENT)
     except OSError:
         return False
     return True

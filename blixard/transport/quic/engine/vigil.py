@@ -11,84 +11,84 @@ from cryptography import x509
 
 from blixard.transport.quic.engine.settings import Settings
 
-_DOUBT_SECONDS = 0.5
+_UNREACHABLE_GRACE_SECONDS = 0.5
 _DAY_SECONDS = 24 * 3600.0
 
 
-class Vigil:
+class Keepalive:
     """The liveness timers of one connection.
 
-    :param client: whether this side sends the keepalive pings.
+    :param is_client: whether this side sends the keepalive pings.
     :param ping: sends a ping.
-    :param give_up: closes the connection with a reason.
+    :param abort: closes the connection with a reason.
     """
 
     def __init__(
         self,
         settings: Settings,
         *,
-        client: bool,
+        is_client: bool,
         ping: Callable[[], None],
-        give_up: Callable[[str], None],
+        abort: Callable[[str], None],
     ) -> None:
-        self._ping_seconds = settings.ping_seconds if client else math.inf
+        self._ping_seconds = settings.ping_seconds if is_client else math.inf
         self._ping = ping
-        self._give_up = give_up
+        self._abort = abort
         self._loop = asyncio.get_running_loop()
-        self.heard_at = self._loop.time()
+        self.last_received_at = self._loop.time()
         self._pinged_at = 0.0
-        self._doubted_at: float | None = None
-        self._trusted = False
-        self._limit = self._loop.call_later(
-            settings.connect_seconds, give_up, "the handshake timed out"
+        self._unreachable_at: float | None = None
+        self._authenticated = False
+        self._expiry_timer = self._loop.call_later(
+            settings.connect_seconds, abort, "the handshake timed out"
         )
-        self._verdict: asyncio.TimerHandle | None = None
+        self._unreachable_timer: asyncio.TimerHandle | None = None
 
     @property
     def ping_at(self) -> float:
         """When the next ping is due if nothing arrives."""
-        return max(self.heard_at, self._pinged_at) + self._ping_seconds
+        return max(self.last_received_at, self._pinged_at) + self._ping_seconds
 
-    def look(self, now: float) -> None:
+    def ping_if_due(self, now: float) -> None:
         """Send a ping if one is due."""
         if now >= self.ping_at:
             self._pinged_at = now
             self._ping()
 
-    def trust(self, certificate: x509.Certificate) -> None:
+    def mark_authenticated(self, certificate: x509.Certificate) -> None:
         """Mark the peer as authenticated, and close the connection when `certificate` expires.
 
         By then the peer has long had a renewed certificate, with which it reconnects.
         """
-        self._trusted = True
-        self._limit.cancel()
+        self._authenticated = True
+        self._expiry_timer.cancel()
         left = (certificate.not_valid_after_utc - datetime.now(UTC)).total_seconds()
         if left <= 0:
-            self._give_up("the certificate has expired")
+            self._abort("the certificate has expired")
         else:
-            self._limit = self._loop.call_later(min(left, _DAY_SECONDS), self.trust, certificate)
+            self._expiry_timer = self._loop.call_later(min(left, _DAY_SECONDS), self.mark_authenticated, certificate)
 
-    def doubt(self) -> None:
+    def on_port_unreachable(self) -> None:
         """Handle an ICMP "port unreachable" from the peer's host.
 
         Anyone can forge that message, so an established connection is closed only if the peer also
         fails to answer a ping.
         """
-        if not self._trusted:
-            self._give_up("no listener on that port")
-        elif self._doubted_at is None:
-            self._doubted_at = self.heard_at
+        if not self._authenticated:
+            self._abort("no listener on that port")
+        elif self._unreachable_at is None:
+            self._unreachable_at = self.last_received_at
             self._ping()
-            self._verdict = self._loop.call_later(_DOUBT_SECONDS, self._judge)
+            self._unreachable_timer = self._loop.call_later(_UNREACHABLE_GRACE_SECONDS, self._check_unreachable)
 
     def stop(self) -> None:
         """Cancel the timers."""
-        self._limit.cancel()
-        if self._verdict is not None:
-            self._verdict.cancel()
+        self._expiry_timer.cancel()
+        if self._unreachable_timer is not None:
+            self._unreachable_timer.cancel()
 
-    def _judge(self) -> None:
-        silent = self._doubted_at == self.heard_at
-        self._doubted_at = None
+    def _check_unreachable(self) -> None:
+        silent = self._unreachable_at == self.last_received_at
+        self._unreachable_at = None
         if silent:
-            self._give_up("no listener on that port any more")
+            self._abort("no listener on that port any more")

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec.msgpack import encode
 
 from blixard.consensus.core.messages import ConfState, Snapshot, SnapshotMeta
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.consensus.storage.raft.store import RaftStore
 
@@ -15,8 +15,8 @@ META = SnapshotMeta(50, 4, ConfState(voters=(1, 2), learners=(9,)))
 DATA = [bytes([number]) * 1000 for number in range(40)]
 
 
-def offer_of(sent: SnapshotFile) -> Offer:
-    return Offer(meta=sent.meta, ref=sent.ref)
+def offer_of(sent: SnapshotFile) -> SnapshotOffer:
+    return SnapshotOffer(meta=sent.meta, ref=sent.ref)
 
 
 def snapshot_of(sent: SnapshotFile) -> Snapshot:
@@ -30,7 +30,7 @@ def pieces(sent: SnapshotFile, size: int = 3000, start: int = 0) -> Iterator[tup
 
 
 def fully_received(store: RaftStore, sent: SnapshotFile) -> None:
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     for offset, piece in pieces(sent, start=receiver.offset):
         receiver.write(offset, piece)
     receiver.finish()

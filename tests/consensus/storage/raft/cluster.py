@@ -21,10 +21,10 @@ from blixard.consensus.core.messages import (
     decode_conf_change,
 )
 from blixard.consensus.core.node import RawNode
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.options import StoreOptions
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotRef
 from blixard.consensus.storage.raft.store import RaftStore
 
@@ -55,10 +55,10 @@ class Member:
         self.raw = RawNode(config, self.store)
 
     def _restore(self) -> int:
-        newest = self.store.newest
+        newest = self.store.newest_snapshot
         if newest is None:
             return 0
-        self.state = json.loads(b"".join(newest.data()))
+        self.state = json.loads(b"".join(newest.read_data()))
         self.conf_state = newest.meta.conf_state
         return newest.meta.index
 
@@ -115,7 +115,7 @@ class Cluster:
 
     def join(self, number: int) -> Member:
         """Make a member and add it as a voter."""
-        create_joiner(self._root / str(number), identity_of(number))
+        create_for_join(self._root / str(number), identity_of(number))
         joined = self.members[number] = Member(self._root, number, self._rng)
         add = ConfChange(changes=(ConfChangeSingle(ConfChangeOp.ADD_VOTER, number),))
         self.elect().raw.propose_conf_change(add)
@@ -144,11 +144,11 @@ class Cluster:
     def _send_snapshot(self, message: Message, sender: Member, receiver: Member) -> None:
         assert message.snapshot is not None
         ref = decode(message.snapshot.data, type=SnapshotRef)
-        source = sender.store.newest
+        source = sender.store.newest_snapshot
         assert source is not None
         assert source.ref == ref
-        arriving = receiver.store.receive(Offer(meta=message.snapshot.meta, ref=ref))
-        for piece in source.raw(arriving.offset):
+        arriving = receiver.store.receive_snapshot(SnapshotOffer(meta=message.snapshot.meta, ref=ref))
+        for piece in source.read_raw(arriving.offset):
             arriving.write(arriving.offset, piece)
         arriving.finish()
 

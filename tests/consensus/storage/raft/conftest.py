@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, write_snapshot
 from blixard.consensus.storage.raft.store import RaftStore
 from tests.consensus.storage.raft.arrivals import DATA, META
@@ -17,7 +17,7 @@ from tests.consensus.storage.raft.model import IDENTITY, OPTIONS
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
     """A member's new directory."""
-    create_joiner(tmp_path / "raft", IDENTITY)
+    create_for_join(tmp_path / "raft", IDENTITY)
     return tmp_path / "raft"
 
 

@@ -15,7 +15,7 @@ from blixard.consensus.core.storage import NO_LIMIT
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.model.errors import BlixardError
 from tests.consensus.storage.raft.model import OPTIONS, Model, Pair, Step, difference
-from tests.support.powerloss import Disk, Moment
+from tests.support.powerloss import Disk, CrashPoint
 
 
 @contextmanager
@@ -57,20 +57,20 @@ class Watched:
         disk = Disk(root, note, lies)
         with disk.watch():
             pair = Pair(root)
-            made = len(disk.moments)
+            made = len(disk.crash_points)
             for step in history:
                 pair.perform(step)
             pair.store.close()
             end = disk.final()
-        disk.moments = [*disk.moments[made:], end]
+        disk.crash_points = [*disk.crash_points[made:], end]
         return cls(disk, legal)
 
     def images(
         self, rng: random.Random, *, drawn: int, every: int
-    ) -> Iterator[tuple[Moment, dict[str, bytes]]]:
+    ) -> Iterator[tuple[CrashPoint, dict[str, bytes]]]:
         """Contents of the disk: of each moment every one up to ``every``, and ``drawn`` with
         garbage in them."""
-        for moment in self.disk.moments:
+        for moment in self.disk.crash_points:
             for image in moment.every_image(every, rng):
                 yield moment, image
             for _ in range(drawn):

@@ -25,10 +25,10 @@ from blixard.consensus.core.messages import (
     SnapshotMeta,
 )
 from blixard.consensus.core.storage import NO_LIMIT
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.options import StoreOptions
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import write_snapshot
 from blixard.consensus.storage.raft.store import RaftStore
 
@@ -147,7 +147,7 @@ class Pair:
     _number: int = 0
 
     def __post_init__(self) -> None:
-        create_joiner(self.directory, IDENTITY)
+        create_for_join(self.directory, IDENTITY)
         self.store = RaftStore.open(self.directory, options=self.options)
 
     def legal(self) -> tuple[Model, ...]:
@@ -238,13 +238,13 @@ class Pair:
         meta = SnapshotMeta(state.commit + step.ahead, term, VOTERS)
         source = self.directory.parent / "leader.snapshot"
         sent = write_snapshot(source, meta, state_after(meta.index))
-        offer = Offer(meta=meta, ref=sent.ref)
-        receiver = self.store.receive(offer)
+        offer = SnapshotOffer(meta=meta, ref=sent.ref)
+        receiver = self.store.receive_snapshot(offer)
         half = sent.ref.size // 2
         content = source.read_bytes()
         receiver.write(0, content[:half])
         receiver.close()
-        receiver = self.store.receive(offer)
+        receiver = self.store.receive_snapshot(offer)
         assert receiver.offset == half
         receiver.write(half, content[half:])
         receiver.finish()
@@ -269,10 +269,10 @@ def difference(store: RaftStore, model: Model) -> str:
         return f"term and vote are {state}, not {model.hard_state}"
     if not model.synced_commit <= state.commit <= model.hard_state.commit:
         return f"commit is {state.commit}, not {model.synced_commit} to {model.hard_state.commit}"
-    newest = store.newest.meta if store.newest else SnapshotMeta(conf_state=conf_state)
+    newest = store.newest_snapshot.meta if store.newest_snapshot else SnapshotMeta(conf_state=conf_state)
     if newest != model.snapshot:
         return f"the snapshot is {newest}, not {model.snapshot}"
-    if store.newest and b"".join(store.newest.data()) != b"".join(state_after(newest.index)):
+    if store.newest_snapshot and b"".join(store.newest_snapshot.read_data()) != b"".join(state_after(newest.index)):
         return "the snapshot's data is another"
     first, last = store.first_index(), store.last_index()
     if last != model.last:

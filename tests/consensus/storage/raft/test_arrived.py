@@ -34,7 +34,7 @@ def test_another_offer_leaves_what_is_being_installed(
         tmp_path / "newer.snapshot", SnapshotMeta(60, 4, META.conf_state), DATA[:9]
     )
     fully_received(store, sent)
-    second = store.receive(offer_of(newer))
+    second = store.receive_snapshot(offer_of(newer))
     second.write(0, newer.path.read_bytes()[:5000])
     store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
     for offset, piece in pieces(newer, start=5000):
@@ -64,7 +64,7 @@ def test_what_waits_at_a_stop_stays_while_it_is_ahead_of_the_newest_snapshot(
     (whole,) = (root / "incoming").iterdir()
     content = whole.read_bytes()
     store = reopened(store, root)
-    assert store.receive(offer_of(sent)).offset == sent.ref.size
+    assert store.receive_snapshot(offer_of(sent)).offset == sent.ref.size
     store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
     # As after a stop between an installation and the deletion of what that makes useless.
     whole.write_bytes(content)
@@ -76,9 +76,9 @@ def test_what_waits_at_a_stop_stays_while_it_is_ahead_of_the_newest_snapshot(
 def test_a_failed_sync_of_the_name_of_what_is_whole_ends_the_process(
     store: RaftStore, root: Path, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, sent.path.read_bytes())
-    whole = receiving.whole_path(root / "incoming", offer_of(sent))
+    whole = receiving.complete_path(root / "incoming", offer_of(sent))
     failed = failing(monkeypatch, "fsync", errno.EIO, where=lambda _: whole.exists())
     with pytest.raises(StorageError, match="could not be synced"):
         receiver.finish()
@@ -88,13 +88,13 @@ def test_a_failed_sync_of_the_name_of_what_is_whole_ends_the_process(
 def test_an_older_receiver_does_not_throw_away_another_ones_part(
     store: RaftStore, sent: SnapshotFile
 ) -> None:
-    first = store.receive(offer_of(sent))
+    first = store.receive_snapshot(offer_of(sent))
     other = replace(offer_of(sent), ref=SnapshotRef(sent.ref.size, bytes(32)))
-    second = store.receive(other)
+    second = store.receive_snapshot(other)
     second.write(0, b"piece")
     second.close()
     first.discard()
-    again = store.receive(other)
+    again = store.receive_snapshot(other)
     assert again.offset == 5
     again.close()
 
@@ -116,7 +116,7 @@ def test_an_empty_piece_at_the_end_of_a_whole_snapshot_changes_nothing(
 ) -> None:
     """A leader that is told to go on at the end may send one."""
     fully_received(store, sent)
-    again = store.receive(offer_of(sent))
+    again = store.receive_snapshot(offer_of(sent))
     again.write(again.offset, b"")
     assert again.offset == sent.ref.size
     assert again.finish().ref == sent.ref
@@ -129,6 +129,6 @@ def test_a_whole_snapshot_that_has_decayed_is_begun_anew(
     (whole,) = (root / "incoming").iterdir()
     flip(whole, 2000)
     with pytest.raises(BlixardError, match="did not arrive whole"):
-        store.receive(offer_of(sent)).finish()
-    assert store.receive(offer_of(sent)).offset == 0
+        store.receive_snapshot(offer_of(sent)).finish()
+    assert store.receive_snapshot(offer_of(sent)).offset == 0
     fully_received(store, sent)

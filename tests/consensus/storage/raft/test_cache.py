@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from blixard.consensus.core.messages import Entry
-from blixard.consensus.storage.raft.cache import Recent, Tail, size_of
+from blixard.consensus.storage.raft.cache import ReadCache, TailCache, size_of
 from tests.consensus.storage.raft.samples import entries
 
 LIMIT = 500
@@ -22,7 +22,7 @@ step = st.one_of(
 
 @given(st.lists(step, max_size=30), st.sampled_from([0, 50, 700]))
 def test_the_tail_is_the_end_of_the_log(history: Sequence[tuple[str, int, int]], size: int) -> None:
-    tail, log = Tail(LIMIT), dict[int, Entry]()
+    tail, log = TailCache(LIMIT), dict[int, Entry]()
     last = 0
     for term, (what, back, count) in enumerate(history, start=1):
         index = max(1, last + 1 - back)
@@ -33,13 +33,13 @@ def test_the_tail_is_the_end_of_the_log(history: Sequence[tuple[str, int, int]],
             log |= {entry.index: entry for entry in new}
             last = index + count - 1
         elif what == "cut":
-            tail.cut(index)
+            tail.truncate(index)
             log = {at: entry for at, entry in log.items() if at < index}
             last = index - 1
         else:
             tail.drop_through(index)
             log = {at: entry for at, entry in log.items() if at > index}
-        first = tail.first
+        first = tail.first_index
         if first is None:
             assert what != "extend", "what was just written is in memory"
             continue
@@ -50,7 +50,7 @@ def test_the_tail_is_the_end_of_the_log(history: Sequence[tuple[str, int, int]],
 
 
 def test_the_tail_frees_what_fell_out() -> None:
-    tail = Tail(LIMIT)
+    tail = TailCache(LIMIT)
     for index in range(1, 10_000):
         tail.extend(entries(index, index))
     assert len(tail._entries) < 2100
@@ -58,12 +58,12 @@ def test_the_tail_frees_what_fell_out() -> None:
 
 def test_what_was_read_longest_ago_goes_first() -> None:
     one = size_of(entries(10, 10)[0])
-    recent = Recent(4 * one)
+    recent = ReadCache(4 * one)
     recent.put(entries(10, 13))
-    assert recent.run(10, 12) == entries(10, 11)
+    assert recent.get_range(10, 12) == entries(10, 11)
     recent.put(entries(20, 21))
-    assert recent.run(10, 14) == entries(10, 11)
-    assert recent.run(12, 14) == []
-    assert recent.run(20, 30) == entries(20, 21)
+    assert recent.get_range(10, 14) == entries(10, 11)
+    assert recent.get_range(12, 14) == []
+    assert recent.get_range(20, 30) == entries(20, 21)
     recent.clear()
-    assert recent.run(20, 30) == []
+    assert recent.get_range(20, 30) == []

@@ -15,8 +15,8 @@ from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.messages import HardState, Snapshot, SnapshotMeta
 from blixard.consensus.core.storage import NO_LIMIT
 from blixard.consensus.storage.raft.options import StoreOptions
-from blixard.consensus.storage.raft.receiving import Offer
-from blixard.consensus.storage.raft.runs import Runs
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
+from blixard.consensus.storage.raft.runs import RunLengthMap
 from blixard.consensus.storage.raft.snapshot_file import write_snapshot
 from blixard.consensus.storage.raft.store import RaftStore
 from tests.consensus.storage.raft.model import VOTERS
@@ -68,9 +68,9 @@ def test_the_end_of_the_log_is_never_seen_in_the_middle_of_a_compaction(
         store.save_snapshot(SnapshotMeta(index, 1, VOTERS), [b"state"])
     seen: list[tuple[int, int]] = []
     readers: list[threading.Thread] = []
-    real = Runs.drop_before
+    real = RunLengthMap.drop_before
 
-    def drop_before(self: Runs[int], index: int) -> None:
+    def drop_before(self: RunLengthMap[int], index: int) -> None:
         real(self, index)
         ends = (store.last_index, store.first_index)
         for number, end in enumerate(ends):
@@ -80,7 +80,7 @@ def test_the_end_of_the_log_is_never_seen_in_the_middle_of_a_compaction(
             # It has to wait for the compaction, which goes on after a moment.
             reader.join(0.05)
 
-    monkeypatch.setattr(Runs, "drop_before", drop_before)
+    monkeypatch.setattr(RunLengthMap, "drop_before", drop_before)
     store.compact(12)
     for reader in readers:
         reader.join()
@@ -111,7 +111,7 @@ def test_entries_whose_segment_goes_while_they_are_read_are_compacted(
 def received_from_leader(store: RaftStore, directory: Path) -> Snapshot:
     """A newer snapshot, which is here and waits to be installed."""
     newer = write_snapshot(directory / "leader", SnapshotMeta(50, 4, VOTERS), [b"fifty"])
-    receiver = store.receive(Offer(meta=newer.meta, ref=newer.ref))
+    receiver = store.receive_snapshot(SnapshotOffer(meta=newer.meta, ref=newer.ref))
     receiver.write(0, newer.path.read_bytes())
     receiver.finish()
     return Snapshot(newer.meta, encode(newer.ref))

@@ -14,11 +14,11 @@ from blixard.consensus.core.messages import HardState, SnapshotMeta
 from blixard.consensus.core.storage import NO_LIMIT
 from blixard.consensus.storage.files import StorageError
 from blixard.consensus.storage.log import Log
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.record import SEGMENT_START_BYTES, encode_hard_state
-from blixard.consensus.storage.raft.snapshots import Snapshots
+from blixard.consensus.storage.raft.snapshots import SnapshotDirectory
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.consensus.storage.record import SEGMENT_HEADER_BYTES
 from blixard.model.errors import BlixardError, Code
@@ -97,7 +97,7 @@ def test_damage_of_synced_bytes_is_refused_with_file_offset_and_what_to_do(root:
 def test_a_flipped_bit_anywhere_is_refused_or_was_in_the_last_write(data: st.DataObject) -> None:
     with quick_directory() as directory:
         root = directory / "raft"
-        create_joiner(root, IDENTITY)
+        create_for_join(root, IDENTITY)
         filled(root)
         path = log_files(root)[0]
         last_write = path.stat().st_size
@@ -157,7 +157,7 @@ def test_a_log_that_ends_before_its_commit_index_is_refused(root: Path) -> None:
 
 def test_segments_of_another_log_are_refused(root: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
-    create_joiner(other, IDENTITY)
+    create_for_join(other, IDENTITY)
     log_files(other)[0].replace(log_files(root)[0])
     assert "but the identity file names" in str(refused(root))
 
@@ -180,8 +180,8 @@ def test_a_damaged_newest_snapshot_costs_a_longer_replay(root: Path) -> None:
     store.close()
     flip(newest.path, 60)
     store = RaftStore.open(root, options=OPTIONS)
-    assert store.newest is not None
-    assert store.newest.meta.index == 8
+    assert store.newest_snapshot is not None
+    assert store.newest_snapshot.meta.index == 8
     assert everything(store)[-12:] == entries(9, 20)
     store.save_snapshot(SnapshotMeta(18, 1, VOTERS), [b"eighteen"])
     assert not list((root / "states").glob("*.damaged"))
@@ -208,7 +208,7 @@ def test_a_log_that_begins_after_the_snapshot_is_refused(root: Path) -> None:
     for path in (root / "states").iterdir():
         path.unlink()
 
-    Snapshots.create(root / "states", SnapshotMeta(5, 1, VOTERS), [b"five"])
+    SnapshotDirectory.create(root / "states", SnapshotMeta(5, 1, VOTERS), [b"five"])
     assert "no readable snapshot covers the entries 6 to 20" in str(refused(root))
 
 
@@ -260,7 +260,7 @@ def test_a_lost_identity_does_not_make_room_for_a_new_log(root: Path) -> None:
     filled(root)
     (root / "identity").unlink()
     with pytest.raises(BlixardError, match="a log without the file identity"):
-        create_joiner(root, IDENTITY)
+        create_for_join(root, IDENTITY)
 
 
 def test_a_snapshot_without_a_log_does_not_make_room_for_a_new_one(
@@ -273,12 +273,12 @@ def test_a_snapshot_without_a_log_does_not_make_room_for_a_new_one(
     for path in log_files(root):
         path.unlink()
     with pytest.raises(BlixardError, match="a log without the file identity"):
-        create_joiner(root, IDENTITY)
+        create_for_join(root, IDENTITY)
 
 
 def test_a_member_is_made_once(root: Path) -> None:
     with pytest.raises(BlixardError, match="holds the log of a member"):
-        create_joiner(root, IDENTITY)
+        create_for_join(root, IDENTITY)
 
 
 def test_two_processes_cannot_have_it_open(store: RaftStore, root: Path) -> None:

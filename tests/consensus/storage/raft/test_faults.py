@@ -15,7 +15,7 @@ import pytest
 from blixard.consensus.core.messages import Entry, HardState, SnapshotMeta
 from blixard.consensus.core.storage import NO_LIMIT
 from blixard.consensus.storage.files import StorageError
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, read_snapshot
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.model.errors import BlixardError, Code
@@ -234,7 +234,7 @@ def test_a_large_snapshot_goes_to_the_disk_in_steps(
         between = between + step if step else 0
         sizes.append(between)
     assert max(sizes) <= 5 * mebibyte
-    assert sum(map(len, saved.data())) == 30 * mebibyte
+    assert sum(map(len, saved.read_data())) == 30 * mebibyte
 
 
 def test_a_deleted_segment_that_cannot_be_synced_ends_the_process(
@@ -275,7 +275,7 @@ def test_a_full_disk_as_it_is(tmp_path: Path) -> None:
     ).returncode:
         pytest.skip("mounting a tmpfs is not permitted")
     try:
-        create_joiner(mount / "raft", IDENTITY)
+        create_for_join(mount / "raft", IDENTITY)
         store = RaftStore.open(mount / "raft", options=OPTIONS)
         saved = 0
         with pytest.raises(BlixardError) as caught:

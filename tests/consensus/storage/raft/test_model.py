@@ -9,7 +9,7 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from blixard.consensus.core.storage import NO_LIMIT, entries_within
+from blixard.consensus.core.storage import NO_LIMIT, count_fitting
 from tests.consensus.storage.raft.model import Pair, Reopen, Step, difference, steps
 
 
@@ -29,5 +29,5 @@ def test_any_history_is_what_the_model_says(history: Sequence[Step], data: st.Da
             limit = data.draw(st.integers(0, 2000))
             whole = store.entries(lo, hi, NO_LIMIT)
             assert [entry.index for entry in whole] == list(range(lo, hi))
-            assert store.entries(lo, hi, limit) == whole[: entries_within(whole, limit)]
+            assert store.entries(lo, hi, limit) == whole[: count_fitting(whole, limit)]
         store.close()

@@ -49,7 +49,7 @@ def watched(tmp_path_factory: pytest.TempPathFactory) -> Watched:
 
 
 def test_the_history_passes_through_everything(watched: Watched) -> None:
-    taken = " ".join(moment.step for moment in watched.disk.moments)
+    taken = " ".join(moment.step for moment in watched.disk.crash_points)
     for step in (
         "write entries/", "fdatasync entries/", "unlink entries/", "rename entries/",
         "rename states/", "unlink states/", "write incoming/", "unlink incoming/",
@@ -88,7 +88,7 @@ def test_a_vote_that_is_not_synced_is_found(
 ) -> None:
     write = log.Log.write
 
-    def only_entries(self: log.Log, payloads: Sequence[bytes], *, sync: bool = True) -> log.Written:
+    def only_entries(self: log.Log, payloads: Sequence[bytes], *, sync: bool = True) -> log.WriteLocation:
         return write(self, payloads, sync=sync and len(payloads) > 1)
 
     monkeypatch.setattr(log.Log, "write", only_entries)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from blixard.consensus.core.messages import ConfState, HardState, Snapshot, SnapshotMeta
 from blixard.consensus.storage.files import StorageError
 from blixard.consensus.storage.raft import receiving
-from blixard.consensus.storage.raft.receiving import Offer, Receiver
+from blixard.consensus.storage.raft.receiving import SnapshotOffer, SnapshotReceiver
 from blixard.consensus.storage.raft.snapshot_file import (
     SnapshotFile,
     SnapshotRef,
@@ -37,9 +37,9 @@ from tests.consensus.storage.raft.samples import entries, everything, failing, f
 
 def test_what_the_leader_sends_is_its_file(sent: SnapshotFile) -> None:
     content = sent.path.read_bytes()
-    assert b"".join(sent.raw()) == content
-    assert b"".join(sent.raw(777)) == content[777:]
-    assert b"".join(sent.data()) == b"".join(DATA)
+    assert b"".join(sent.read_raw()) == content
+    assert b"".join(sent.read_raw(777)) == content[777:]
+    assert b"".join(sent.read_data()) == b"".join(DATA)
     assert read_snapshot(sent.path) == sent
 
 
@@ -72,8 +72,8 @@ def test_it_replaces_the_log_with_what_follows_it(
         assert found.initial_state() == (state, META.conf_state)
         assert (found.first_index(), found.term(50)) == (51, 4)
         assert everything(found) == entries(51, 53, term=4)
-        assert found.newest is not None
-        assert b"".join(found.newest.data()) == b"".join(DATA)
+        assert found.newest_snapshot is not None
+        assert b"".join(found.newest_snapshot.read_data()) == b"".join(DATA)
     assert [path.stem.lstrip("0") for path in (root / "states").iterdir()] == ["50"]
     assert list((root / "incoming").iterdir()) == []
     found.compact(50)
@@ -119,7 +119,7 @@ def test_a_snapshot_that_is_not_here_is_refused(store: RaftStore, sent: Snapshot
     with pytest.raises(BlixardError, match="nothing of it is here") as caught:
         store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
     assert caught.value.code is Code.FAILED_PRECONDITION
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, sent.path.read_bytes()[:9000])
     receiver.close()
     with pytest.raises(BlixardError, match="has not been received"):
@@ -131,12 +131,12 @@ def test_it_goes_on_where_a_broken_connection_left_it_also_after_a_restart(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
     content = sent.path.read_bytes()
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, content[:10_000])
     receiver.close()
     receiver.close()
     store = reopened(store, root)
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     assert receiver.offset == 10_000
     for offset, piece in pieces(sent, start=10_000):
         receiver.write(offset, piece)
@@ -144,7 +144,7 @@ def test_it_goes_on_where_a_broken_connection_left_it_also_after_a_restart(
     receiver.close()
     # All of it is here, also for another attempt.
     store = reopened(store, root)
-    again = store.receive(offer_of(sent))
+    again = store.receive_snapshot(offer_of(sent))
     assert again.offset == len(content)
     assert again.finish().ref == sent.ref
     store.close()
@@ -154,13 +154,13 @@ def test_a_killed_receiver_goes_on_from_what_was_synced(
     store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(receiving, "SYNC_BYTES", 5000)
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     for offset, piece in list(pieces(sent))[:5]:
         receiver.write(offset, piece)
     assert receiver.offset == 15_000
-    again = store.receive(offer_of(sent))
+    again = store.receive_snapshot(offer_of(sent))
     assert again.offset == 12_000
-    receiver._let_go()
+    receiver._close_file()
     again.close()
 
 
@@ -168,7 +168,7 @@ def test_a_killed_receiver_goes_on_from_what_was_synced(
 def test_a_part_that_is_not_what_was_noted_is_begun_anew(
     store: RaftStore, root: Path, sent: SnapshotFile, change: str
 ) -> None:
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, sent.path.read_bytes()[:10_000])
     receiver.close()
     part = root / "incoming" / "incoming.part"
@@ -180,21 +180,21 @@ def test_a_part_that_is_not_what_was_noted_is_begun_anew(
         part.unlink()
     else:
         flip(root / "incoming" / "progress", 9)
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     assert receiver.offset == 0
     receiver.close()
     fully_received(store, sent)
 
 
 def test_another_offer_replaces_what_is_here(store: RaftStore, sent: SnapshotFile) -> None:
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, sent.path.read_bytes()[:10_000])
     receiver.close()
     other = replace(offer_of(sent), ref=SnapshotRef(sent.ref.size, bytes(32)))
-    second = store.receive(other)
+    second = store.receive_snapshot(other)
     assert second.offset == 0
     second.discard()
-    first = store.receive(offer_of(sent))
+    first = store.receive_snapshot(offer_of(sent))
     assert first.offset == 0
     first.close()
 
@@ -203,7 +203,7 @@ def test_pieces_lost_doubled_or_beyond_the_end_change_nothing(
     store: RaftStore, sent: SnapshotFile
 ) -> None:
     content = sent.path.read_bytes()
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, content[:5000])
     for offset in (0, 4999, 5001, 9000):
         with pytest.raises(BlixardError, match="here up to 5000") as caught:
@@ -232,7 +232,7 @@ def test_what_is_not_what_was_promised_never_counts(
     else:
         other = write_snapshot(sent.path, META, [bytes(40_000)])
         content = bytearray(other.path.read_bytes())
-    receiver = store.receive(offer)
+    receiver = store.receive_snapshot(offer)
     receiver.write(0, bytes(content))
     with pytest.raises(BlixardError, match="did not arrive whole") as caught:
         receiver.finish()
@@ -248,7 +248,7 @@ def test_without_space_it_goes_on_from_what_is_surely_here(
     store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     monkeypatch.setattr(receiving, "SYNC_BYTES", 5000)
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     content = sent.path.read_bytes()
     receiver.write(0, content[:6000])
     receiver.write(6000, content[6000:8000])
@@ -264,7 +264,7 @@ def test_without_space_it_goes_on_from_what_is_surely_here(
 def test_a_failed_sync_ends_the_process(
     store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, sent.path.read_bytes())
     failing(monkeypatch, "fdatasync", errno.EIO)
     with pytest.raises(StorageError):
@@ -275,7 +275,7 @@ def test_a_failed_sync_ends_the_process(
 def test_what_an_older_snapshot_left_is_removed_at_the_start(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
-    receiver = store.receive(offer_of(sent))
+    receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, sent.path.read_bytes()[:10_000])
     receiver.close()
     put(store, entries(1, 60), commit=60)
@@ -292,5 +292,5 @@ def test_what_an_older_snapshot_left_is_removed_at_the_start(
 )
 def test_an_offer_that_can_be_no_snapshot_is_refused(tmp_path: Path, ref: SnapshotRef) -> None:
     with pytest.raises(BlixardError) as caught:
-        Receiver(tmp_path, Offer(meta=META, ref=ref))
+        SnapshotReceiver(tmp_path, SnapshotOffer(meta=META, ref=ref))
     assert caught.value.code is Code.INVALID_ARGUMENT

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.consensus.storage.raft.runs import Runs
+from blixard.consensus.storage.raft.runs import RunLengthMap
 
 step = st.one_of(
     st.tuples(st.just("set"), st.integers(0, 20), st.integers(1, 3)),
@@ -19,7 +19,7 @@ step = st.one_of(
 
 @given(st.lists(step, max_size=20))
 def test_it_is_a_mapping_from_the_first_index_on(history: Sequence[tuple[str, int, int]]) -> None:
-    runs: Runs[int] = Runs()
+    runs: RunLengthMap[int] = RunLengthMap()
     model: dict[int, int] = {}
     for what, index, value in history:
         if what == "set":
@@ -28,7 +28,7 @@ def test_it_is_a_mapping_from_the_first_index_on(history: Sequence[tuple[str, in
             model |= dict.fromkeys(range(index, 30), value)
         elif what == "cut":
             # What lies above is not to be asked for until it is set again.
-            runs.cut(index)
+            runs.truncate(index)
             model = {at: was for at, was in model.items() if at < index}
         else:
             runs.drop_before(index)
@@ -37,7 +37,7 @@ def test_it_is_a_mapping_from_the_first_index_on(history: Sequence[tuple[str, in
 
 
 def test_before_the_first_there_is_nothing() -> None:
-    runs: Runs[str] = Runs()
+    runs: RunLengthMap[str] = RunLengthMap()
     runs.set_from(5, "a")
     runs.set_from(9, "a")
     assert runs.at(100) == "a"

@@ -29,7 +29,7 @@ def test_a_new_store_is_an_empty_log_storage(store: RaftStore) -> None:
     assert storage.entries(1, 1, NO_LIMIT) == []
     with pytest.raises(SnapshotUnavailable):
         storage.snapshot()
-    assert store.newest is None
+    assert store.newest_snapshot is None
 
 
 def test_what_is_saved_is_there_after_reopening(store: RaftStore, root: Path) -> None:
@@ -180,9 +180,9 @@ def test_a_snapshot_moves_the_start_and_its_configuration_counts(
     saved = store.save_snapshot(SnapshotMeta(12, 1, joint), [b"state", b"", b" of twelve"])
     assert store.first_index() == 1, "the log stays until it is compacted"
     for found in (store, reopened(store, root)):
-        assert found.newest is not None
-        assert (found.newest.meta, found.newest.ref) == (saved.meta, saved.ref)
-        assert b"".join(found.newest.data()) == b"state of twelve"
+        assert found.newest_snapshot is not None
+        assert (found.newest_snapshot.meta, found.newest_snapshot.ref) == (saved.meta, saved.ref)
+        assert b"".join(found.newest_snapshot.read_data()) == b"state of twelve"
         assert found.initial_state() == (HardState(1, 1, 15), joint)
         assert found.snapshot().meta == saved.meta
     assert everything(found) == entries(1, 20)

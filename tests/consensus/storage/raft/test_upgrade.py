@@ -30,7 +30,7 @@ from blixard.consensus.core.storage import NO_LIMIT
 from blixard.consensus.storage.files import FILE_MODE, write_all
 from blixard.consensus.storage.log import Log
 from blixard.consensus.storage.raft import upgrade
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.store import RaftStore
@@ -63,9 +63,9 @@ def contents(root: Path) -> list[bytes]:
     try:
         found: list[bytes] = []
         applied = 0
-        if store.newest is not None:
-            found = [text.encode() for text in json.loads(b"".join(store.newest.data()))]
-            applied = store.newest.meta.index
+        if store.newest_snapshot is not None:
+            found = [text.encode() for text in json.loads(b"".join(store.newest_snapshot.read_data()))]
+            applied = store.newest_snapshot.meta.index
             assert len(found) == applied
         state, conf_state = store.initial_state()
         assert conf_state == ConfState(voters=(17,))
@@ -206,7 +206,7 @@ def test_there_must_be_something_to_take_over(tmp_path: Path) -> None:
 
 def test_a_new_member_is_not_made_over_an_old_log(old: Path) -> None:
     with pytest.raises(BlixardError, match="holds the log of the single-node engine"):
-        create_joiner(old, IDENTITY)
+        create_for_join(old, IDENTITY)
 
 
 def laid_down(root: Path) -> None:
@@ -226,18 +226,18 @@ def after_power_losses(root: Path, *, every: int) -> list[str]:
     disk = Disk(root, lambda: 0)
     with disk.watch():
         laid_down(root)
-        begun = len(disk.moments)
+        begun = len(disk.crash_points)
         upgrade_single_node(root, IDENTITY)
         RaftStore.open(root).close()
         end = disk.final()
-    steps = " ".join(moment.step for moment in disk.moments[begun:])
+    steps = " ".join(moment.step for moment in disk.crash_points[begun:])
     assert "unlink log/" in steps
     assert "rename identity.tmp identity" in steps
     wrong: list[str] = []
     rng = random.Random(1)
     with quick_directory() as directory:
         image_root = directory / "raft"
-        for moment in [*disk.moments[begun:], end]:
+        for moment in [*disk.crash_points[begun:], end]:
             images = [*moment.every_image(every, rng), moment.image(rng), moment.image(rng)]
             for image in images:
                 lay_out(image, image_root)
@@ -260,5 +260,5 @@ def test_old_files_deleted_too_early_are_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The check itself: an upgrade that deletes before the identity is published loses all."""
-    monkeypatch.setattr(upgrade, "put_guard", upgrade.remove_old)
+    monkeypatch.setattr(upgrade, "write_guard", upgrade.remove_old_files)
     assert after_power_losses(tmp_path / "raft", every=12)

@@ -10,7 +10,7 @@ import pytest
 
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.storage.log import Log
-from blixard.consensus.storage.raft.creating import create_founder
+from blixard.consensus.storage.raft.creating import create_for_bootstrap
 from blixard.consensus.storage.raft.upgrade import upgrade_single_node
 from blixard.consensus.storage.snapshot import Snapshot
 from tests.consensus.storage.raft.cluster import Cluster, identity_of
@@ -22,7 +22,7 @@ VOTERS = ConfState(voters=(1, 2, 3))
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     for number in VOTERS.voters:
-        create_founder(tmp_path / str(number), identity_of(number), VOTERS, [b"[]"])
+        create_for_bootstrap(tmp_path / str(number), identity_of(number), VOTERS, [b"[]"])
     made = Cluster(tmp_path, VOTERS.voters)
     yield made
     made.close()
@@ -63,8 +63,8 @@ def test_a_member_that_needs_compacted_entries_gets_the_snapshot(cluster: Cluste
     assert leader.store.first_index() > behind.store.last_index() + 1
     cluster.cut_off = set()
     assert proposed(cluster.agree()) == wanted
-    assert behind.store.newest is not None
-    assert behind.store.first_index() == behind.store.newest.meta.index + 1
+    assert behind.store.newest_snapshot is not None
+    assert behind.store.first_index() == behind.store.newest_snapshot.meta.index + 1
     behind.store.close()
     behind.start()
     cluster.propose("last")
@@ -91,7 +91,7 @@ def test_a_deposed_leaders_entries_are_replaced(cluster: Cluster) -> None:
 
 def founded(directory: Path) -> list[str]:
     """A new cluster of one; what its state holds."""
-    create_founder(directory, identity_of(1), ConfState(voters=(1,)), [b'["from the start"]'])
+    create_for_bootstrap(directory, identity_of(1), ConfState(voters=(1,)), [b'["from the start"]'])
     return ["from the start"]
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from blixard.consensus.core.messages import Entry, HardState
 from blixard.consensus.fatal import exit_process
 from blixard.consensus.storage.files import StorageError
-from blixard.consensus.storage.raft.creating import create_joiner
+from blixard.consensus.storage.raft.creating import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.options import StoreOptions
@@ -29,7 +29,7 @@ ENTRIES = 4
 
 def main(directory: Path, count: int, segment_bytes: int) -> None:
     if state_of(directory) is DirectoryState.EMPTY:
-        create_joiner(directory, IDENTITY)
+        create_for_join(directory, IDENTITY)
     options = StoreOptions(segment_bytes=segment_bytes)
     store = RaftStore.open(directory, expected=IDENTITY, options=options)
     state, _ = store.initial_state()

@@ -16,10 +16,10 @@ from h2.connection import H2Connection
 from hyperframe.frame import Frame
 
 from blixard.transport.grpc.listener import Listener
-from blixard.transport.grpc.messages import framed
+from blixard.transport.grpc.messages import frame_message
 from blixard.transport.limits import Limits
 from blixard.transport.listening import bind
-from tests.support.unix import short_folder
+from tests.support.unix import short_directory
 
 _HEADERS = (events.ResponseReceived, events.TrailersReceived)
 
@@ -59,7 +59,7 @@ class Client:
         given += [("content-type", "application/grpc"), *more]
         self.http.send_headers(stream, given)
         if body is not None:
-            self.http.send_data(stream, framed(body), end_stream=True)
+            self.http.send_data(stream, frame_message(body), end_stream=True)
         return stream
 
     async def read(self) -> bytes:
@@ -104,7 +104,7 @@ class Served(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
 @asynccontextmanager
 async def serving(answer: Answer, **limits: Any) -> AsyncIterator[tuple[Listener, Path]]:
     """A listener on a Unix socket, and the socket."""
-    with short_folder() as folder:
+    with short_directory() as folder:
         path = folder / "grpc.sock"
         listener = Listener(Limits(**limits))
         listener.add_generic_rpc_handlers((Served(answer),))

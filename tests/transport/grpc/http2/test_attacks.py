@@ -22,11 +22,11 @@ from hyperframe.frame import (
     SettingsFrame,
 )
 
-from blixard.transport.grpc import listener as listening
-from blixard.transport.grpc.http2.intake import NOISE_MAX
+from blixard.transport.grpc import listener
+from blixard.transport.grpc.http2.intake import EMPTY_FRAMES_MAX
 from blixard.transport.grpc.http2.session import STREAMS_MAX
-from blixard.transport.grpc.messages import framed
-from blixard.transport.grpc.turns import FRAMES_ALONE
+from blixard.transport.grpc.messages import frame_message
+from blixard.transport.grpc.turns import FRAMES_EXCLUSIVE
 from blixard.transport.limits import MIB
 from tests.transport.grpc.http2.raw import Client, connected, serving
 
@@ -64,13 +64,13 @@ async def test_calls_that_are_taken_back_at_once() -> None:
         block = client.http.encoder.encode(
             [(":path", "/s/m"), ("content-type", "application/grpc")]
         )
-        for at in range(NOISE_MAX + 1):
+        for at in range(EMPTY_FRAMES_MAX + 1):
             opened = HeadersFrame(2 * at + 1, data=block, flags=["END_HEADERS"])
             client.send(opened, RstStreamFrame(2 * at + 1, error_code=ErrorCodes.CANCEL))
             if at % 100 == 0:
                 await client.writer.drain()
         assert await client.until_cut_off() == ErrorCodes.ENHANCE_YOUR_CALM
-        assert most <= FRAMES_ALONE
+        assert most <= FRAMES_EXCLUSIVE
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ async def test_calls_that_are_taken_back_at_once() -> None:
 async def test_frames_that_carry_nothing(frame: Frame) -> None:
     async with serving(never) as (_, path), connected(path) as client:
         client.call(body=None)
-        for _ in range(NOISE_MAX // 100 + 1):
+        for _ in range(EMPTY_FRAMES_MAX // 100 + 1):
             client.send(*[frame] * 100)
             await client.writer.drain()
         assert await client.until_cut_off() == ErrorCodes.ENHANCE_YOUR_CALM
@@ -141,23 +141,23 @@ async def test_who_takes_no_answer_is_cut_off() -> None:
             client.http.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 2**31 - 1})
             client.http.increment_flow_control_window(2**30)
             await is_well(client)
-            (connection,) = [one for one in listener._connections if one.idle]
+            (connection,) = [one for one in listener._connections if one.is_idle]
             stream = client.call(body=None)
             await client.hear(events.WindowUpdated, stream=stream)
             client.writer.transport.pause_reading()  # type: ignore[attr-defined] # it can
             for _ in range(4 * MIB // 16_000):
-                client.http.send_data(stream, framed(bytes(15_000)))
+                client.http.send_data(stream, frame_message(bytes(15_000)))
             client.send()
             async with asyncio.timeout(60):
-                await connection.ended.wait()
+                await connection.finished.wait()
 
 
 async def test_what_a_client_has_us_hold_has_a_limit() -> None:
-    async with serving(never, max_held_bytes=MIB) as (_, path), connected(path) as client:
+    async with serving(never, max_caller_memory_bytes=MIB) as (_, path), connected(path) as client:
         streams = [client.call(body=None) for _ in range(30)]
         for stream in streams:
             for _ in range(4):
-                client.http.send_data(stream, framed(bytes(10_000)))
+                client.http.send_data(stream, frame_message(bytes(10_000)))
             client.send()
             await client.writer.drain()
         refused = await client.hear(events.ResponseReceived)
@@ -188,7 +188,7 @@ async def test_who_says_nothing_has_to_go() -> None:
 
 
 async def test_there_are_only_so_many_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(listening, "CONNECTIONS_MAX", 3)
+    monkeypatch.setattr(listener, "CONNECTIONS_MAX", 3)
     async with serving(never) as (_, path), connected(path) as busy, connected(path) as idle:
         busy.call(body=None)
         await busy.hear(events.SettingsAcknowledged)

@@ -12,8 +12,8 @@ from h2 import events
 from h2.errors import ErrorCodes
 from hyperframe.frame import GoAwayFrame, RstStreamFrame
 
-from blixard.transport.grpc.messages import framed
-from tests.support.tasks import begin
+from blixard.transport.grpc.messages import frame_message
+from tests.support.tasks import start_task
 from tests.transport.grpc.http2.raw import connected, serving
 
 DEADLINE_EXCEEDED = 4
@@ -107,10 +107,10 @@ async def test_a_server_that_stops_lets_calls_finish() -> None:
         serving(held) as (listener, path),
         grpc.aio.insecure_channel(f"unix:{path}") as channel,
     ):
-        reply = begin(_reply(channel))
+        reply = start_task(_reply(channel))
         await held.begun.wait()
         async with connected(path) as other:
-            closing = begin(listener.close(60))
+            closing = start_task(listener.close(60))
             await other.read()  # that it leaves
             refused = RstStreamFrame(other.call(), error_code=ErrorCodes.REFUSED_STREAM)
             assert refused.serialize() in await other.read()
@@ -166,4 +166,4 @@ async def test_calls_that_came_together_leave_together() -> None:
         for _ in range(10):
             client.call(body=b"x")
         data = await client.read()
-        assert data.count(framed(b"x")) == 10
+        assert data.count(frame_message(b"x")) == 10

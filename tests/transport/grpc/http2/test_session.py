@@ -9,12 +9,12 @@ from h2.connection import H2Connection
 from h2.settings import SettingCodes
 
 from blixard.model.errors import BlixardError
-from blixard.transport.allowance import Allowance
-from blixard.transport.grpc.http2.intake import PAYLOAD_BYTES_MAX, Intake
+from blixard.transport.allowance import MemoryBudget
+from blixard.transport.grpc.http2.intake import PAYLOAD_BYTES_MAX, FrameBuffer
 from blixard.transport.grpc.http2.session import PART_BYTES, Session
 from blixard.transport.grpc.http2.stream import Headers, Stream
-from blixard.transport.grpc.status import ANSWER, DONE
-from blixard.transport.grpc.turns import FRAMES_ALONE, FRAMES_SHARED, Turns
+from blixard.transport.grpc.status import RESPONSE_HEADERS, OK_TRAILERS
+from blixard.transport.grpc.turns import FRAMES_EXCLUSIVE, FRAMES_SHARED, FrameQuota
 from blixard.transport.limits import MIB
 
 FRAMES = 10
@@ -30,7 +30,7 @@ class Pair:
         self.client = H2Connection(H2Configuration(client_side=True))
         self.client.initiate_connection()
         self.client.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: window})
-        self.server = Session(self, Allowance(MIB))
+        self.server = Session(self, MemoryBudget(MIB))
         self.exchange()
 
     def exchange(self) -> list[events.Event]:
@@ -48,32 +48,32 @@ class Pair:
         self.exchange()
         return self.opened[-1]
 
-    def begin(self, stream: Stream, headers: Headers) -> None:
+    def on_stream_opened(self, stream: Stream, headers: Headers) -> None:
         self.opened.append(stream)
 
-    def take(self, stream: Stream, data: bytes) -> None:
+    def on_data(self, stream: Stream, data: bytes) -> None:
         """Nobody reads."""
 
-    def broken(self, stream: Stream) -> None:
+    def on_reset(self, stream: Stream) -> None:
         self.broken_off.append(stream)
 
-    def sent(self, stream: Stream) -> None:
+    def on_drained(self, stream: Stream) -> None:
         """Nobody waits."""
 
 
 def test_who_has_just_begun_to_take_nothing_has_until_the_next_look() -> None:
     pair = Pair(window=0)
     stream = pair.call()
-    pair.server.begin(stream, ANSWER)
+    pair.server.send_headers(stream, RESPONSE_HEADERS)
     pair.server.send(stream, b"0123456789")
     pair.exchange()
     for _ in range(3):
-        pair.server.look()
+        pair.server.reset_stalled_streams()
         assert pair.broken_off == []
-        pair.client.increment_flow_control_window(1, stream.number)
+        pair.client.increment_flow_control_window(1, stream.id)
         pair.exchange()
-    pair.server.look()
-    pair.server.look()
+    pair.server.reset_stalled_streams()
+    pair.server.reset_stalled_streams()
     assert pair.broken_off == [stream]
 
 
@@ -82,16 +82,16 @@ def test_answers_go_out_in_turns() -> None:
     pair.client.increment_flow_control_window(MIB)
     streams = [pair.call() for _ in range(3)]
     for stream in streams:
-        pair.server.begin(stream, ANSWER)
+        pair.server.send_headers(stream, RESPONSE_HEADERS)
         pair.server.send(stream, bytes(3 * PART_BYTES))
-        pair.server.end(stream, DONE)
+        pair.server.send_trailers(stream, OK_TRAILERS)
     heard = [event for event in pair.exchange() if isinstance(event, events.DataReceived)]
-    assert [event.stream_id for event in heard] == [stream.number for stream in streams] * 3
+    assert [event.stream_id for event in heard] == [stream.id for stream in streams] * 3
 
 
 def test_a_long_frame_may_come_together_with_the_consent_to_it() -> None:
     pair = Pair(window=MIB)
-    client, server = H2Connection(H2Configuration(client_side=True)), Session(pair, Allowance(MIB))
+    client, server = H2Connection(H2Configuration(client_side=True)), Session(pair, MemoryBudget(MIB))
     client.initiate_connection()
     server.receive(client.data_to_send())
     client.receive_data(server.output(MIB))
@@ -107,10 +107,10 @@ def test_a_client_with_much_to_send_is_seldom_told_to_go_on() -> None:
     pair.client.send_headers(number, REQUEST)
     pair.exchange()
     stream, told = pair.opened[-1], 0
-    pair.server.widen(stream, 4 * MIB)
+    pair.server.grow_window(stream, 4 * MIB)
     for _ in range(16 * MIB // PAYLOAD_BYTES_MAX):
         pair.client.send_data(number, bytes(PAYLOAD_BYTES_MAX))
-        pair.server.consumed(stream, PAYLOAD_BYTES_MAX)
+        pair.server.credit(stream, PAYLOAD_BYTES_MAX)
         heard = [event for event in pair.exchange() if isinstance(event, events.WindowUpdated)]
         told += sum(event.stream_id == number for event in heard)
     assert 8 <= told <= 16
@@ -122,7 +122,7 @@ def test_answers_that_nobody_takes_have_a_limit() -> None:
     pair.server.send(stream, bytes(MIB))
     with pytest.raises(BlixardError, match="1 MiB"):
         pair.server.send(stream, b"x")
-    pair.client.reset_stream(stream.number)
+    pair.client.reset_stream(stream.id)
     pair.exchange()
     pair.server.send(pair.call(), b"x")
 
@@ -132,20 +132,20 @@ def test_frames_are_given_out_in_turns() -> None:
     client.initiate_connection()
     for _ in range(2 * FRAMES):
         client.ping(b"12345678")
-    intake, said = Intake(), client.data_to_send()
+    intake, said = FrameBuffer(), client.data_to_send()
     intake.add(said)
-    turns = [intake.take(FRAMES)]
-    while intake.more:
-        turns.append(intake.take(FRAMES))
+    turns = [intake.take_frames(FRAMES)]
+    while intake.has_more:
+        turns.append(intake.take_frames(FRAMES))
     assert b"".join(turns) == said
     assert len(turns) == 3
 
 
 def test_a_client_has_longer_turns_while_no_other_is_busy() -> None:
-    turns = Turns()
+    turns = FrameQuota()
     one, other = object(), object()
-    assert turns.frames(one, 1.0) == FRAMES_SHARED
-    assert turns.frames(one, 2.0) == FRAMES_ALONE
-    assert turns.frames(other, 2.0) == FRAMES_SHARED
-    assert turns.frames(one, 2.0) == FRAMES_SHARED
-    assert turns.frames(one, 3.0) == FRAMES_ALONE
+    assert turns.frames_for(one, 1.0) == FRAMES_SHARED
+    assert turns.frames_for(one, 2.0) == FRAMES_EXCLUSIVE
+    assert turns.frames_for(other, 2.0) == FRAMES_SHARED
+    assert turns.frames_for(one, 2.0) == FRAMES_SHARED
+    assert turns.frames_for(one, 3.0) == FRAMES_EXCLUSIVE

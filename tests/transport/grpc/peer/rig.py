@@ -9,19 +9,19 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import Message
-from blixard.consensus.raft.ports import Inbound, Placed
-from blixard.consensus.storage.raft.receiving import Offer
+from blixard.consensus.raft.ports import InboundSnapshot, LogPosition
+from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials
 from blixard.transport.admission import Admission
-from blixard.transport.grpc.peer import Peers, PeerWire
+from blixard.transport.grpc.peer import PeerCallbacks, PeerNetwork
 from blixard.transport.quic import families
 from blixard.transport.quic.call_server import CallServer
 from blixard.transport.quic.engine import QuicEngine
-from blixard.transport.quic.lines import ALPNS, LineServer
-from blixard.transport.quic.members import QuicMembers
+from blixard.transport.quic.lines import ALPNS, PeerStreamServer
+from blixard.transport.quic.members import QuicPeers
 from blixard.transport.quic.ports import Connection, Reader, Stream
-from blixard.transport.quic.visitors import Visitors
+from blixard.transport.quic.visitors import QuicAuthenticator
 from tests.support.members import authority, member
 from tests.support.scripted import ScriptedDispatcher
 
@@ -48,34 +48,34 @@ class Engine:
         self.placed: list[tuple[bytes, ...]] = []
         self.place_error: BlixardError | None = None
         self.before_place: Callable[[], asyncio.Event | None] = lambda: None
-        self.inbound: Inbound | None = None
-        self.offers: list[tuple[int, Message, Offer]] = []
+        self.inbound: InboundSnapshot | None = None
+        self.offers: list[tuple[int, Message, SnapshotOffer]] = []
         self._changes = Watermark()
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
         self.received.extend((sender, message) for message in messages)
         self.changed()
 
-    def unreachable(self, node: int) -> None:
+    def report_unreachable(self, node: int) -> None:
         self.lost.append(node)
         self.changed()
 
-    async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
+    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
         self.offers.append((sender, message, offer))
         if self.inbound is None:
             raise BlixardError(Code.UNAVAILABLE, "another one comes in", retry_after=1.0)
         return self.inbound
 
-    async def place(self, payloads: Sequence[bytes]) -> Placed:
+    async def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
         if self.place_error is not None:
             raise self.place_error
         if (gate := self.before_place()) is not None:
             await gate.wait()
         self.placed.append(tuple(payloads))
         self.changed()
-        return Placed(term=3, index=sum(map(len, self.placed)) - len(payloads) + 1)
+        return LogPosition(term=3, index=sum(map(len, self.placed)) - len(payloads) + 1)
 
-    async def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
+    async def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
         for number in range(after + 1, after + 4):
             yield f"{agent}: {number}".encode()
 
@@ -127,13 +127,13 @@ class Net:
         """A member that listens, until the context is left; then it is gone at once."""
         port = self.ports.setdefault(number, free_port())
         me = member(number)
-        wire = PeerWire(
+        wire = PeerNetwork(
             me,
             credentials or authority().issue(me),
-            Peers(
-                admits=lambda name, other: name == f"n{other}" and other not in self.removed,
+            PeerCallbacks(
+                is_member=lambda name, other: name == f"n{other}" and other not in self.removed,
                 address=self.address,
-                refused=self.refused.append,
+                on_refusal=self.refused.append,
             ),
             incarnation=incarnation,
             address=f"127.0.0.1:{port}",
@@ -149,16 +149,16 @@ class Net:
         assert self.defects == []
 
     @asynccontextmanager
-    async def _quic(self, number: int, wire: PeerWire, incarnation: int) -> AsyncIterator[None]:
+    async def _quic(self, number: int, wire: PeerNetwork, incarnation: int) -> AsyncIterator[None]:
         me, port = member(number), self.ports[number]
         admission = Admission(
             me,
             incarnation=incarnation,
-            admits=lambda name, other: name == f"n{other}" and other not in self.removed,
+            is_member=lambda name, other: name == f"n{other}" and other not in self.removed,
             on_refusal=self.refused.append,
         )
-        visitors = Visitors(self.dispatcher, admission)
-        lines = LineServer(visitors, wire.answer)
+        visitors = QuicAuthenticator(self.dispatcher, admission)
+        lines = PeerStreamServer(visitors, wire.serve_stream)
         calls = CallServer(self.dispatcher, visitors.admit)
 
         def accept(connection: Connection) -> Callable[[Stream], Reader]:
@@ -167,12 +167,12 @@ class Net:
         engine = QuicEngine(authority().issue(me))
         alpns = (*ALPNS, *self.families)
         await engine.listen("127.0.0.1", port, alpns=alpns, accept=accept)
-        wire.lines = quic = QuicMembers(
+        wire.streams = quic = QuicPeers(
             me,
             authority().issue(me),
             incarnation=incarnation,
             address=f"127.0.0.1:{port}",
-            find=self.address,
+            find_address=self.address,
         )
         try:
             yield
@@ -182,8 +182,8 @@ class Net:
 
 
 class Node:
-    def __init__(self, number: int, wire: PeerWire) -> None:
+    def __init__(self, number: int, wire: PeerNetwork) -> None:
         self.number = number
         self.wire = wire
-        self.grpc = wire.lines
+        self.grpc = wire.streams
         self.engine = Engine()

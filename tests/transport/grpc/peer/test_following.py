@@ -8,7 +8,7 @@ from contextlib import aclosing, suppress
 import pytest
 
 from blixard.model.errors import BlixardError
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 from tests.transport.grpc.peer.rig import PATIENCE, Net, Node
 
 
@@ -50,7 +50,7 @@ async def test_a_task_that_is_cancelled_while_its_call_fails_ends() -> None:
                     await followed(agent, 1, 0)
 
         for turns in range(200):
-            task = begin(follow())
+            task = start_task(follow())
             for _ in range(turns):
                 await asyncio.sleep(0)
             task.cancel()

@@ -18,7 +18,7 @@ from blixard.schema.methods import Method, method
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call
 from tests.support.scripted import ScriptedDispatcher
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 from tests.transport.grpc.peer.relay import Relay
 from tests.transport.grpc.peer.rig import PATIENCE, Net
 
@@ -29,7 +29,7 @@ LIST = method("VmService", "ListVms")
 
 
 def call(row: Method, request: Value, **more: object) -> Call:
-    return Call(method=row, request=request, principal=ANNA, wire="http", **more)  # type: ignore[arg-type]
+    return Call(method=row, request=request, principal=ANNA, transport="http", **more)  # type: ignore[arg-type]
 
 
 async def test_the_caller_is_whom_the_member_names() -> None:
@@ -43,7 +43,7 @@ async def test_the_caller_is_whom_the_member_names() -> None:
             2, call(LIST, r.ListVmsRequest(), caller="awx job 7", request_id="id-1", address="::1")
         )
     (come,) = there.calls
-    assert (come.principal, come.asked, come.wire) == (ANNA, "n1", "peer")
+    assert (come.principal, come.entry_node, come.transport) == (ANNA, "n1", "peer")
     assert (come.caller, come.request_id, come.deadline) == ("awx job 7", "id-1", None)
     assert come.address == "::1"
 
@@ -88,7 +88,7 @@ async def test_a_member_that_dies_in_mid_upload() -> None:
         async with net.node(2) as two:
             two.wire.serve(there)
             upload = call(COPY, r.CopyToVmRequest(name="web", path="/x"), body=endless())
-            task = begin(one.wire.forwarder.unary(2, upload))
+            task = start_task(one.wire.forwarder.unary(2, upload))
             async with asyncio.timeout(PATIENCE):
                 await reached.wait()
         async with asyncio.timeout(PATIENCE):
@@ -151,13 +151,13 @@ async def test_a_call_that_waits_at_the_old_address_of_a_member_fails(streams: b
         net.via[2] = old.port
         old.cut()
         forwarder = one.wire.forwarder
-        task = begin(
+        task = start_task(
             anext(forwarder.stream(2, call(CONSOLE, r.ReadVmConsoleRequest(name="web"))))
             if streams
             else forwarder.unary(2, call(LIST, r.ListVmsRequest()))
         )
         await old.called.wait()
-        one.wire.heard(2, f"127.0.0.1:{net.ports[2]}")
+        one.wire.record_address(2, f"127.0.0.1:{net.ports[2]}")
         await asyncio.wait({task}, timeout=PATIENCE)
     error = task.exception()
     assert isinstance(error, BlixardError)

@@ -12,7 +12,7 @@ from blixard.consensus.core.messages import Message, MessageKind
 from blixard.schema.methods import METHODS
 from blixard.security.pki import NodeCredentials
 from blixard.transport import admission
-from blixard.transport.grpc.peer.handshakes import LIMIT_SECONDS
+from blixard.transport.grpc.peer.handshakes import FIRST_CALL_SECONDS
 from blixard.transport.grpc.peer.stream import SERVICE
 from blixard.transport.lines import PURPOSES
 from tests.support.clock import LoopClock
@@ -52,7 +52,7 @@ async def refusals(connection: Any, incarnation: str = "1") -> set[tuple[Any, st
     [
         (member(3, cluster="c2"), "1", admission.OTHER_CLUSTER, "belongs to cluster c2, not c1"),
         (THREE, "2", admission.OTHER_INCARNATION, "is of incarnation 2 of the cluster, not 1"),
-        (member(4), "1", admission.NO_MEMBER, "is no member of this cluster"),
+        (member(4), "1", admission.NOT_A_MEMBER, "is no member of this cluster"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
@@ -79,11 +79,11 @@ async def test_who_proves_nothing(foreign: bool, monkeypatch: pytest.MonkeyPatch
         assert {code for code, _ in found} == {grpc.StatusCode.UNAVAILABLE}
         assert net.refused == []
         # grpc says nothing of them: they are missed when their time is over.
-        LoopClock(monkeypatch).advance(LIMIT_SECONDS)
+        LoopClock(monkeypatch).advance(FIRST_CALL_SECONDS)
         async with asyncio.timeout(PATIENCE):
             while not net.refused:
                 await asyncio.sleep(0.01)
-        assert set(net.refused) == {admission.UNPROVED}
+        assert set(net.refused) == {admission.UNAUTHENTICATED}
 
 
 async def test_a_member_connects_to_no_other_than_it_means() -> None:
@@ -107,7 +107,7 @@ async def test_a_removed_member_is_cut_off_at_once() -> None:
         await two.engine.until(lambda: two.engine.lost == [1])
         two.wire.send(1, [Message(MessageKind.APP, to=1, sender=2, index=2)])
         async with asyncio.timeout(PATIENCE):
-            while admission.NO_MEMBER not in net.refused:
+            while admission.NOT_A_MEMBER not in net.refused:
                 await asyncio.sleep(0.01)
         with pytest.raises(Exception, match="no member of this cluster"):
             await two.wire.propose(1, [b"y"])

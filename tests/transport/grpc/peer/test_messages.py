@@ -8,7 +8,7 @@ from msgspec.msgpack import decode
 from msgspec.structs import replace
 
 from blixard.consensus.core.messages import Entry, Message, MessageKind
-from blixard.transport.grpc.peer.frames import Encoder
+from blixard.transport.grpc.peer.frames import MessageEncoder
 from blixard.transport.grpc.peer.outbox import BYTES_MAX
 from tests.support.members import authority, member
 from tests.transport.grpc.peer.relay import Relay
@@ -53,7 +53,7 @@ async def test_a_restarted_member_is_connected_again() -> None:
         one.wire.send(2, [append(2)])
         await one.engine.until(lambda: one.engine.lost != [])
         async with net.node(2) as two:
-            two.wire.greet([1])
+            two.wire.connect_to([1])
             while not two.engine.received:
                 one.wire.send(2, [Message(HEARTBEAT, to=2, sender=1, term=1)])
                 await asyncio.sleep(0.02)
@@ -128,13 +128,13 @@ async def test_a_renewed_certificate_drops_nothing() -> None:
 
 
 async def test_entries_shared_by_messages_are_encoded_once() -> None:
-    encoder = Encoder()
+    encoder = MessageEncoder()
     message = append(5, size=1000)
     other = replace(message, to=3, commit=4)
     assert decode(encoder.encode(message), type=Message) == message
-    shared = encoder._shared[id(message.entries)][1]
+    shared = encoder._entry_cache[id(message.entries)][1]
     assert decode(encoder.encode(other), type=Message) == other
-    assert encoder._shared[id(message.entries)][1] is shared
+    assert encoder._entry_cache[id(message.entries)][1] is shared
 
 
 async def test_a_member_that_moves_is_followed_while_its_old_address_is_silent() -> None:
@@ -144,7 +144,7 @@ async def test_a_member_that_moves_is_followed_while_its_old_address_is_silent()
         old.cut()
         one.wire.send(2, [append(1)])
         await old.called.wait()
-        one.wire.heard(2, f"127.0.0.1:{net.ports[2]}")
+        one.wire.record_address(2, f"127.0.0.1:{net.ports[2]}")
         await one.engine.until(lambda: one.engine.lost == [2] or two.engine.indexes == [1])
         one.wire.send(2, [append(2)])
         await two.engine.until(lambda: 2 in two.engine.indexes)

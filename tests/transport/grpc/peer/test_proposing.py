@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from blixard.consensus.raft.ports import Placed
+from blixard.consensus.raft.ports import LogPosition
 from blixard.model.errors import BlixardError, Code
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 from tests.transport.grpc.peer.relay import Relay
 from tests.transport.grpc.peer.rig import PATIENCE, Net
 
@@ -17,12 +17,12 @@ async def test_many_at_once_are_placed_in_their_order() -> None:
     net = Net()
     proposals = [[b"%d.%d" % (at, part) for part in range(at % 3 + 1)] for at in range(500)]
     async with net.node(1) as one, net.node(2) as two, asyncio.timeout(PATIENCE):
-        tasks = [begin(one.wire.propose(2, payloads)) for payloads in proposals]
+        tasks = [start_task(one.wire.propose(2, payloads)) for payloads in proposals]
         placed = await asyncio.gather(*tasks)
     assert two.engine.placed == [tuple(payloads) for payloads in proposals]
     index = 1
     for payloads, place in zip(proposals, placed, strict=True):
-        assert place == Placed(term=3, index=index)
+        assert place == LogPosition(term=3, index=index)
         index += len(payloads)
 
 
@@ -34,7 +34,7 @@ async def test_the_refusal_of_who_does_not_lead_comes_back_whole() -> None:
             await one.wire.propose(2, [b"x"])
         assert (caught.value.code, caught.value.retry_after) == (Code.UNAVAILABLE, 0.5)
         two.engine.place_error = None
-        assert await one.wire.propose(2, [b"x"]) == Placed(term=3, index=1)
+        assert await one.wire.propose(2, [b"x"]) == LogPosition(term=3, index=1)
 
 
 async def test_nobody_there_means_surely_not_in_the_log() -> None:
@@ -67,7 +67,7 @@ async def test_a_leader_that_dies_leaves_the_fate_unknown() -> None:
                 return asyncio.Event()
 
             two.engine.before_place = stuck
-            task = begin(one.wire.propose(2, [b"x"]))
+            task = start_task(one.wire.propose(2, [b"x"]))
             async with asyncio.timeout(PATIENCE):
                 await reached.wait()
         with pytest.raises(BlixardError) as caught:
@@ -87,7 +87,7 @@ async def test_nothing_old_arrives_after_what_is_newer() -> None:
             return gate
 
         two.engine.before_place = held
-        old = [begin(one.wire.propose(2, [b"old %d" % at])) for at in range(3)]
+        old = [start_task(one.wire.propose(2, [b"old %d" % at])) for at in range(3)]
         async with asyncio.timeout(PATIENCE):
             await reached.wait()
         relay.cut()
@@ -106,7 +106,7 @@ async def test_a_caller_that_goes_away_holds_up_nobody() -> None:
     net = Net()
     async with net.node(1) as one, net.node(2) as two:
         await one.wire.propose(2, [b"first"])
-        tasks = [begin(one.wire.propose(2, [b"%d" % at])) for at in range(10)]
+        tasks = [start_task(one.wire.propose(2, [b"%d" % at])) for at in range(10)]
         await asyncio.sleep(0)
         for task in tasks[::2]:
             task.cancel()

@@ -10,11 +10,11 @@ import pytest
 
 from blixard.aiokit.blocking import in_thread
 from blixard.consensus.core.messages import Message, MessageKind, Snapshot
-from blixard.consensus.storage.raft.receiving import Receiver
+from blixard.consensus.storage.raft.receiving import SnapshotReceiver
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, write_snapshot
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.storage.raft.arrivals import META, offer_of
-from tests.support.tasks import begin
+from tests.support.tasks import start_task
 from tests.transport.grpc.peer.rig import PATIENCE, Engine, Net
 
 PIECES = 40
@@ -24,7 +24,7 @@ PIECE = 500_000
 class Incoming:
     """An Inbound on the receiver of a store, which tells the engine how far it is."""
 
-    def __init__(self, engine: Engine, receiver: Receiver) -> None:
+    def __init__(self, engine: Engine, receiver: SnapshotReceiver) -> None:
         self._engine = engine
         self._receiver = receiver
         self.begun_at = receiver.offset
@@ -64,7 +64,7 @@ def message(sent: SnapshotFile) -> Message:
 
 
 def incoming(engine: Engine, folder: Path, sent: SnapshotFile) -> Incoming:
-    made = Incoming(engine, Receiver(folder / "incoming", offer_of(sent)))
+    made = Incoming(engine, SnapshotReceiver(folder / "incoming", offer_of(sent)))
     engine.inbound = made
     return made
 
@@ -89,7 +89,7 @@ async def test_it_goes_on_where_a_dead_member_left_off(
         async with net.node(2) as two:
             there = incoming(two.engine, tmp_path, snapshot)
             there.gate = lambda: asyncio.Event() if there.offset > 10 * PIECE else None
-            task = begin(one.wire.send_snapshot(2, message(snapshot), snapshot))
+            task = start_task(one.wire.send_snapshot(2, message(snapshot), snapshot))
             await two.engine.until(lambda: there.offset > 10 * PIECE)
         with pytest.raises(BlixardError) as caught:
             await task
@@ -110,14 +110,14 @@ async def test_a_slow_disk_holds_up_the_sender(tmp_path: Path, snapshot: Snapsho
         there.gate = lambda: go
 
         class Counted(SnapshotFile):
-            def raw(self, offset: int = 0):  # type: ignore[no-untyped-def]
+            def read_raw(self, offset: int = 0):  # type: ignore[no-untyped-def]
                 nonlocal read
-                for piece in super().raw(offset):
+                for piece in super().read_raw(offset):
                     read += len(piece)
                     yield piece
 
         counted = Counted(snapshot.path, snapshot.meta, snapshot.ref, snapshot.data_offset)
-        task = begin(one.wire.send_snapshot(2, message(snapshot), counted))
+        task = start_task(one.wire.send_snapshot(2, message(snapshot), counted))
         last = -1
         while last != read or not read:
             last = read

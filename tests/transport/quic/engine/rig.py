@@ -32,25 +32,25 @@ class Heard:
         self._consume = consume
         self._changes = Watermark()
 
-    def received(self, data: bytes, end: bool) -> None:
+    def on_data(self, data: bytes, end: bool) -> None:
         self.data += data
         self.ended = end
         if self._consume:
             self.stream.consumed(len(data))
         self._changed()
 
-    def writable(self) -> None:
+    def on_writable(self) -> None:
         self.writables += 1
         self._changed()
 
-    def broken(self, code: int) -> None:
+    def on_reset(self, code: int) -> None:
         self.code = code
         self._changed()
 
     async def until(self, condition: Callable[[Heard], bool]) -> None:
         async with asyncio.timeout(PATIENCE):
             while not condition(self):
-                await self._changes.reach(self._changes.value + 1)
+                await self._changes.wait_for(self._changes.value + 1)
 
     def _changed(self) -> None:
         self._changes.advance(self._changes.value + 1)
@@ -59,8 +59,8 @@ class Heard:
 class Echo(Heard):
     """Answers with what it was sent."""
 
-    def received(self, data: bytes, end: bool) -> None:
-        super().received(data, end)
+    def on_data(self, data: bytes, end: bool) -> None:
+        super().on_data(data, end)
         self.stream.write(data, end=end)
 
 
@@ -88,7 +88,7 @@ class Server:
     async def until(self, condition: Callable[[Server], bool]) -> None:
         async with asyncio.timeout(PATIENCE):
             while not condition(self):
-                await self.changes.reach(self.changes.value + 1)
+                await self.changes.wait_for(self.changes.value + 1)
 
     def _opened(self, stream: Stream) -> Reader:
         reader = self.make()

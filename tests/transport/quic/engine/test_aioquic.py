@@ -18,7 +18,7 @@ from aioquic.quic.connection import QuicConnection
 from aioquic.quic.packet_builder import QuicPacketBuilder
 from aioquic.quic.stream import QuicStreamSender
 
-from blixard.transport.quic.engine.core import Core
+from blixard.transport.quic.engine.core import CoreConnection
 
 GONE_AROUND = (
     QuicConnection._write_application,
@@ -27,7 +27,7 @@ GONE_AROUND = (
     QuicStreamSender.on_data_delivery,
     QuicStreamSender.write,
 )
-"""`bulk` and `brief` do what these do, without calling them."""
+"""`bulk` and `format_summary` do what these do, without calling them."""
 
 DIGESTS = {
     "QuicConnection.__init__": 2532416468,
@@ -49,7 +49,7 @@ DIGESTS = {
 
 def replaced() -> set[Callable[..., Any]]:
     """The functions of aioquic's connection that ours has too."""
-    ours = inspect.getmro(Core)
+    ours = inspect.getmro(CoreConnection)
     names = {name for one in ours[: ours.index(QuicConnection)] for name in vars(one)}
     functions = (vars(QuicConnection).get(name) for name in names)
     return {one for one in functions if inspect.isfunction(one)}

@@ -9,10 +9,10 @@ import threading
 import pytest
 
 from blixard.transport.quic.engine import Settings
-from blixard.transport.quic.engine.brief import SHORT
-from blixard.transport.quic.engine.streams import AT_ONCE
+from blixard.transport.quic.engine.brief import SHORT_STREAM_BYTES
+from blixard.transport.quic.engine.streams import SHORT_STREAM_BATCH
 from blixard.transport.quic.ports import Connection, PeerAddress
-from tests.support.udp_relay import Path, UdpRelay
+from tests.support.udp_relay import LinkConditions, UdpRelay
 from tests.transport.quic.engine.rig import ALPNS, PATIENCE, SERVER, calling, opened, serving
 
 STREAMS = 400
@@ -30,10 +30,10 @@ async def exchange(connection: Connection, lengths: range) -> None:
 
 @pytest.mark.parametrize(
     "path",
-    [Path(loss=0.05), Path(delay_seconds=0.002, reordered=0.1), Path(delay_seconds=0.01, loss=0.2)],
+    [LinkConditions(loss=0.05), LinkConditions(delay_seconds=0.002, reordered=0.1), LinkConditions(delay_seconds=0.01, loss=0.2)],
     ids=["loss", "reordering", "much loss"],
 )
-async def test_each_arrives_once_and_whole(path: Path) -> None:
+async def test_each_arrives_once_and_whole(path: LinkConditions) -> None:
     # Where every fifth packet is lost, so are two pings in a row now and then.
     patient = Settings(idle_seconds=PATIENCE)
     async with (
@@ -52,7 +52,7 @@ async def test_each_arrives_once_and_whole(path: Path) -> None:
 async def test_from_the_shortest_to_those_that_are_too_long() -> None:
     async with serving() as server, calling() as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        await exchange(connection, range(SHORT - 20, SHORT + 20))
+        await exchange(connection, range(SHORT_STREAM_BYTES - 20, SHORT_STREAM_BYTES + 20))
         await exchange(connection, range(20))
 
 
@@ -80,12 +80,12 @@ async def test_the_peer_has_many_before_the_turn_is_over_that_writes_them() -> N
     async def write(address: PeerAddress) -> bool:
         async with calling() as engine:
             connection = await engine.connect(address, alpn=ALPNS[0], server_name=SERVER.host)
-            for _ in range(AT_ONCE):
+            for _ in range(SHORT_STREAM_BATCH):
                 opened(connection).stream.write(b"work", end=True)
             return seen.wait(PATIENCE)  # this loop stands still meanwhile
 
     async with serving() as server, asyncio.TaskGroup() as tasks:
         writing = tasks.create_task(asyncio.to_thread(asyncio.run, write(server.address)))
-        await server.until(lambda one: len(one.readers) == AT_ONCE)
+        await server.until(lambda one: len(one.readers) == SHORT_STREAM_BATCH)
         seen.set()
         assert await writing

@@ -9,7 +9,7 @@ import pytest
 
 from blixard.model.errors import BlixardError, Code
 from blixard.security.node_identity import identity_of
-from blixard.transport.quic.engine.core import Core
+from blixard.transport.quic.engine.core import CoreConnection
 from blixard.transport.quic.ports import PeerAddress
 from tests.transport.quic.engine.rig import ALPNS, CLIENT, SERVER, calling, opened, serving
 
@@ -42,10 +42,10 @@ async def test_many_streams_at_a_time_do_not_mix() -> None:
 
 
 async def test_keys_change_before_they_are_worn_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Core, "packets_a_key", 100)
+    monkeypatch.setattr(CoreConnection, "packets_per_key", 100)
     async with serving() as server, calling() as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        keys = connection._core._keys()[1]  # type: ignore[attr-defined]
+        keys = connection._core._one_rtt_keys()[1]  # type: ignore[attr-defined]
         first = keys.send.secret
         reader = opened(connection)
         sent = os.urandom(200_000)

@@ -20,8 +20,8 @@ from aioquic.quic.packet_builder import QuicPacketBuilder
 from aioquic.tls import Epoch
 
 from blixard.transport.quic.engine import Settings, admission, refusals
-from blixard.transport.quic.engine.core import Core
-from blixard.transport.quic.engine.identity import Identity
+from blixard.transport.quic.engine.core import CoreConnection
+from blixard.transport.quic.engine.identity import TlsIdentity
 from tests.support.members import authority
 from tests.transport.quic.engine.rig import ALPNS, SERVER, calling, opened, serving
 
@@ -68,7 +68,7 @@ class Stranger:
 def test_first_packets_with_nonsense_in_them_harm_nobody() -> None:
     """Encrypted as they should be, so that all of it is parsed."""
     chance = random.Random(1)
-    identity, settings = Identity(authority().issue(SERVER)), Settings()
+    identity, settings = TlsIdentity(authority().issue(SERVER)), Settings()
     stranger = Stranger()
     hello = stranger.hello
     for _ in range(1000):
@@ -79,8 +79,8 @@ def test_first_packets_with_nonsense_in_them_harm_nobody() -> None:
         broken[1:4] = (len(broken) - 4).to_bytes(3, "big")
         stranger.hello = bytes(broken)
         destination = os.urandom(8)
-        core = Core(
-            identity.server(settings, alpns=ALPNS),
+        core = CoreConnection(
+            identity.server_configuration(settings, alpns=ALPNS),
             streams=1,
             datagram_bytes=1200,
             tokens=identity.tokens,
@@ -92,26 +92,26 @@ def test_first_packets_with_nonsense_in_them_harm_nobody() -> None:
         core.receive_datagram(bytes(packet), ("127.0.0.1", 1), 0.0)
         core.datagrams_to_send(0.0)
         assert core.certificate is None
-        assert not core.confirmed
+        assert not core.is_confirmed
 
 
 def test_a_greeting_without_an_end_is_not_taken_in() -> None:
     """It would lie in memory, and be gone through again with each packet."""
-    identity, settings = Identity(authority().issue(SERVER)), Settings()
+    identity, settings = TlsIdentity(authority().issue(SERVER)), Settings()
     stranger = Stranger()
     announced = (16 << 20) - 1
     stranger.hello = b"\x01" + announced.to_bytes(3, "big") + bytes(1000)
     destination = os.urandom(8)
-    core = Core(
-        identity.server(settings, alpns=ALPNS),
+    core = CoreConnection(
+        identity.server_configuration(settings, alpns=ALPNS),
         streams=1,
         datagram_bytes=1200,
         tokens=identity.tokens,
         original_destination=destination,
     )
     core.receive_datagram(stranger.first_packet(destination), ("127.0.0.1", 1), 0.0)
-    assert core.end is not None
-    assert "too large" in core.end.reason_phrase
+    assert core.termination is not None
+    assert "too large" in core.termination.reason_phrase
 
 
 @pytest.mark.slow
@@ -131,7 +131,7 @@ async def test_a_flood_costs_neither_memory_nor_those_who_are_connected() -> Non
                     reader.stream.write(b"still there?")
                     await reader.until(lambda one: len(one.data) == seen + 12)  # noqa: B023
         (port,) = server.engine._ports
-        assert len(port.links) <= admission.FREE + 1
+        assert len(port.links) <= admission.WITHOUT_RETRY_MAX + 1
         assert len(server.connections) == 1
 
         # Somebody who means it gets in, after a Retry.
@@ -158,7 +158,7 @@ async def test_one_host_cannot_take_all_places() -> None:
                     source, token = retried(retry)
                     greedy.send(stranger.first_packet(source, token))
         (port,) = server.engine._ports
-        assert len(port.links) == admission.FROM_ONE_HOST + 1
+        assert len(port.links) == admission.PER_HOST_MAX + 1
         async with calling() as other:
             await other.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
 

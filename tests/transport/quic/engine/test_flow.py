@@ -27,8 +27,8 @@ class Eager(Heard):
 
     written = 0
 
-    def writable(self) -> None:
-        super().writable()
+    def on_writable(self) -> None:
+        super().on_writable()
         more = True
         while more:
             more = self.stream.write(bytes(BLOCK))
@@ -40,7 +40,7 @@ async def test_a_slow_reader_bounds_what_both_sides_keep() -> None:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
         writer = Eager()
         opened(connection, writer)
-        writer.writable()
+        writer.on_writable()
         assert writer.written == SMALL.write_buffer
         await server.until(lambda one: bool(one.readers))
         reader = server.readers[0]
@@ -112,7 +112,7 @@ async def test_an_engine_that_closes_lets_what_is_under_way_finish() -> None:
             server.readers[0].stream.write(answer, end=True)
             await reader.until(lambda one: one.ended)
             assert bytes(reader.data) == answer
-            assert "shutting down" in await connection.closed()
+            assert "shutting down" in await connection.wait_closed()
 
 
 async def test_an_engine_waits_no_longer_than_it_may() -> None:

@@ -11,8 +11,8 @@ LENGTH = 100_000
 class Thanks(Heard):
     """Answers once it has all."""
 
-    def received(self, data: bytes, end: bool) -> None:
-        super().received(data, end)
+    def on_data(self, data: bytes, end: bool) -> None:
+        super().on_data(data, end)
         if end:
             self.stream.write(b"thanks", end=True)
 

@@ -18,7 +18,7 @@ from blixard.security.pki import NodeCredentials
 from blixard.transport.quic.engine import QuicEngine, Settings
 from blixard.transport.quic.ports import Connection, PeerAddress
 from tests.support.members import authority
-from tests.support.udp_relay import Path, UdpRelay
+from tests.support.udp_relay import LinkConditions, UdpRelay
 from tests.transport.quic.engine.rig import (
     ALPNS,
     PATIENCE,
@@ -40,11 +40,11 @@ async def through(relay: UdpRelay, engine: QuicEngine) -> Connection:
 
 @pytest.mark.parametrize(
     "path",
-    [Path(loss=0.05), Path(delay_seconds=0.002, reordered=0.1), Path(delay_seconds=0.01, loss=0.2)],
+    [LinkConditions(loss=0.05), LinkConditions(delay_seconds=0.002, reordered=0.1), LinkConditions(delay_seconds=0.01, loss=0.2)],
     ids=["loss", "reordering", "much loss"],
 )
 @pytest.mark.parametrize("seed", range(3))
-async def test_all_bytes_arrive_in_order(path: Path, seed: int) -> None:
+async def test_all_bytes_arrive_in_order(path: LinkConditions, seed: int) -> None:
     async with (
         serving() as server,
         calling() as engine,
@@ -84,10 +84,10 @@ async def test_silence_ends_a_connection_on_both_sides() -> None:
         reader = opened(connection)
         reader.stream.write(b"hello")
         await reader.until(lambda one: bool(one.data))
-        relay.silent = True
+        relay.drop_all = True
         async with asyncio.timeout(PATIENCE):
-            await connection.closed()
-            await server.connections[0].closed()
+            await connection.wait_closed()
+            await server.connections[0].wait_closed()
         assert reader.code is not None
         assert server.readers[0].code is not None
         with pytest.raises(BlixardError) as caught:
@@ -118,7 +118,7 @@ async def test_a_peer_that_freezes_is_missed_and_found_again_when_it_thaws() -> 
         async with calling(IMPATIENT) as engine, asyncio.timeout(PATIENCE):
             connection = await engine.connect(address, alpn=ALPNS[0], server_name=SERVER.host)
             os.kill(peer.pid, signal.SIGSTOP)
-            await connection.closed()
+            await connection.wait_closed()
             os.kill(peer.pid, signal.SIGCONT)
             connection = await engine.connect(address, alpn=ALPNS[0], server_name=SERVER.host)
             reader = opened(connection)
@@ -134,7 +134,7 @@ async def test_a_connection_that_nobody_uses_stays() -> None:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(3 * IMPATIENT.idle_seconds):
-                await connection.closed()
+                await connection.wait_closed()
 
 
 async def test_a_port_that_nobody_has() -> None:
@@ -183,7 +183,7 @@ async def test_a_peer_that_was_killed_is_missed_before_its_time() -> None:
         kill(server)
         opened(connection).stream.write(b"hello")
         async with asyncio.timeout(PATIENCE):
-            assert "nobody listens there any more" in await connection.closed()
+            assert "nobody listens there any more" in await connection.wait_closed()
 
 
 async def test_a_peer_that_restarts_says_so_and_is_found_again() -> None:
@@ -198,7 +198,7 @@ async def test_a_peer_that_restarts_says_so_and_is_found_again() -> None:
         async with serving(credentials=credentials, port=port) as server:
             opened(connection).stream.write(b"hello")
             async with asyncio.timeout(PATIENCE):
-                assert "restarted" in await connection.closed()
+                assert "restarted" in await connection.wait_closed()
             connection = await engine.connect(
                 server.address, alpn=ALPNS[0], server_name=SERVER.host
             )
@@ -211,7 +211,7 @@ async def test_datagrams_are_as_long_as_the_path_allows() -> None:
     async with (
         serving() as server,
         calling() as engine,
-        UdpRelay(server.port, Path(longest=8952)) as relay,
+        UdpRelay(server.port, LinkConditions(max_datagram_bytes=8952)) as relay,
     ):
         connection = await through(relay, engine)
         core = connection._core  # type: ignore[attr-defined]
@@ -222,7 +222,7 @@ async def test_datagrams_are_as_long_as_the_path_allows() -> None:
             written += 4
             await reader.until(lambda one: len(one.data) == written)  # noqa: B023 - awaited here
         # A path that carries less from now on is noticed, and nothing is lost.
-        relay.path = Path(longest=1200)
+        relay.path = LinkConditions(max_datagram_bytes=1200)
         sent = os.urandom(100_000)
         reader.stream.write(sent, end=True)
         await reader.until(lambda one: one.ended)

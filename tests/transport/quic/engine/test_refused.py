@@ -76,7 +76,7 @@ async def test_a_certificate_of_another_ca(alpn: str) -> None:
 @each_alpn
 async def test_a_certificate_that_has_expired(alpn: str) -> None:
     async with serving() as server:
-        old = authority().issue(CLIENT, ends_in=datetime.timedelta(minutes=-1))
+        old = authority().issue(CLIENT, expires_in=datetime.timedelta(minutes=-1))
         error = await refused(server, old, alpn)
         assert error.code is Code.UNAUTHENTICATED
         assert "expired" in error.message
@@ -87,7 +87,7 @@ async def test_a_certificate_that_has_expired(alpn: str) -> None:
 async def test_a_connection_ends_with_the_certificate_that_it_was_made_with() -> None:
     async with serving() as server:
         for seconds in (2, 8, 32):  # on a busy machine the first may be over too soon
-            short = authority().issue(CLIENT, ends_in=datetime.timedelta(seconds=seconds))
+            short = authority().issue(CLIENT, expires_in=datetime.timedelta(seconds=seconds))
             engine = QuicEngine(short)
             with suppress(BlixardError):
                 connection = await engine.connect(
@@ -95,7 +95,7 @@ async def test_a_connection_ends_with_the_certificate_that_it_was_made_with() ->
                 )
                 break
         async with asyncio.timeout(PATIENCE):
-            assert "expired" in await connection.closed()
+            assert "expired" in await connection.wait_closed()
         engine.present(authority().issue(CLIENT))
         await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
         await engine.close()
