@@ -36,7 +36,9 @@ class Target:
 
     def __post_init__(self) -> None:
         if self.op not in _COMPARISONS:
-            raise ValueError(f"{self.op!r} is not a comparison operator: use {', '.join(_COMPARISONS)}")
+            raise ValueError(
+                f"{self.op!r} is not a comparison operator: use {', '.join(_COMPARISONS)}"
+            )
 
     @property
     def is_met(self) -> bool:

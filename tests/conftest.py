@@ -16,8 +16,8 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
-from tests.support import command
-from tests.support.daemon import DaemonProcess, use_fork_servers, scratch_directory
+from tests.support.programs import command
+from tests.support.programs.daemon import DaemonProcess, scratch_directory, use_fork_servers
 
 # Hundreds of processes, including every daemon, import the same code. Always cache bytecode for
 # them, even if the environment disables the cache.

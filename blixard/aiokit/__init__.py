@@ -1,13 +1,13 @@
 """Provides general asyncio helpers that do not depend on the rest of Blixard.
 
 Start with `blixard.aiokit.tasks`, which runs background tasks and reports their failures.
-`blixard.aiokit.bell`, `blixard.aiokit.watermark` and `blixard.aiokit.filewatch` wake tasks on a
+`blixard.aiokit.wakeup`, `blixard.aiokit.watermark` and `blixard.aiokit.filewatch` wake tasks on a
 signal, on a counter increase and on a file change.
 
 Three helpers run blocking calls in a thread. They differ in how they handle cancellation:
 
 - `blixard.aiokit.blocking` waits for the call to finish.
-- `blixard.aiokit.own_thread` interrupts the call and then waits for it.
+- `blixard.aiokit.dedicated_thread` interrupts the call and then waits for it.
 - `blixard.aiokit.abandonable` returns immediately and leaves the call running.
 
 For example, `in_thread(open_file, undo=close_file)` runs `open_file` in the default executor and

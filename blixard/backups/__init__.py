@@ -7,10 +7,11 @@ and `blixard.backups.stores` (entry point). See also docs/guides/backups.md.
 
 Writing a backup proceeds as follows:
 
-1. `Stores.open_store` opens the store with its own thread; `blixard.backups.store_io` does the file IO.
+1. `Stores.open_store` opens the store with its own thread; `blixard.backups.store_io` does the file
+IO.
 2. The writer takes a lease (`blixard.backups.lease`), which protects the packs that it reuses.
 3. `blixard.backups.disk_copy` reads the changed blocks of each disk and updates the block lists.
-4. `blixard.backups.pieces` skips chunks that the store has and writes the rest to new packs.
+4. `blixard.backups.chunks` skips chunks that the store has and writes the rest to new packs.
 5. The manifest is written last, so a backup appears only when it is complete.
 
 `blixard.backups.pruning` frees unused chunks, and `blixard.backups.scrub` looks for damage.

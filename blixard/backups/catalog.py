@@ -14,8 +14,8 @@ from blixard.backups import marks
 from blixard.backups.manifest import BackupLabel, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.pruning import PruneResult
+from blixard.backups.store_handle import OpenStore
 from blixard.backups.stores import BackupStores
-from blixard.backups.visit import OpenStore
 from blixard.model.vm_backup import VmBackup
 
 
@@ -26,7 +26,9 @@ class BackupListing(NamedTuple):
     unreadable: dict[BackupLabel, str]
 
 
-async def find_backups(stores: BackupStores, store: str, predicate: Callable[[BackupLabel], bool]) -> BackupListing:
+async def find_backups(
+    stores: BackupStores, store: str, predicate: Callable[[BackupLabel], bool]
+) -> BackupListing:
     """Return the backups whose label matches.
 
     :param predicate: the filter, which runs in another thread.
@@ -37,14 +39,18 @@ async def find_backups(stores: BackupStores, store: str, predicate: Callable[[Ba
 
 
 async def list_backups(stores: BackupStores, uuid: str = "", *, store: str) -> tuple[VmBackup, ...]:
-    """Return the backups of one VM or all VMs, oldest first. :raises BlixardError: as `find_backups`."""
+    """Return the backups of one VM or all VMs, oldest first. :raises BlixardError: as
+    `find_backups`.
+    """
     return (await find_backups(stores, store, lambda label: uuid in {"", label.uuid})).backups
 
 
 async def with_damage(
     stores: BackupStores, backups: Sequence[VmBackup], *, store: str
 ) -> tuple[VmBackup, ...]:
-    """Return the backups with `damage` set from their marks. :raises BlixardError: as `find_backups`."""
+    """Return the backups with `damage` set from their marks. :raises BlixardError: as
+    `find_backups`.
+    """
     async with stores.open_store(store) as visit:
         return await visit.run(partial(_with_damage, backups=backups))
 
@@ -61,7 +67,9 @@ def damage_warning(name: str, count: int) -> str:
     return f"{subject} damaged and cannot be restored: see 'blixard vm backup list {name}'"
 
 
-async def delete_backups(stores: BackupStores, backups: Sequence[VmBackup], *, store: str) -> PruneResult:
+async def delete_backups(
+    stores: BackupStores, backups: Sequence[VmBackup], *, store: str
+) -> PruneResult:
     """Delete backups and free unreferenced chunks. :raises BlixardError: if the store fails."""
     async with stores.open_store(store) as visit:
         own_bytes = await visit.run(

@@ -9,9 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from blixard.backups import manifest
+from blixard.backups.chunks import ChunkStore
 from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN_BYTES, UNWRITTEN, ZEROS, StoredContent
 from blixard.backups.packs import CHUNK_BYTES, CorruptDataError, digest_of
-from blixard.backups.pieces import ChunkStore
 from blixard.fileio.sparse import next_data
 
 _ZERO_BLOCK = bytes(CHUNK_BYTES)
@@ -19,7 +19,9 @@ _ZERO_DIGEST = digest_of(_ZERO_BLOCK)
 _EMPTY_LIST = UNWRITTEN * LIST_BLOCKS
 
 
-def update_block_list(chunks: ChunkStore, old: str, runs: Mapping[int, bytes], zeros: int = 0) -> str:
+def update_block_list(
+    chunks: ChunkStore, old: str, runs: Mapping[int, bytes], zeros: int = 0
+) -> str:
     """Store blocks and the updated block list, and return the list's digest.
 
     :param old: the digest of the list with the other blocks; '' if they are all unwritten.
@@ -67,14 +69,18 @@ class FileBackup:
             data = bytes(length) if hole else os.pread(file.fileno(), length, self.done_bytes)
         self.sha256.update(data)
         if not hole:
-            self.lists[self.done_bytes // LIST_SPAN_BYTES] = update_block_list(chunks, "", {0: data})
+            self.lists[self.done_bytes // LIST_SPAN_BYTES] = update_block_list(
+                chunks, "", {0: data}
+            )
         self.done_bytes += length
 
 
 def is_reusable(chunks: ChunkStore, content: StoredContent) -> bool:
     """Return whether a new backup can reuse all chunks of `content`."""
     with suppress(CorruptDataError):
-        return not any(chunks.missing([name, *needs]) for name, needs in block_lists(chunks, content))
+        return not any(
+            chunks.missing([name, *needs]) for name, needs in block_lists(chunks, content)
+        )
     return False
 
 
@@ -148,7 +154,11 @@ def read_span(chunks: ChunkStore, content: StoredContent, list_index: int) -> by
     """Return the bytes of a file that one block list covers. :raises Damaged:"""
     start = list_index * LIST_SPAN_BYTES
     data = bytearray(min(LIST_SPAN_BYTES, content.size_bytes - start))
-    for offset, run in read_runs(chunks, content, list_index, LIST_SPAN_BYTES) if list_index in content.lists else ():
+    for offset, run in (
+        read_runs(chunks, content, list_index, LIST_SPAN_BYTES)
+        if list_index in content.lists
+        else ()
+    ):
         if isinstance(run, bytes):
             data[offset - start : offset - start + len(run)] = run
     return bytes(data)

@@ -25,7 +25,7 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from blixard.backups import manifest, packs
-from blixard.backups.manifest import ManifestHead, BackupLabel, Manifest
+from blixard.backups.manifest import BackupLabel, Manifest, ManifestHead
 from blixard.backups.packs import CorruptDataError, PackEntry
 from blixard.backups.store_io.path import StoreFile, StorePath
 from blixard.model.errors import BlixardError, Code

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from blixard.backups import contents
 from blixard.backups.manifest import LIST_BLOCKS, StoredContent
 from blixard.backups.packs import CHUNK_BYTES
-from blixard.backups.visit import StoreHandle
+from blixard.backups.store_handle import StoreHandle
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, READ_BYTES_MAX, DiskReader, Extent
 
 assert BLOCK_BYTES == CHUNK_BYTES, "the format stores one chunk per block"
@@ -60,7 +60,11 @@ class DiskCopy:
             self._mark_dirty(extent)
 
     async def copy_dirty(
-        self, list_index: int, reader: DiskReader, handle: StoreHandle, on_read: Callable[[int], None]
+        self,
+        list_index: int,
+        reader: DiskReader,
+        handle: StoreHandle,
+        on_read: Callable[[int], None],
     ) -> None:
         """Copy the dirty blocks of one block list. If interrupted, all of them stay dirty."""
         data, zeros = self._dirty[list_index]
@@ -70,7 +74,9 @@ class DiskCopy:
             length = min(count * BLOCK_BYTES, reader.size_bytes - offset)
             runs[first] = await reader.read(offset, length)
         old = self._lists.get(list_index, "")
-        new = await handle.run(lambda store: contents.update_block_list(store.chunks, old, runs, zeros))
+        new = await handle.run(
+            lambda store: contents.update_block_list(store.chunks, old, runs, zeros)
+        )
         self._lists[list_index] = new
         del self._dirty[list_index]
         on_read(sum(map(len, runs.values())))

@@ -61,5 +61,11 @@ def _read_scrub_state(directory: StoreDirectory) -> ScrubState:
     try:
         data = (directory.work / _SCRUB_FILE).read(_SCRUB_BYTES_MAX)
         return msgspec.json.decode(data, type=ScrubState)
-    except (FileNotFoundError, CorruptDataError, msgspec.MsgspecError, UnicodeError, RecursionError):
+    except (
+        FileNotFoundError,
+        CorruptDataError,
+        msgspec.MsgspecError,
+        UnicodeError,
+        RecursionError,
+    ):
         return ScrubState()  # the scrub starts again from the first pack

@@ -41,7 +41,9 @@ class Lease:
     :param held_leases: the names of this process's leases; this lease adds itself while it is held.
     """
 
-    def __init__(self, directory: StoreDirectory, purpose: LeasePurpose, owner: str, held_leases: set[str]) -> None:
+    def __init__(
+        self, directory: StoreDirectory, purpose: LeasePurpose, owner: str, held_leases: set[str]
+    ) -> None:
         self._directory, self._owner, self._held_leases = directory, owner, held_leases
         self.purpose = purpose
         self.token = os.urandom(8).hex()
@@ -97,7 +99,9 @@ class Lease:
         """Return the other live leases for a purpose, and remove the leases of dead holders."""
         self._check_held()
         self._renew()
-        now = (self._path / _HEARTBEAT_FILE).lstat().st_mtime  # the store's clock, as for other leases
+        now = (
+            (self._path / _HEARTBEAT_FILE).lstat().st_mtime
+        )  # the store's clock, as for other leases
         found = set()
         for name in self._directory.work.list_names():
             if name == self.name or (match := _LEASE.fullmatch(name)) is None:

@@ -1,7 +1,7 @@
 """Encodes and decodes the manifest, the file that describes one backup. Pure.
 
-A manifest has three lines: the BLAKE3 (hex) of the second line, a `ManifestHead` as JSON, and a `ManifestBody` as
-JSON. Listing backups reads only the first two lines.
+A manifest has three lines: the BLAKE3 (hex) of the second line, a `ManifestHead` as JSON, and a
+`ManifestBody` as JSON. Listing backups reads only the first two lines.
 """
 
 from __future__ import annotations

@@ -87,7 +87,9 @@ def retire(directory: StoreDirectory, lease: Lease, token: str, packs: Iterable[
     lease.publish(directory.work / f"retired-{token}", ["\n".join(sorted(packs)).encode()])
 
 
-def have_writers_ended(directory: StoreDirectory, lease: Lease, token: str, writers: set[str]) -> bool:
+def have_writers_ended(
+    directory: StoreDirectory, lease: Lease, token: str, writers: set[str]
+) -> bool:
     """Return whether all writers that may rely on the packs of a retirement mark have ended.
 
     :param writers: the write leases that exist, listed after the mark was created.

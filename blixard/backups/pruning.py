@@ -14,11 +14,11 @@ from typing import NamedTuple
 
 from blixard.backups import lease as leases
 from blixard.backups import manifest, marks
+from blixard.backups.chunks import ChunkStore
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.lease import Lease, LeasePurpose
 from blixard.backups.manifest import BackupLabel
 from blixard.backups.packs import CorruptDataError
-from blixard.backups.pieces import ChunkStore
 
 NEEDED_PERCENT = 75
 """A pack with a smaller share of needed data is repacked."""
@@ -101,7 +101,9 @@ class Pruner:
         copied = _ROUND_BYTES
         for pack in sorted(sizes.keys() - retired, key=lambda name: (needed.get(name, 0), name)):
             keeps = needed.get(pack, 0)
-            if leases.is_written_under(pack, writers) or (keeps and not self._should_repack(pack, keeps)):
+            if leases.is_written_under(pack, writers) or (
+                keeps and not self._should_repack(pack, keeps)
+            ):
                 continue
             if keeps and copied >= _ROUND_BYTES:
                 rounds.append([])
@@ -130,7 +132,9 @@ class Pruner:
         directory, lease, sizes = self._directory, self._lease, self._chunks.pack_sizes
         retired = marks.retired_packs(directory)
         writers = lease.other_leases(LeasePurpose.WRITE)
-        ripe = [token for token in retired if marks.have_writers_ended(directory, lease, token, writers)]
+        ripe = [
+            token for token in retired if marks.have_writers_ended(directory, lease, token, writers)
+        ]
         waiting = (pack for token in retired.keys() - ripe for pack in retired[token])
         self._waiting_bytes = sum(sizes.get(pack, 0) for pack in waiting)
         if ripe:
@@ -152,7 +156,9 @@ class Pruner:
         except FileNotFoundError:
             return True
         except CorruptDataError:
-            return pieces.index.has_all_needed(pieces.intact_packs)  # the pack's contents are unknown
+            return pieces.index.has_all_needed(
+                pieces.intact_packs
+            )  # the pack's contents are unknown
         needed = pieces.index.filter_needed([entry.digest for entry in entries])
         entries = [entry for entry in entries if entry.digest in needed]
         whole = True

@@ -16,14 +16,14 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
-from blixard.backups.health import StoreHealth, ScrubState, read_health, write_scrub_state
+from blixard.backups.health import ScrubState, StoreHealth, read_health, write_scrub_state
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import BackupLabel
 from blixard.backups.pack_reader import PackReader
 from blixard.backups.packs import digest_of
+from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.backups.stores import BackupStores
 from blixard.backups.verifying import DamageAssessor
-from blixard.backups.visit import OpenStore, StoreHandle
 from blixard.model.errors import BlixardError
 
 _log = structlog.get_logger(__name__)
@@ -148,7 +148,9 @@ class Scrubber:
         labels = await handle.run(lambda store: store.directory.labels())
         assessor = await handle.run(lambda store: DamageAssessor(store.chunks))
         for label in labels:
-            await self._run_throttled(handle, partial(_assess_backup, assessor=assessor, label=label))
+            await self._run_throttled(
+                handle, partial(_assess_backup, assessor=assessor, label=label)
+            )
 
     async def _run_throttled(self, handle: StoreHandle, read: Callable[[OpenStore], int]) -> None:
         """Call `read`, which returns the bytes read, and sleep to keep to the rate limit."""

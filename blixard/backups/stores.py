@@ -14,10 +14,10 @@ from blixard.backups import directory as files
 from blixard.backups.health import StoreHealth, read_health
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import StoredContent
-from blixard.backups.pruning import PruneResult, Pruner
+from blixard.backups.pruning import Pruner, PruneResult
+from blixard.backups.store_handle import OpenStore, StoreHandle, unresponsive_error
 from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.process import IoProcess
-from blixard.backups.visit import OpenStore, StoreHandle, unresponsive_error
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.validate import shown
 from blixard.model.vm_backup import VmBackupStore
@@ -98,7 +98,9 @@ class BackupStores:
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
         local_end, process_end = socket.socketpair()
         root = StorePath(self.paths[name], Connection(local_end))
-        visit = StoreHandle(OpenStore(name, root, index if indexed else None, owner, self._held_leases))
+        visit = StoreHandle(
+            OpenStore(name, root, index if indexed else None, owner, self._held_leases)
+        )
         visits[visit] = mounts
         visit.ended.add_done_callback(lambda _: visits.pop(visit))
         try:

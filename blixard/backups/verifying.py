@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from blixard.backups import manifest, marks
-from blixard.backups.manifest import ManifestBody, BackupLabel
+from blixard.backups.chunks import ChunkStore
+from blixard.backups.manifest import BackupLabel, ManifestBody
 from blixard.backups.packs import CorruptDataError
-from blixard.backups.pieces import ChunkStore
 
 
 class Verifier:

@@ -11,7 +11,7 @@ from typing import Any
 import typer
 
 from blixard.cli.base import encodings, failures
-from blixard.cli.base.failures import CommandError, OutputError, MultiTargetError
+from blixard.cli.base.failures import CommandError, MultiTargetError, OutputError
 from blixard.cli.loader import load_root
 
 

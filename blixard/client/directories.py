@@ -191,9 +191,13 @@ class _Unpacker:
 def _split_path(name: str) -> _Parts:
     parts = tuple(part for part in name.split("/") if part not in {"", "."})
     if name.startswith("/") or ".." in parts:
-        raise _unsafe_archive_error(f"contains the path {_quote(name)}, which leads outside the directory")
+        raise _unsafe_archive_error(
+            f"contains the path {_quote(name)}, which leads outside the directory"
+        )
     if len(parts) > DEPTH_MAX:
-        raise _unsafe_archive_error(f"contains a path that is more than {DEPTH_MAX} directories deep")
+        raise _unsafe_archive_error(
+            f"contains a path that is more than {DEPTH_MAX} directories deep"
+        )
     return parts
 
 

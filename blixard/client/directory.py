@@ -32,7 +32,9 @@ class Directory:
         known: list[Address] = []
         for address in self._configured:
             if address.is_search:
-                known += self._discovered[address][0].addresses if address in self._discovered else ()
+                known += (
+                    self._discovered[address][0].addresses if address in self._discovered else ()
+                )
             else:
                 known.append(address)
         return tuple(dict.fromkeys([*known, *self._member_addresses]))

@@ -150,9 +150,15 @@ class Failover:
         """Record that an endpoint responded, and refresh the member list from it if that is due."""
         self._preference.answered(address)
         now = asyncio.get_running_loop().time()
-        if self._discovers_members and not address.is_unix and now >= self._refreshed_at + MEMBERS_SECONDS:
+        if (
+            self._discovers_members
+            and not address.is_unix
+            and now >= self._refreshed_at + MEMBERS_SECONDS
+        ):
             self._refreshed_at = now
-            self._refresh_task = spawn(self._refresh_members(address), name="members", on_failure=lambda _: None)
+            self._refresh_task = spawn(
+                self._refresh_members(address), name="members", on_failure=lambda _: None
+            )
 
     async def _refresh_members(self, address: Address) -> None:
         with suppress(BlixardError):  # the token may lack permission to list members

@@ -14,7 +14,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.client.caller import Body
 from blixard.client.source_files import Slice, whole_file
 from blixard.client.upload import CHUNK_BYTES, FileBody, Progress
-from blixard.foreign_vms import reading, tar_headers, upload
+from blixard.foreign_vms import detect, tar_headers, upload
 from blixard.foreign_vms.machine import Machine, MachineFile, base_name, sanitize
 from blixard.foreign_vms.manifest import Digests, Manifest
 from blixard.model import vm_archive
@@ -86,10 +86,12 @@ async def body_of(
                 return (_verified_export_head(members) if dry_run else None) or plain
             source = _source_from_archive(path, described[0], members, root_disk)
         elif path.suffix.lower() in _DISK_SUFFIXES:
-            raise invalid("path", f"{path} is a disk, not a VM: {reading.BARE_DISK_REMEDY}")
-        elif path.suffix.lower() in reading.SUFFIXES or _is_text(content):
-            machine = reading.read(_read_small_file(content), root_disk)
-            source = _source_from_directory(content, machine, _find_files(path, machine, directories, files))
+            raise invalid("path", f"{path} is a disk, not a VM: {detect.BARE_DISK_REMEDY}")
+        elif path.suffix.lower() in detect.SUFFIXES or _is_text(content):
+            machine = detect.read(_read_small_file(content), root_disk)
+            source = _source_from_directory(
+                content, machine, _find_files(path, machine, directories, files)
+            )
         else:
             return plain
         _verify(source, parts=dry_run)
@@ -131,7 +133,7 @@ def _read_small_file(file: Slice) -> bytes:
     """Read a description or a manifest, up to one byte over the limit so that excess is
     rejected.
     """
-    return file.read(0, reading.DESCRIPTION_MAX + 1)
+    return file.read(0, detect.DESCRIPTION_MAX + 1)
 
 
 def _members_with_suffix(members: Mapping[str, Slice], suffix: str) -> list[Slice]:
@@ -141,13 +143,15 @@ def _members_with_suffix(members: Mapping[str, Slice], suffix: str) -> list[Slic
 def _source_from_archive(
     path: Path, description: Slice, members: Mapping[str, Slice], root_disk: str
 ) -> _Source:
-    machine = reading.read(_read_small_file(description), root_disk)
+    machine = detect.read(_read_small_file(description), root_disk)
     by_name = {base_name(name): member for name, member in members.items()}
     parts = {}
     for part in machine.parts:
         name = next((name for name in part.file_names if name in by_name), None)
         if name is None:
-            why = f"{path} does not contain {sanitize(part.file_name)}, the file of disk {part.label}"
+            why = (
+                f"{path} does not contain {sanitize(part.file_name)}, the file of disk {part.label}"
+            )
             raise invalid("path", f"{why}: the archive may be truncated")
         if sum(base_name(other) == name for other in members) > 1:
             raise invalid(
@@ -158,9 +162,13 @@ def _source_from_archive(
     return _Source(machine, description, manifest, parts, by_name)
 
 
-def _source_from_directory(description: Slice, machine: Machine, parts: Mapping[MachineFile, Slice]) -> _Source:
+def _source_from_directory(
+    description: Slice, machine: Machine, parts: Mapping[MachineFile, Slice]
+) -> _Source:
     candidates = (description.path.with_suffix(suffix) for suffix in (".mf", ".MF"))
-    manifest = next((_read_small_file(whole_file(file)) for file in candidates if file.is_file()), None)
+    manifest = next(
+        (_read_small_file(whole_file(file)) for file in candidates if file.is_file()), None
+    )
     paths = (description.path.parent / name for name in _parse_manifest(manifest).names)
     listed = {path.name: whole_file(path) for path in filter(os.path.isfile, paths)}
     return _Source(machine, description, manifest, parts, listed)
@@ -234,7 +242,9 @@ def _find_file(part: MachineFile, directories: Sequence[Path], number: str) -> P
     below = ("", number, f"images/{number}") if number.isdecimal() else ("",)
     matches: dict[str, Path] = {}
     for name in part.file_names:
-        files = filter(os.path.exists, (place / sub / name for place in directories for sub in below))
+        files = filter(
+            os.path.exists, (place / sub / name for place in directories for sub in below)
+        )
         matches = matches or {os.path.realpath(file): file for file in files}
     if len(matches) > 1:
         raise invalid(

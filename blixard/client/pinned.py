@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.endpoint import Endpoint
-from blixard.transport.showing import fetch_certificates
+from blixard.transport.peer_certificates import fetch_certificates
 
 
 async def open_pinned(host: str, port: int, *, pins: Callable[[str], bool], token: str) -> Endpoint:

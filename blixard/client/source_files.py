@@ -59,7 +59,9 @@ class Slice(NamedTuple):
                     "has it mounted or open for writing"
                 )
             if self.path.stat().st_mtime_ns != self.modified_ns:
-                raise _unusable_error(f"{self.path} was modified while it was read: shut down its VM")
+                raise _unusable_error(
+                    f"{self.path} was modified while it was read: shut down its VM"
+                )
         except OSError as error:
             raise _read_error(self.path, error) from error
 

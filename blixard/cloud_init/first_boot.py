@@ -21,7 +21,14 @@ PATCH = "#cloud-config-jsonp"
 PART_NAME = "blixard-options"
 """The file name of the generated MIME part, which follows the user's own part."""
 
-_OTHER_HEADERS = ("#!", "#include", "#part-handler", "#cloud-boothook", "#upstart-job", "## template:")
+_OTHER_HEADERS = (
+    "#!",
+    "#include",
+    "#part-handler",
+    "#cloud-boothook",
+    "#upstart-job",
+    "## template:",
+)
 _MIME_SEARCH_LENGTH = 4096
 _MERGE_RULE = "dict(no_replace,recurse_list)+list(append)"
 """Merge rule: lists are concatenated, and the user's scalar values win."""
@@ -36,7 +43,12 @@ def kind_of(text: str) -> str:
     """Return the header by which cloud-init recognizes the text's format; '' if there is none."""
     start = text.lstrip()[:64].lower()
     return next(
-        (header for header in (ARCHIVE, PATCH, HEADER, *_OTHER_HEADERS) if start.startswith(header)), ""
+        (
+            header
+            for header in (ARCHIVE, PATCH, HEADER, *_OTHER_HEADERS)
+            if start.startswith(header)
+        ),
+        "",
     )
 
 

@@ -12,13 +12,23 @@ from ipaddress import ip_interface
 
 import yaml
 
-from blixard.cloud_init import misread
-from blixard.cloud_init.outline import InvalidYaml, distinct, entries, items, line, parse_root, value
+from blixard.cloud_init import yaml_lint
+from blixard.cloud_init.yaml_nodes import (
+    InvalidYaml,
+    distinct,
+    entries,
+    items,
+    line,
+    parse_root,
+    value,
+)
 from blixard.model import spelling
 from blixard.model.saved_text import unmarked, with_line_feeds
 
 _IFUPDOWN_STANZA = re.compile(r"^[ \t]*(auto|allow-hotplug|iface|source)[ \t]+\S", re.MULTILINE)
-_EXPECTED_FORMAT = "cloud-init expects network-config YAML of version 1 or 2, and ignores this configuration"
+_EXPECTED_FORMAT = (
+    "cloud-init expects network-config YAML of version 1 or 2, and ignores this configuration"
+)
 _ROUTE_METRIC = 100
 _MAC_KEYS = ("macaddress", "mac_address")
 _KEYS = (
@@ -41,8 +51,12 @@ def problems(text: str) -> tuple[str, ...]:
         return _ifupdown_problems(text) or (f"{error}; cloud-init ignores this configuration",)
     if top is None:
         return ()
-    odd = (*misread.lookalikes(top), *_spelling_problems(top), *misread.duplicate_keys(top, _KEYS))
-    return misread.limit_problems((*_structure_problems(text, top), *odd))
+    odd = (
+        *yaml_lint.lookalikes(top),
+        *_spelling_problems(top),
+        *yaml_lint.duplicate_keys(top, _KEYS),
+    )
+    return yaml_lint.limit_problems((*_structure_problems(text, top), *odd))
 
 
 def _structure_problems(text: str, top: yaml.Node) -> tuple[str, ...]:
@@ -64,8 +78,8 @@ def _structure_problems(text: str, top: yaml.Node) -> tuple[str, ...]:
 
 
 def _spelling_problems(top: yaml.Node) -> Iterator[str]:
-    pairs = [pair for node in misread.walk(top) for pair in entries(node)]
-    yield from misread.miscased_keys((key for key, _ in pairs), _KEYS)
+    pairs = [pair for node in yaml_lint.walk(top) for pair in entries(node)]
+    yield from yaml_lint.miscased_keys((key for key, _ in pairs), _KEYS)
     for mac in distinct(mac for key, mac in pairs if key.value in _MAC_KEYS):
         if not isinstance(mac, yaml.ScalarNode):
             continue
@@ -97,7 +111,11 @@ def static_addresses(text: str) -> frozenset[str]:
     except InvalidYaml:
         return frozenset()
     config = value(top, "network") or top
-    given = _address_nodes_v1(config) if _is_scalar(value(config, "version"), "1") else _address_nodes_v2(config)
+    given = (
+        _address_nodes_v1(config)
+        if _is_scalar(value(config, "version"), "1")
+        else _address_nodes_v2(config)
+    )
     return frozenset(address for node in distinct(given) if (address := _parse_address(node)))
 
 

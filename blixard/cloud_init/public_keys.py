@@ -48,7 +48,9 @@ class PublicKeyError(ValueError):
 
 def is_key(given: str) -> bool:
     """Return whether the argument is meant as a key, even an invalid key, and not a file name."""
-    return bool(re.search(rf"(?:{_KIND})\s|\n|AAAA[\w+/]{{20}}", given) or _PRIVATE_KEY.search(given))
+    return bool(
+        re.search(rf"(?:{_KIND})\s|\n|AAAA[\w+/]{{20}}", given) or _PRIVATE_KEY.search(given)
+    )
 
 
 def read(text: str) -> list[str]:

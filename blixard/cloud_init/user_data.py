@@ -14,9 +14,17 @@ from itertools import chain
 
 import yaml
 
-from blixard.cloud_init import misread
+from blixard.cloud_init import yaml_lint
 from blixard.cloud_init.first_boot import ARCHIVE, HEADER, PART_NAME, is_mime, kind_of
-from blixard.cloud_init.outline import InvalidYaml, distinct, entries, items, line, parse_root, value
+from blixard.cloud_init.yaml_nodes import (
+    InvalidYaml,
+    distinct,
+    entries,
+    items,
+    line,
+    parse_root,
+    value,
+)
 from blixard.model.saved_text import with_line_feeds
 
 # A mistyped header (`# cloud-config`, `#cloud_config`, another dash), or a header below line 1.
@@ -32,7 +40,16 @@ _DISTINCTIVE_KEYS = (
 )
 """Top-level keys of cloud-config that no other user-data format has."""
 _DISTINCTIVE_KEY_LINE = re.compile(rf"^({'|'.join(_DISTINCTIVE_KEYS)})[ \t]*:", re.MULTILINE)
-_TOP_LEVEL_KEYS = (*_DISTINCTIVE_KEYS, "fqdn", "groups", "hostname", "keyboard", "locale", "manage_etc_hosts", "user")
+_TOP_LEVEL_KEYS = (
+    *_DISTINCTIVE_KEYS,
+    "fqdn",
+    "groups",
+    "hostname",
+    "keyboard",
+    "locale",
+    "manage_etc_hosts",
+    "user",
+)
 _ITEM_KEYS = {
     "users": (
         *("gecos", "groups", "hashed_passwd", "homedir", "lock_passwd", "name", "passwd"),
@@ -51,7 +68,9 @@ _MIME_BOUNDARIES_MAX = 256
 
 def problems(text: str) -> tuple[str, ...]:
     """Return the problems in user-data, with line numbers. Messages never quote values."""
-    return misread.limit_problems(_mime_problems(text) if is_mime(text) else _document_problems(text))
+    return yaml_lint.limit_problems(
+        _mime_problems(text) if is_mime(text) else _document_problems(text)
+    )
 
 
 def _document_problems(text: str) -> tuple[str, ...]:
@@ -83,7 +102,8 @@ def _mime_problems(text: str) -> Iterator[str]:
         texts[number] = own = data.decode(errors="replace") if isinstance(data, bytes) else ""
         if part.get_content_type() == "text/plain" or kind_of(own) == HEADER:
             yield from (
-                problem if joined else f"part {number}, {problem}" for problem in _document_problems(own)
+                problem if joined else f"part {number}, {problem}"
+                for problem in _document_problems(own)
             )
     if joined and kind_of(texts[1]) == HEADER:
         yield from _option_conflicts(texts[1], texts[2])
@@ -136,7 +156,7 @@ def _yaml_problems(text: str, kind: str) -> tuple[str, ...]:
     except InvalidYaml as error:
         return (f"{error}; cloud-init ignores this user-data",)
     wanted = yaml.SequenceNode if kind == ARCHIVE else yaml.MappingNode
-    odd = tuple(misread.lookalikes(top))
+    odd = tuple(yaml_lint.lookalikes(top))
     if top is not None and not isinstance(top, wanted):
         what = "a list" if kind == ARCHIVE else "a mapping of keys to values"
         return (
@@ -144,11 +164,11 @@ def _yaml_problems(text: str, kind: str) -> tuple[str, ...]:
             *odd,
         )
     known = {*_TOP_LEVEL_KEYS, *chain(*_ITEM_KEYS.values())}
-    return (*odd, *_miscased_keys(top), *misread.duplicate_keys(top, known))
+    return (*odd, *_miscased_keys(top), *yaml_lint.duplicate_keys(top, known))
 
 
 def _miscased_keys(top: yaml.Node | None) -> Iterator[str]:
-    yield from misread.miscased_keys((key for key, _ in entries(top)), _TOP_LEVEL_KEYS)
+    yield from yaml_lint.miscased_keys((key for key, _ in entries(top)), _TOP_LEVEL_KEYS)
     for name, known in _ITEM_KEYS.items():
         keys = (key for item in distinct(items(value(top, name))) for key, _ in entries(item))
-        yield from misread.miscased_keys(keys, known)
+        yield from yaml_lint.miscased_keys(keys, known)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import combinations
 
-from blixard.config.forms import FORMATS, is_unspecified, parse_bind_address
+from blixard.config.formats import FORMATS, is_unspecified, parse_bind_address
 from blixard.config.keys import format_value
 from blixard.config.settings import Migration, Settings
 
@@ -28,7 +28,8 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
     if not FORMATS["name"].accepts(settings.node.name):
         yield Conflict(
             ("node.name",),
-            f"the host name yields {format_value(settings.node.name)}, which is not a valid node name "
+            f"the host name yields {format_value(settings.node.name)}, which is not a valid node "
+            "name "
             f"({FORMATS['name'].expected}): set node.name",
         )
     grpc, http = settings.transport.grpc, settings.transport.http
@@ -46,7 +47,8 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
         if _is_same_listener(address, taken):
             yield Conflict(
                 (key, other),
-                f"{format_value(address)} conflicts with {other} {format_value(taken)}: give them different ports",
+                f"{format_value(address)} conflicts with {other} {format_value(taken)}: give them "
+                "different ports",
             )
     if settings.cluster.join and not settings.cluster.join_token_file:
         yield Conflict(
@@ -70,7 +72,8 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
         if length > SOCKET_PATH_BYTES_MAX:
             yield Conflict(
                 (f"transport.{wire}.unix_socket", "node.run_dir"),
-                f"the path {format_value(path)} is {length} bytes long; the limit for a socket path is "
+                f"the path {format_value(path)} is {length} bytes long; the limit for a socket "
+                "path is "
                 f"{SOCKET_PATH_BYTES_MAX}",
             )
 

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import inspect
 
 from blixard.config import networks
-from blixard.config.forms import FORMATS, StringFormat, is_label_key
+from blixard.config.formats import FORMATS, StringFormat, is_label_key
 from blixard.config.settings import Settings
 from blixard.model import spelling
 
@@ -60,7 +60,9 @@ class Key:
         if self.kind is Kind.BOOLEAN:
             return "true or false"
         accepted = (
-            "one of " + ", ".join(map(format_value, self.choices)) if self.choices else self.form.expected
+            "one of " + ", ".join(map(format_value, self.choices))
+            if self.choices
+            else self.form.expected
         )
         if self.kind is Kind.LIST:
             return "a list of strings" + ("" if accepted == "a string" else f", each {accepted}")
@@ -159,7 +161,8 @@ def _is_valid_string(key: Key, value: object) -> bool:
 def parse_text(key: Key, text: str) -> object:
     """Parse an environment variable or a flag value. Lists and tables are comma separated.
 
-    Any other text is returned unchanged, for ``respelled`` to convert or ``validation_error`` to report.
+    Any other text is returned unchanged, for ``respelled`` to convert or ``validation_error`` to
+    report.
     """
     if key.kind is Kind.LIST:
         return [part.strip() for part in text.split(",")] if text.strip() else []
@@ -187,7 +190,9 @@ def unknown_key_message(path: tuple[str, ...]) -> str:
     elsewhere = [key.name for key in KEYS.values() if key.path[-1] == last]
     near = suggest(last.lower(), siblings) or (elsewhere[0] if len(elsewhere) == 1 else None)
     if not (near or siblings):
-        return f"unknown table {dotted_key(parent)}; {unknown_key_message(parent).partition('; ')[2]}"
+        return (
+            f"unknown table {dotted_key(parent)}; {unknown_key_message(parent).partition('; ')[2]}"
+        )
     return (
         f"unknown key; did you mean {near}?"
         if near
@@ -197,13 +202,19 @@ def unknown_key_message(path: tuple[str, ...]) -> str:
 
 def dotted_key(path: Iterable[str]) -> str:
     """Format a path as a TOML dotted key, quoting the parts that are not bare keys."""
-    return ".".join(part if re.fullmatch(r"[A-Za-z0-9_-]+", part) else format_value(part) for part in path)
+    return ".".join(
+        part if re.fullmatch(r"[A-Za-z0-9_-]+", part) else format_value(part) for part in path
+    )
 
 
 def format_value(value: object) -> str:
     """Format a value as TOML on one line, truncated to a readable length."""
     if isinstance(value, dict):
-        text = "{" + ", ".join(f"{dotted_key([k])} = {format_value(v)}" for k, v in value.items()) + "}"
+        text = (
+            "{"
+            + ", ".join(f"{dotted_key([k])} = {format_value(v)}" for k, v in value.items())
+            + "}"
+        )
     elif isinstance(value, list):
         text = "[" + ", ".join(map(format_value, value)) + "]"
     elif isinstance(value, date | time):

@@ -8,8 +8,17 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from blixard.config.keys import KEYS, TABLES, Kind, dotted_key, parse_text, validation_error, suggest, unknown_key_message
-from blixard.config.spellings import normalize_value
+from blixard.config.keys import (
+    KEYS,
+    TABLES,
+    Kind,
+    dotted_key,
+    parse_text,
+    suggest,
+    unknown_key_message,
+    validation_error,
+)
+from blixard.config.normalize import normalize_value
 from blixard.config.text_files import TooLarge, read_text
 from blixard.config.toml_lines import key_lines
 from blixard.model.saved_text import NotText, lookalike, with_line_feeds

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from blixard.config.forms import FORMATS, is_network_name
+from blixard.config.formats import FORMATS, is_network_name
 from blixard.model.vm import BUILT_IN_NETWORKS
 
 EXPECTED = 'a table of networks, each with its bridge, as in [networks.lan] with bridge = "br0"'

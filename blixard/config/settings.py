@@ -23,7 +23,7 @@ def _meta(
     ge: int | None = None,
     le: int | None = None,
 ) -> Meta:
-    """Return the metadata of a field. ``form`` is a key of `blixard.config.forms.FORMATS`."""
+    """Return the metadata of a field. ``form`` is a key of `blixard.config.formats.FORMATS`."""
     return Meta(description=description, ge=ge, le=le, extra={"unit": unit, "form": form})
 
 

@@ -53,7 +53,11 @@ class ClusterSwitcher:
         """As Moves.leave."""
         try:
             await in_thread(
-                partial(staging.stage_single_node, self._data_dir, old_cluster_id=self._node.identity.cluster_id)
+                partial(
+                    staging.stage_single_node,
+                    self._data_dir,
+                    old_cluster_id=self._node.identity.cluster_id,
+                )
             )
         except OSError as error:
             raise _write_error(self._data_dir, error) from error

@@ -18,7 +18,7 @@ from blixard.transport.calls import Observer
 from blixard.transport.grpc.server import GrpcServer
 from blixard.transport.http.server import HttpServer
 from blixard.transport.limits import Limits
-from blixard.transport.lines import ServeStream
+from blixard.transport.peer_streams import ServeStream
 from blixard.transport.proxies import TrustedProxies
 
 if TYPE_CHECKING:

@@ -50,7 +50,9 @@ def main() -> None:
         from blixard.daemon.cluster.recovery_prompts import run_recovery  # noqa: PLC0415 - rarely needed
 
         sys.exit(run_recovery(loaded.settings, arguments.restore, yes=arguments.yes))
-    with asyncio.Runner(loop_factory=_event_loop_factory(loaded.settings.node.event_loop)) as runner:
+    with asyncio.Runner(
+        loop_factory=_event_loop_factory(loaded.settings.node.event_loop)
+    ) as runner:
         code = runner.run(_run(loaded))
     if code == RESTART:
         # Keep the same process, so that the service manager sees no exit.

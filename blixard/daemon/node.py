@@ -70,7 +70,9 @@ class Node:
         self.data_dir = Path(settings.node.data_dir)
         self.metrics = Metrics(version=__version__, node=settings.node.name)
         self.clocks = make_clocks(settings, now_ms, lambda: self.state)
-        self.audit = AuditTrail(self.data_dir / "audit", keep_bytes=settings.audit.keep_mb * MIB or None)
+        self.audit = AuditTrail(
+            self.data_dir / "audit", keep_bytes=settings.audit.keep_mb * MIB or None
+        )
         self._audit_writer = AuditWriter(self.audit, on_failure=on_failure)
         self.machine = audited_state_machine(self.audit)
         self.engine = make_engine(

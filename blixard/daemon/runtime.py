@@ -11,7 +11,11 @@ from pathlib import Path
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.consensus.raft.membership import Membership
-from blixard.daemon.backup.stores import make_backup_stores, start_scrubs, update_backup_store_gauges
+from blixard.daemon.backup.stores import (
+    make_backup_stores,
+    start_scrubs,
+    update_backup_store_gauges,
+)
 from blixard.daemon.cluster.leader_loops import LeaderLoops
 from blixard.daemon.cluster.upgrade_secrets import encrypt_plaintext_user_data
 from blixard.daemon.host import facts as host
@@ -20,11 +24,11 @@ from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
-    update_state_gauges,
     update_host_gauges,
-    update_schedule_gauges,
-    update_replication_gauges,
     update_leadership_gauges,
+    update_replication_gauges,
+    update_schedule_gauges,
+    update_state_gauges,
 )
 from blixard.daemon.vm.loops import VmLoops
 from blixard.hypervisor.contract.backend import Backend
@@ -36,12 +40,18 @@ from blixard.reconcile.cluster.member_loop import MemberPorts
 from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.security.issuing import Issuer
-from blixard.security.rates import RateLimiter
+from blixard.security.rate_limit import RateLimiter
 from blixard.security.secretbox import SecretBox, open_box
 from blixard.services.backup.schedule_authorization import SchedulePolicies
 from blixard.services.base.image_health import ImageHealthReporter
 from blixard.services.base.node_context import NodeContext
-from blixard.services.base.ports import Certificates, ClusterPorts, GuestPorts, ImagePorts, ClusterSwitch
+from blixard.services.base.ports import (
+    Certificates,
+    ClusterPorts,
+    ClusterSwitch,
+    GuestPorts,
+    ImagePorts,
+)
 from blixard.services.images.replicas import nodes_with_intact_replica
 from blixard.services.pipeline import Pipeline
 from blixard.state.cluster import ClusterState
@@ -64,7 +74,7 @@ async def open_secrets(node: Node) -> SecretBox:
 
 
 async def _check_reachable(address: str, sha256: str) -> str:
-    from blixard.daemon.joining.ways import host_reachability_error  # noqa: PLC0415 - rarely needed
+    from blixard.daemon.joining.connectivity import host_reachability_error  # noqa: PLC0415 - rarely needed
 
     return await host_reachability_error(address, sha256)
 
@@ -188,7 +198,9 @@ class NodeRuntime:
             membership=membership,
             changed_addresses=peers.changed_addresses,
         )
-        self.cluster_loops = LeaderLoops(members, peers.call_peer, node.clocks, settings, on_failure=on_failure)
+        self.cluster_loops = LeaderLoops(
+            members, peers.call_peer, node.clocks, settings, on_failure=on_failure
+        )
 
     async def open(self) -> None:
         """Open the image store, and remove the files that a crash has left in the store."""
@@ -222,7 +234,9 @@ class NodeRuntime:
         )
         self._cleanup.push_async_callback(self.vm_loops.close)
         self.vm_loops.start()
-        scrub = make_scrubber(node.settings, node_ctx.images, node.metrics, node_ctx.image_ports.health.report_all)
+        scrub = make_scrubber(
+            node.settings, node_ctx.images, node.metrics, node_ctx.image_ports.health.report_all
+        )
         scrubs.append(spawn(scrub.run(), name="scrub", on_failure=node.on_failure))
         self._image_loop.start()
         self._schedule_loop.start()
@@ -256,7 +270,9 @@ class NodeRuntime:
 
     def _update_gauges(self) -> None:
         node, index = self.node, self.node.consensus.applied_index
-        update_state_gauges(node.metrics, node.state, applied_index=index, local_node=self.node_ctx.node)
+        update_state_gauges(
+            node.metrics, node.state, applied_index=index, local_node=self.node_ctx.node
+        )
 
 
 async def cancel_tasks(tasks: list[asyncio.Task[None]]) -> None:

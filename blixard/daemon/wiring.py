@@ -12,7 +12,7 @@ import structlog
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
-from blixard.config.forms import is_unspecified, parse_bind_address
+from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.config.settings import Settings
 from blixard.daemon.cluster.engines import EtcdClusterSwitch
 from blixard.daemon.cluster_switch import ClusterSwitcher
@@ -20,13 +20,13 @@ from blixard.daemon.host import facts as host
 from blixard.daemon.host.directories import create_directories
 from blixard.daemon.host.hypervisor import make_backend
 from blixard.daemon.host.programs import require_programs
-from blixard.daemon.joining.first import join_at_startup
 from blixard.daemon.joining.staging import initial_members
+from blixard.daemon.joining.startup import join_at_startup
 from blixard.daemon.listeners import Listeners
 from blixard.daemon.node import STOPPING, Node
 from blixard.daemon.peers.certificate import renew_via_voter
 from blixard.daemon.peers.certificate_renewal import CertificateRenewer
-from blixard.daemon.peers.connections import PeerConnections, DeferredNetwork
+from blixard.daemon.peers.connections import DeferredNetwork, PeerConnections
 from blixard.daemon.runtime import NodeRuntime, cancel_tasks, open_secrets
 from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
@@ -52,7 +52,9 @@ class Daemon:
         self._network = DeferredNetwork()
         self._node = Node(settings, self._network)
         self.cluster_switch = ClusterSwitcher(self._node)
-        self._moves = EtcdClusterSwitch() if settings.consensus.engine == "etcd" else self.cluster_switch
+        self._moves = (
+            EtcdClusterSwitch() if settings.consensus.engine == "etcd" else self.cluster_switch
+        )
         self._startup_gate = StartupGate(
             reason=lambda: self._node.reason,
             is_awaiting_state=lambda: self._connected and not self._node.state.cluster_id,

@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from xml.etree.ElementTree import Element
 
-from blixard.foreign_vms.machine import TPM_VERSION_DIFFERENCE, CHIPSET_DIFFERENCE, disc_not_imported, not_imported, sanitize
+from blixard.foreign_vms.machine import (
+    CHIPSET_DIFFERENCE,
+    TPM_VERSION_DIFFERENCE,
+    disc_not_imported,
+    not_imported,
+    sanitize,
+)
 from blixard.foreign_vms.text import attribute
 from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_not_imported
 

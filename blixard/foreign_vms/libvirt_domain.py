@@ -13,10 +13,10 @@ from blixard.foreign_vms.machine import (
     ForeignNic,
     Machine,
     MachineFile,
-    limit_differences,
     check_counts,
-    parse_number,
     description_error,
+    limit_differences,
+    parse_number,
     sanitize,
 )
 from blixard.foreign_vms.text import attribute
@@ -166,7 +166,9 @@ def _clock(root: Element) -> GuestClock:
 
 def _nvram_file(root: Element) -> MachineFile | None:
     file = root.findtext("os/nvram", "").strip() or attribute(root, "os/nvram/source", "file")
-    return MachineFile("nvram", file, attribute(root, "os/nvram", "format", "raw")) if file else None
+    return (
+        MachineFile("nvram", file, attribute(root, "os/nvram", "format", "raw")) if file else None
+    )
 
 
 def _read_disk(root: Element, disk: Element, position: int) -> MachineFile:

@@ -91,7 +91,8 @@ class Machine(Value, frozen=True):
         """All parts that have a file: firmware variables, TPM state, then the disks.
 
         Clients name the files of an upload by their index here, so the order must be the same in
-        every version. It follows `MachineFile.position`, not the order in which the guest gets its disks.
+        every version. It follows `MachineFile.position`, not the order in which the guest gets its
+        disks.
         """
         disks = sorted(self.disks, key=lambda disk: disk.position)
         named = (self.variables, self.tpm_state, *disks)

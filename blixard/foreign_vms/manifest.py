@@ -67,7 +67,9 @@ class Manifest:
                 raise description_error(f"its .mf file has more than {_LINES_MAX} lines")
             if found := _TAGGED_LINE.fullmatch(line):
                 algorithm = re.sub(r"2?-", "", found["kind"].lower())
-            elif (found := _SHA256SUM_LINE.fullmatch(line)) and len(found["hex"]) in _ALGORITHM_BY_LENGTH:
+            elif (found := _SHA256SUM_LINE.fullmatch(line)) and len(
+                found["hex"]
+            ) in _ALGORITHM_BY_LENGTH:
                 algorithm = _ALGORITHM_BY_LENGTH[len(found["hex"])]
             else:
                 raise description_error(
@@ -101,7 +103,8 @@ class Manifest:
             if not found:
                 raise invalid(
                     "",
-                    f"{sanitize(file)}: its {algorithm.upper()} cannot be verified: put the .mf file "
+                    f"{sanitize(file)}: its {algorithm.upper()} cannot be verified: put the .mf "
+                    "file "
                     "directly after the .ovf file in the archive",
                 )
             if found != expected:

@@ -7,13 +7,21 @@ from itertools import chain
 from urllib.parse import unquote
 from xml.etree.ElementTree import Element
 
-from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, limit_differences, check_counts, description_error, sanitize
+from blixard.foreign_vms.machine import (
+    ForeignNic,
+    Machine,
+    MachineFile,
+    check_counts,
+    description_error,
+    limit_differences,
+    sanitize,
+)
 from blixard.foreign_vms.ovf_differences import differences
 from blixard.foreign_vms.ovf_envelope import (
-    NIC,
     CPU,
     IDE,
     MEMORY,
+    NIC,
     Envelope,
     is_tpm,
     is_version_0_9,
@@ -70,7 +78,8 @@ def _read_machine(envelope: Envelope) -> Machine:
         name=text_at(system, "Name") or system.get("id", ""),
         description=text_at(system, "AnnotationSection/Annotation"),
         vcpus=envelope.parse_quantity(text_at(cpu, "VirtualQuantity"), "the number of CPUs"),
-        memory_mib=envelope.parse_quantity(text_at(memory, "VirtualQuantity"), "the memory") * unit >> 20,
+        memory_mib=envelope.parse_quantity(text_at(memory, "VirtualQuantity"), "the memory") * unit
+        >> 20,
         os=_guest_os(named, windows=windows),
         firmware=Firmware.UEFI if uefi else Firmware.BIOS,
         secure_boot=uefi and "true" in secure,
@@ -112,7 +121,9 @@ def _system_name(system: Element) -> str:
 def _guest_os(system_name: str, *, windows: bool) -> GuestOs:
     if not windows:
         return GuestOs.LINUX if _LINUX.search(system_name) else GuestOs.OTHER
-    return next((kind for sign, kind in _WINDOWS_PATTERNS if re.search(sign, system_name)), GuestOs.OTHER)
+    return next(
+        (kind for sign, kind in _WINDOWS_PATTERNS if re.search(sign, system_name)), GuestOs.OTHER
+    )
 
 
 def _address(item: Element | None, *tags: str) -> int:

@@ -7,12 +7,12 @@ from xml.etree.ElementTree import Element
 
 from blixard.foreign_vms.machine import disc_not_imported, not_imported, sanitize
 from blixard.foreign_vms.ovf_envelope import (
-    NIC,
     CPU,
     DRIVES,
     IDE,
     ITEMS,
     MEMORY,
+    NIC,
     SCSI,
     STORAGE,
     Envelope,
@@ -110,7 +110,10 @@ def differences(envelope: Envelope) -> Iterator[str]:
         (*_ENVELOPE.unrecognized(envelope.root), *_SYSTEM.unrecognized(system), *config)
     )
     for item in imported:
-        names = (*_ITEM.unrecognized(item), *_unknown_config_keys(list(item), _KNOWN_ITEM_CONFIG_KEYS))
+        names = (
+            *_ITEM.unrecognized(item),
+            *_unknown_config_keys(list(item), _KNOWN_ITEM_CONFIG_KEYS),
+        )
         yield from settings_not_imported(names, _item_name(item))
 
 

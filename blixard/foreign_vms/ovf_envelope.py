@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from xml.etree.ElementTree import Element
 
-from blixard.foreign_vms.machine import parse_number, description_error, sanitize
+from blixard.foreign_vms.machine import description_error, parse_number, sanitize
 from blixard.foreign_vms.text import text_at
 
 CPU, MEMORY, IDE, SCSI, NIC = "3", "4", "5", "6", "10"
@@ -44,7 +44,9 @@ class Envelope:
         items = [
             item
             for item in self.hardware
-            if item.tag in ITEMS and item.get("bound", "normal") == "normal" and self._is_in_deployment_option(item)
+            if item.tag in ITEMS
+            and item.get("bound", "normal") == "normal"
+            and self._is_in_deployment_option(item)
         ]
         self.items = sorted(items, key=lambda item: "configuration" in item.attrib)
         """The devices of the default deployment option; option-specific items come last."""
@@ -62,7 +64,9 @@ class Envelope:
 
     def disk_items(self) -> list[Element]:
         """Return the items that are hard disks, in the order of the description."""
-        logical = [item for item in self.items_of_type(LOGICAL_DISK) if resource_id(item) in self.disks]
+        logical = [
+            item for item in self.items_of_type(LOGICAL_DISK) if resource_id(item) in self.disks
+        ]
         return [*self.items_of_type(DISK), *logical]
 
     def parse_quantity(self, text: str, label: str) -> int:

@@ -7,17 +7,17 @@ from collections.abc import Iterator, Mapping
 from urllib.parse import unquote
 
 from blixard.foreign_vms.machine import (
-    TPM_VERSION_DIFFERENCE,
     CHIPSET_DIFFERENCE,
+    TPM_VERSION_DIFFERENCE,
     ForeignNic,
     Machine,
     MachineFile,
-    limit_differences,
     check_counts,
+    description_error,
     disc_not_imported,
+    limit_differences,
     not_imported,
     parse_number,
-    description_error,
     sanitize,
 )
 from blixard.foreign_vms.unrecognized import settings_not_imported
@@ -129,14 +129,16 @@ def _parse_settings(text: str) -> tuple[Settings, str, list[str]]:
             found = _LINE.fullmatch(line)
             if found is None:
                 raise description_error(
-                    f"line {place} is '{sanitize(line[:40])}', but a Proxmox configuration has KEY: "
+                    f"line {place} is '{sanitize(line[:40])}', but a Proxmox configuration has "
+                    "KEY: "
                     "VALUE lines, and an OVF or domain XML file begins with <"
                 )
             key = found[1].lower()
             value = found[2].lower() if key in _RECOGNIZED_VALUES else found[2]
             if settings.setdefault(key, value) != value:
                 raise description_error(
-                    f"line {place} sets {sanitize(key)} again with a different value: keep only one "
+                    f"line {place} sets {sanitize(key)} again with a different value: keep only "
+                    "one "
                     "of the lines"
                 )
     sections = [line.strip("[]") for line in lines if line.startswith("[")]
@@ -145,7 +147,9 @@ def _parse_settings(text: str) -> tuple[Settings, str, list[str]]:
 
 def _check_importable(settings: Settings) -> None:
     if "rootfs" in settings:
-        raise description_error("it describes a container; VM configurations are in /etc/pve/qemu-server")
+        raise description_error(
+            "it describes a container; VM configurations are in /etc/pve/qemu-server"
+        )
     if settings.get("arch", "x86_64") != "x86_64":
         raise description_error(f"it is not an x86-64 VM ({sanitize(settings['arch'])})")
     if "vmstate" in settings:
@@ -274,9 +278,13 @@ def _unrecognized(settings: Settings) -> Iterator[str]:
     for key, value in settings.items():
         if _DRIVE.fullmatch(key):
             if not _is_disc(value):
-                yield from settings_not_imported(_unrecognized_options(value, _DISK_OPTIONS), f"disk {key}")
+                yield from settings_not_imported(
+                    _unrecognized_options(value, _DISK_OPTIONS), f"disk {key}"
+                )
         elif _NIC.fullmatch(key):
-            yield from settings_not_imported(_unrecognized_options(value, _NIC_OPTIONS), f"interface {key}")
+            yield from settings_not_imported(
+                _unrecognized_options(value, _NIC_OPTIONS), f"interface {key}"
+            )
         elif key in _OPTIONS:
             yield from settings_not_imported(_unrecognized_options(value, _OPTIONS[key]), key)
         elif not (

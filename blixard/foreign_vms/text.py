@@ -93,5 +93,7 @@ def text_at(element: Element, path: str) -> str:
 
 def _local_name(name: str) -> str:
     if len(name) > NAME_MAX:
-        raise description_error(f"it has an element or attribute name of more than {NAME_MAX} characters")
+        raise description_error(
+            f"it has an element or attribute name of more than {NAME_MAX} characters"
+        )
     return name.rpartition(":")[2]

@@ -56,7 +56,9 @@ class VirtualBoxSettings:
     def complete_nics(self, nics: Sequence[ForeignNic]) -> tuple[ForeignNic, ...]:
         """Return the NICs with MACs and link states added. The OVF has one per enabled slot."""
         adapters = self._machine.findall(f"{_ADAPTER}[@enabled='true']")
-        adapters.sort(key=lambda adapter: parse_number(adapter.get("slot", "0"), "an adapter's slot"))
+        adapters.sort(
+            key=lambda adapter: parse_number(adapter.get("slot", "0"), "an adapter's slot")
+        )
         known = [
             replace(
                 card,

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from blixard.aiokit.own_thread import DedicatedThread
+from blixard.aiokit.dedicated_thread import DedicatedThread
 from blixard.images.blobs.scrub_plan import DueImage, next_due, pause_seconds
 from blixard.images.blobs.verify import FileHasher
 from blixard.images.store import ImageStore

@@ -26,7 +26,14 @@ from blixard.images.blobs.leases import ImageLocks
 from blixard.images.blobs.space import Reservation
 from blixard.images.blobs.stored import StoredImage, read
 from blixard.images.blobs.usage import StoreSpace
-from blixard.images.blobs.verify import ProgressListener, HashStep, unthrottled_step, last_verified, record_result, verify_file
+from blixard.images.blobs.verify import (
+    HashStep,
+    ProgressListener,
+    last_verified,
+    record_result,
+    unthrottled_step,
+    verify_file,
+)
 from blixard.images.formats import containers
 from blixard.images.formats.detect import MAX_VIRTUAL_SIZE_BYTES, parse_declared_format
 from blixard.images.formats.manifest import HashKind
@@ -153,7 +160,10 @@ class ImageStore:
 
     async def is_archive(self, sha256: str) -> bool:
         """Return whether an image is a tar or zip archive that was imported as a raw disk."""
-        return await in_thread(lambda: _stored_source_format(self.path(sha256), "")) in containers.ARCHIVES
+        return (
+            await in_thread(lambda: _stored_source_format(self.path(sha256), ""))
+            in containers.ARCHIVES
+        )
 
     def path(self, sha256: str) -> Path:
         """Return the path of an image, which need not exist. Use `hold` to access the file.
@@ -347,7 +357,8 @@ class ImageStore:
             await self._space.reserve(reservation, max(0, needed_bytes - resumed_bytes))
             if options.saved_prefix is not None:
                 await upload.resume_upload(
-                    options.saved_prefix, lambda done, _: options.progress("resuming", done, resumed_bytes)
+                    options.saved_prefix,
+                    lambda done, _: options.progress("resuming", done, resumed_bytes),
                 )
         except BaseException:
             self._space.release(reservation)

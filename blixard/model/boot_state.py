@@ -31,7 +31,10 @@ class BootState(Value, frozen=True):
 
 def variables_in(data: bytes) -> bytes:
     """Return the UEFI variables at the start of `data`, or b'' if this firmware cannot use them."""
-    if len(data) < VARIABLES_BYTES or _FIRMWARE_VOLUME_HEADER.unpack_from(data) != (VARIABLES_BYTES, b"_FVH"):
+    if len(data) < VARIABLES_BYTES or _FIRMWARE_VOLUME_HEADER.unpack_from(data) != (
+        VARIABLES_BYTES,
+        b"_FVH",
+    ):
         return b""
     return data[:VARIABLES_BYTES]
 
@@ -44,4 +47,6 @@ def tpm_in(data: bytes) -> bytes:
     if not _STATE_HEADER.size < len(data) <= STATE_MAX:
         return b""
     version, _, flags, length = _STATE_HEADER.unpack_from(data)
-    return data if version in {1, 2} and length == len(data) and not flags & _ENCRYPTED_FLAGS else b""
+    return (
+        data if version in {1, 2} and length == len(data) and not flags & _ENCRYPTED_FLAGS else b""
+    )

@@ -11,7 +11,14 @@ from blixard.model.errors import invalid
 TEXT_BYTES_MAX = 1 << 20
 """Maximum size of a checksum list."""
 
-_ALGORITHM_BY_LENGTH = {32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512"}
+_ALGORITHM_BY_LENGTH = {
+    32: "md5",
+    40: "sha1",
+    56: "sha224",
+    64: "sha256",
+    96: "sha384",
+    128: "sha512",
+}
 _ALGORITHM = r"(?P<kind>md5|sha-?1|sha(?:2?-)?(?:224|256|384|512))"
 _HEX = r"(?P<hex>[0-9a-f]{32,128})"
 _LINE_PATTERNS = (
@@ -89,14 +96,19 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
             "the line for this file",
         )
     for _, stated, digits in entries:
-        if _ALGORITHM_BY_LENGTH.get(len(digits)) is None or stated not in {"", _ALGORITHM_BY_LENGTH[len(digits)]}:
+        if _ALGORITHM_BY_LENGTH.get(len(digits)) is None or stated not in {
+            "",
+            _ALGORITHM_BY_LENGTH[len(digits)],
+        }:
             raise invalid(
                 field,
                 f"{len(digits)} hexadecimal digits are not a valid {stated or 'checksum'}: "
                 "SHA-256 has 64, SHA-512 has 128",
             )
     for kind in ("sha256", "sha512"):
-        found_digits = {digits for _, _, digits in entries if _ALGORITHM_BY_LENGTH[len(digits)] == kind}
+        found_digits = {
+            digits for _, _, digits in entries if _ALGORITHM_BY_LENGTH[len(digits)] == kind
+        }
         if len(found_digits) > 1:
             raise invalid(
                 field,

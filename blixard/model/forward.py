@@ -84,7 +84,9 @@ def _check_host_address(value: str, field: str) -> None:
 
 
 FORWARD: Mapping[str, Rule] = {
-    "host_port": Rule(_check_host_port, {"minimum": HOST_PORT_MIN, "maximum": PORT_MAX}, required=True),
+    "host_port": Rule(
+        _check_host_port, {"minimum": HOST_PORT_MIN, "maximum": PORT_MAX}, required=True
+    ),
     "guest_port": Rule(_check_guest_port, {"minimum": 1, "maximum": PORT_MAX}, required=True),
     "host_address": if_given(Rule(_check_host_address)),
 }

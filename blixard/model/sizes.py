@@ -24,7 +24,9 @@ def format_mib(mib: int) -> str:
     for unit, factor in (("TiB", 1 << 20), ("GiB", 1 << 10)):
         tenths, rest = divmod(mib * 10, factor)
         if mib >= factor and not rest:
-            return f"{tenths // 10} {unit}" if tenths % 10 == 0 else f"{_format_tenths(tenths)} {unit}"
+            return (
+                f"{tenths // 10} {unit}" if tenths % 10 == 0 else f"{_format_tenths(tenths)} {unit}"
+            )
     return f"{mib} MiB"
 
 

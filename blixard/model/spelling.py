@@ -75,7 +75,9 @@ def size(text: str, unit: int = MIB) -> int:
         )
     if name and name not in _BYTES_PER_UNIT:
         raise SpellingError(f"{_quote(text)}: {found[2]!r} is not a unit: use KiB, MiB, GiB or TiB")
-    return _require_integer(Fraction(number) * _BYTES_PER_UNIT.get(name, unit) / unit, text, _UNIT_NAMES[unit])
+    return _require_integer(
+        Fraction(number) * _BYTES_PER_UNIT.get(name, unit) / unit, text, _UNIT_NAMES[unit]
+    )
 
 
 def rate(text: str, unit: int = MIB) -> int:
@@ -120,7 +122,9 @@ def exact_duration(text: str, unit: int = 1) -> Fraction:
             raise SpellingError(
                 f"{_quote(text)}: {part[2]!r} is not a unit of time: use s, m, h, d or w"
             )
-    return sum((Fraction(part[1]) * _SECONDS_PER_UNIT[part[2]] for part in parts), Fraction()) / unit
+    return (
+        sum((Fraction(part[1]) * _SECONDS_PER_UNIT[part[2]] for part in parts), Fraction()) / unit
+    )
 
 
 def mac(text: str) -> str:

@@ -46,7 +46,9 @@ DISK_SERIAL_BYTES = 20
 def shown(value: str) -> str:
     """Format a value for an error message: escaped, and truncated if it is long."""
     text = ascii(value[:_SHOWN_LENGTH_MAX])
-    return text if len(value) <= _SHOWN_LENGTH_MAX else f"{text} (truncated, {len(value)} characters)"
+    return (
+        text if len(value) <= _SHOWN_LENGTH_MAX else f"{text} (truncated, {len(value)} characters)"
+    )
 
 
 def _check_pattern(pattern: re.Pattern[str], field: str, value: str, expected: str) -> None:
@@ -406,7 +408,9 @@ NIC: Mapping[str, Rule] = {
     "address": optional(_string_rule(nat_address, _IPV4.pattern)),
     "forwards": FORWARDS,
 }
-NETWORKS = Rule(_check_networks, {"maxItems": BY_NAME["nics"].maximum, "items": NIC["network"].keywords})
+NETWORKS = Rule(
+    _check_networks, {"maxItems": BY_NAME["nics"].maximum, "items": NIC["network"].keywords}
+)
 DISK: Mapping[str, Rule] = {"volume": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0)}
 
 _GROUPS = Rule(

@@ -57,12 +57,15 @@ def _is_journal(stream: TextIO) -> bool:
     return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 
 
-def configure(level: Level, log_format: Literal["text", "json"], stream: TextIO | None = None) -> None:
+def configure(
+    level: Level, log_format: Literal["text", "json"], stream: TextIO | None = None
+) -> None:
     """Send all logging of this process to a stream. May be called again to reconfigure.
 
     :param stream: the destination, or None for standard error.
-    :param log_format: ``text`` writes one line per event, with colours on a terminal. ``json`` writes one
-        object per line with ``timestamp`` (ISO 8601, UTC), ``level``, ``logger`` and ``event``.
+    :param log_format: ``text`` writes one line per event, with colours on a terminal. ``json``
+        writes one object per line with ``timestamp`` (ISO 8601, UTC), ``level``, ``logger`` and
+        ``event``.
     """
     stream = stream or sys.stderr
     shared: list[Processor] = [
@@ -117,7 +120,8 @@ def _renderers(log_format: str, *, colors: bool) -> list[Processor]:
 def redact_event(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
     """Hide secrets in every value of an event (a structlog processor)."""
     return {
-        key: value if key in _RESERVED_KEYS else redact_item(key, value) for key, value in event.items()
+        key: value if key in _RESERVED_KEYS else redact_item(key, value)
+        for key, value in event.items()
     }
 
 

@@ -20,8 +20,8 @@ from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
+from blixard.observability.replication_metrics import ReplicationMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
-from blixard.observability.standby_metrics import ReplicationMetrics
 
 _REQUEST_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
 _MIGRATION_SECONDS = (1, 2.5, 5, 10, 20, 40, 60, 120, 300, 600, 1800, 3600, 7200)
@@ -336,7 +336,9 @@ class MigrationMetrics:
         before this node joined.
         """
         found = {operation.id: operation for operation in operations}
-        for key in found.keys() - (found.keys() if self._counted_ids is None else self._counted_ids):
+        for key in found.keys() - (
+            found.keys() if self._counted_ids is None else self._counted_ids
+        ):
             self._count(found[key])
         self._counted_ids = frozenset(found)
 

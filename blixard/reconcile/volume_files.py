@@ -44,8 +44,8 @@ class VolumeFiles:
     async def grow(self, volume: VolumeRecord, attached_vm: Callable[[], str]) -> None:
         """Grow the file to the recorded size.
 
-        :param attached_vm: called when the operation starts. Returns the UUID of the VM that has the
-            volume, or ''.
+        :param attached_vm: called when the operation starts. Returns the UUID of the VM that has
+            the volume, or ''.
         """
         await self._serial.run(volume.uuid, self._grow(volume, attached_vm))
 

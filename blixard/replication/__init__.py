@@ -1,6 +1,6 @@
 """Replicates a VM's disks to other nodes asynchronously, and stores and verifies the replicas.
 
-Start with `blixard.replication.index` (a replica's files) and `blixard.replication.wire` (the
+Start with `blixard.replication.index` (a replica's files) and `blixard.replication.protocol` (the
 protocol). The rationale is in docs/development/decisions/064-vm-replication.md.
 
 Replicating one checkpoint proceeds as follows:
@@ -9,7 +9,7 @@ Replicating one checkpoint proceeds as follows:
 2. The VM's node (`blixard.replication.sending`) takes a checkpoint and sends the changed blocks in
    pieces.
 3. The replica node verifies each piece. Changes to an existing disk go to a delta file, so an
-   interrupted transfer leaves the previous complete replica intact (`blixard.replication.copy`).
+   interrupted transfer leaves the previous complete replica intact (`blixard.replication.replica`).
 4. When all pieces are durable, the index is replaced atomically. Deltas are merged later.
 
 In a failover, `blixard.replication.store.ReplicaStore.promote` makes a replica the VM's own

@@ -9,7 +9,7 @@ import msgspec
 from blake3 import blake3
 
 from blixard.model.boot_state import BootState
-from blixard.replication.index import ReplicaDamagedError, ReplicaCheckpoint
+from blixard.replication.index import ReplicaCheckpoint, ReplicaDamagedError
 
 
 def encode_boot_state(state: BootState) -> bytes:

@@ -20,7 +20,9 @@ from blixard.replication.pieces import Piece
 class OpenDisks:
     """The disks of one checkpoint, each opened on first use."""
 
-    def __init__(self, disks: ReplicaDisks, point: ReplicaCheckpoint, stack: AsyncExitStack) -> None:
+    def __init__(
+        self, disks: ReplicaDisks, point: ReplicaCheckpoint, stack: AsyncExitStack
+    ) -> None:
         self._disks = disks
         self._point = point
         self._stack = stack
@@ -77,7 +79,9 @@ class ReplicaDisks:
             yield OpenDisks(self, point, stack)
 
     @asynccontextmanager
-    async def open_checksums(self, point: ReplicaCheckpoint, key: str) -> AsyncIterator[ChecksumFile]:
+    async def open_checksums(
+        self, point: ReplicaCheckpoint, key: str
+    ) -> AsyncIterator[ChecksumFile]:
         """Open a disk's checksums. They are durable when the block exits without an error."""
 
         def open_file() -> ChecksumFile:

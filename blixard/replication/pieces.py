@@ -18,7 +18,7 @@ from blixard.dataplane.channel.ports import MAX_BODY_BYTES
 from blixard.fileio.sparse import write_all
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.host.files import PRIVATE_MODE
-from blixard.replication.index import ReplicaDamagedError, Delta
+from blixard.replication.index import Delta, ReplicaDamagedError
 
 PIECE_BYTES = MAX_BODY_BYTES
 """Maximum data length of a piece."""

@@ -14,11 +14,19 @@ from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import FULL
 from blixard.replication import boot
-from blixard.replication.copy import CheckpointWriter, Replica
 from blixard.replication.index import ROOT_DISK_KEY, ReplicaDamagedError, ReplicaIndex
 from blixard.replication.pieces import Piece
+from blixard.replication.protocol import (
+    ConnectionLostError,
+    End,
+    Failed,
+    Has,
+    Plan,
+    ReplicationConnection,
+    Stored,
+)
+from blixard.replication.replica import CheckpointWriter, Replica
 from blixard.replication.store import ReplicaStore
-from blixard.replication.wire import ConnectionLostError, End, Failed, Has, Plan, Stored, ReplicationConnection
 
 PLAN_TIMEOUT_SECONDS = 600.0
 """Timeout for the plan: the sender may have to wait for access to the VM's disks."""
@@ -72,15 +80,23 @@ async def _load_index(store: ReplicaStore, replica: Replica, epoch: int) -> Repl
     return ReplicaIndex()
 
 
-async def _request_plan(connection: ReplicationConnection, replica: Replica, index: ReplicaIndex, epoch: int) -> tuple[Plan, bytes]:
+async def _request_plan(
+    connection: ReplicationConnection, replica: Replica, index: ReplicaIndex, epoch: int
+) -> tuple[Plan, bytes]:
     """Tell the sender what it can build on; return its plan and the boot state that follows."""
     size = 0 if index.whole is None else await in_thread(replica.size_bytes)
     owed = {} if index.arriving is None else index.arriving.owed
-    await connection.send(Has(index.whole, size, index.newest, owed), timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
+    await connection.send(
+        Has(index.whole, size, index.newest, owed), timeout_seconds=RECEIVE_TIMEOUT_SECONDS
+    )
     plan, state = await connection.expect(Plan, timeout_seconds=PLAN_TIMEOUT_SECONDS)
     point = plan.point
     has_state = index.newest is not None and index.newest.boot == point.boot
-    if point.epoch != epoch or ROOT_DISK_KEY not in point.disks or point.disks.keys() != plan.extents.keys():
+    if (
+        point.epoch != epoch
+        or ROOT_DISK_KEY not in point.disks
+        or point.disks.keys() != plan.extents.keys()
+    ):
         raise connection.protocol_error()
     if not has_state and await in_thread(partial(boot.digest, bytes(state))) != point.boot:
         raise _corrupt_data_error(connection)
@@ -88,10 +104,16 @@ async def _request_plan(connection: ReplicationConnection, replica: Replica, ind
 
 
 async def _receive_checkpoint(
-    connection: ReplicationConnection, replica: Replica, plan: Plan, boot_state: bytes, check_permit: Callable[[], Awaitable[None]]
+    connection: ReplicationConnection,
+    replica: Replica,
+    plan: Plan,
+    boot_state: bytes,
+    check_permit: Callable[[], Awaitable[None]],
 ) -> None:
     broken = None
-    async with replica.receive_checkpoint(replica.assign_files(plan.point, plan.new), plan.extents, boot_state) as arrival:
+    async with replica.receive_checkpoint(
+        replica.assign_files(plan.point, plan.new), plan.extents, boot_state
+    ) as arrival:
         try:
             await _receive_pieces(connection, arrival)
         except ConnectionLostError as error:
@@ -101,7 +123,9 @@ async def _receive_checkpoint(
         raise broken
     if replica.index.arriving is not None:
         raise connection.protocol_error()
-    await connection.send(Stored(await in_thread(replica.size_bytes)), timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
+    await connection.send(
+        Stored(await in_thread(replica.size_bytes)), timeout_seconds=RECEIVE_TIMEOUT_SECONDS
+    )
 
 
 async def _receive_pieces(connection: ReplicationConnection, writer: CheckpointWriter) -> None:

@@ -11,7 +11,13 @@ from typing import Any, TypeVar
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.contract.checkpoints import CheckpointBackend, DiskReader, Extent, CheckpointExport, Signal
+from blixard.hypervisor.contract.checkpoints import (
+    CheckpointBackend,
+    CheckpointExport,
+    DiskReader,
+    Extent,
+    Signal,
+)
 from blixard.hypervisor.disks import extents
 from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
@@ -19,7 +25,7 @@ from blixard.model.record import VmRecord
 from blixard.replication import boot, pieces
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
 from blixard.replication.pieces import PIECE_BYTES, Piece
-from blixard.replication.wire import End, Has, Plan, Stored, ReplicationConnection
+from blixard.replication.protocol import End, Has, Plan, ReplicationConnection, Stored
 
 T = TypeVar("T")
 
@@ -51,7 +57,8 @@ async def send(
 
     Returns the problem with freezing the guest's file systems, or '' if there was none.
 
-    :param on_replica_state: called with the node's complete checkpoint and size, before and after sending.
+    :param on_replica_state: called with the node's complete checkpoint and size, before and after
+        sending.
     :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
         received and reports the missing extents next time.
     """
@@ -75,7 +82,9 @@ async def send(
                     since = ""
                     continue
                 plan, state = await in_thread(partial(_make_plan, has, vm, read, disks, began_ms))
-                await _run_until_interrupted(_send_all(connection, plan, state, disks), answer, read.stop_requested)
+                await _run_until_interrupted(
+                    _send_all(connection, plan, state, disks), answer, read.stop_requested
+                )
             break
         done, _ = await asyncio.wait([answer], timeout=SYNC_SECONDS)
         if not done:
@@ -90,7 +99,9 @@ async def send(
     return read.freeze_problem
 
 
-def _has_base(base: ReplicaCheckpoint | None, vm: VmRecord, disks: Mapping[str, DiskReader]) -> bool:
+def _has_base(
+    base: ReplicaCheckpoint | None, vm: VmRecord, disks: Mapping[str, DiskReader]
+) -> bool:
     """Return whether the replica has a base for every disk that is read incrementally."""
     had = {} if base is None else base.disks
     if disks[ROOT_DISK_KEY].incremental and base is not None and base.image != vm.image_sha256:
@@ -103,7 +114,11 @@ def _has_base(base: ReplicaCheckpoint | None, vm: VmRecord, disks: Mapping[str, 
 
 
 def _make_plan(
-    replica_state: Has, vm: VmRecord, export: CheckpointExport, disks: Mapping[str, DiskReader], now_ms: int
+    replica_state: Has,
+    vm: VmRecord,
+    export: CheckpointExport,
+    disks: Mapping[str, DiskReader],
+    now_ms: int,
 ) -> tuple[Plan, bytes]:
     """Return the plan, and the boot state if the replica node lacks it."""
     state = boot.encode_boot_state(export.boot_state)
@@ -120,9 +135,17 @@ def _make_plan(
     plan = Plan(
         point=point,
         new={key for key, disk in disks.items() if not disk.incremental},
-        extents={key: extents.extents_to_read(replica_state.owed.get(key, ()), disk) for key, disk in disks.items()},
+        extents={
+            key: extents.extents_to_read(replica_state.owed.get(key, ()), disk)
+            for key, disk in disks.items()
+        },
     )
-    return plan, b"" if replica_state.newest is not None and replica_state.newest.boot == point.boot else state
+    return (
+        plan,
+        b""
+        if replica_state.newest is not None and replica_state.newest.boot == point.boot
+        else state,
+    )
 
 
 async def _run_until_interrupted(
@@ -145,7 +168,12 @@ async def _run_until_interrupted(
         await _cancel_all(sending, asked)
 
 
-async def _send_all(connection: ReplicationConnection, plan: Plan, boot_state: bytes, disks: Mapping[str, DiskReader]) -> None:
+async def _send_all(
+    connection: ReplicationConnection,
+    plan: Plan,
+    boot_state: bytes,
+    disks: Mapping[str, DiskReader],
+) -> None:
     """Send the plan and all pieces, reading each piece while the previous piece is sent."""
     await connection.send(plan, boot_state, timeout_seconds=STALL_SECONDS)
     ready: tuple[Piece, bytes] | None = None
@@ -182,7 +210,9 @@ async def _read_piece(key: str, disk: DiskReader, batch: list[Extent]) -> tuple[
     async def read(extent: Extent) -> tuple[Extent, bytes]:
         return extent, b"" if extent.zero else await disk.read(extent.offset, extent.length)
 
-    return await in_thread(partial(pieces.build_piece, key, await asyncio.gather(*map(read, batch))))
+    return await in_thread(
+        partial(pieces.build_piece, key, await asyncio.gather(*map(read, batch)))
+    )
 
 
 def _start_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:

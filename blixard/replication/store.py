@@ -33,10 +33,10 @@ from blixard.model.record import VmRecord
 from blixard.replication import boot
 from blixard.replication import health as health_file
 from blixard.replication import index as index_file
-from blixard.replication.copy import Replica
 from blixard.replication.disks import ReplicaDisks
 from blixard.replication.health import ReplicaHealth
-from blixard.replication.index import ROOT_DISK_KEY, ReplicaDamagedError, ReplicaCheckpoint
+from blixard.replication.index import ROOT_DISK_KEY, ReplicaCheckpoint, ReplicaDamagedError
+from blixard.replication.replica import Replica
 from blixard.replication.verifying import scrub_step, verify_all
 
 _COPY_BYTES = 1 << 20
@@ -84,12 +84,16 @@ class ReplicaStore:
             self._interrupts[uuid] = interrupt
             try:
                 with file_errors("storing the replica"):
-                    yield Replica(ReplicaDisks(self._layout.replicas / uuid, self._backend, self._image_path))
+                    yield Replica(
+                        ReplicaDisks(self._layout.replicas / uuid, self._backend, self._image_path)
+                    )
             finally:
                 del self._interrupts[uuid]
 
     def is_busy(self, uuid: str) -> bool:
-        """Return whether the replica is open, in which case `open_replica` would interrupt its user."""
+        """Return whether the replica is open, in which case `open_replica` would interrupt its
+        user.
+        """
         lock = self._locks.get(uuid)
         return lock is not None and lock.locked()
 
@@ -171,7 +175,9 @@ class ReplicaStore:
     async def uuids(self) -> set[str]:
         """Return the UUIDs of the VMs that have a replica directory here."""
         with file_errors("listing the replicas"):
-            return await in_thread(lambda: {path.name for path in self._layout.replicas.glob(_UUID_GLOB)})
+            return await in_thread(
+                lambda: {path.name for path in self._layout.replicas.glob(_UUID_GLOB)}
+            )
 
     async def complete_checkpoint(self, uuid: str) -> ReplicaCheckpoint | None:
         """Return the checkpoint that `promote` would promote or has promoted, or None.
@@ -226,7 +232,9 @@ class ReplicaStore:
             await copy.save(replace(copy.index, handed=True))
             return point
 
-    def _install_files(self, vm: VmRecord, directory: Path, point: ReplicaCheckpoint, destinations: dict[str, Path]) -> None:
+    def _install_files(
+        self, vm: VmRecord, directory: Path, point: ReplicaCheckpoint, destinations: dict[str, Path]
+    ) -> None:
         for key, place in destinations.items():
             source = directory / point.disks[key].file
             if source.exists():

@@ -17,8 +17,8 @@ from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent, StoredD
 from blixard.hypervisor.disks import extents
 from blixard.model.errors import BlixardError, Code
 from blixard.replication.checksums import ZERO_BLOCK_CHECKSUM, ChecksumFile, checksum
-from blixard.replication.copy import Replica
-from blixard.replication.index import ReplicaDamagedError, ReplicaCheckpoint
+from blixard.replication.index import ReplicaCheckpoint, ReplicaDamagedError
+from blixard.replication.replica import Replica
 
 _WINDOW_BYTES = 1 << 30
 """The blocks of this much of a disk are listed at a time, which bounds the memory needed."""
@@ -77,7 +77,9 @@ async def _verify_disk(
             raise ReplicaDamagedError(
                 path, f"contains a disk of {disk.size_bytes} bytes instead of {kept.size_bytes}"
             )
-        comparison = _DiskVerifier(path, disk, checksums, has_checksums=kept.file in replica.health.covered)
+        comparison = _DiskVerifier(
+            path, disk, checksums, has_checksums=kept.file in replica.health.covered
+        )
         try:
             while start < disk.size_bytes and comparison.read_bytes < budget_bytes:
                 start = await comparison.verify_window(start, budget_bytes)
@@ -125,7 +127,9 @@ class _DiskVerifier:
             *(extent for extent in allocated if not extent.zero),
             *(Extent(extent.offset, extent.length) for extent in over_image),
         ]
-        return recorded, extents.split_for_reading(extents.align_to_blocks(parts, self._disk.size_bytes))
+        return recorded, extents.split_for_reading(
+            extents.align_to_blocks(parts, self._disk.size_bytes)
+        )
 
     def _compare(
         self, batch: Sequence[Extent], data: Sequence[bytes], recorded: Mapping[int, bytes]
@@ -140,4 +144,6 @@ class _DiskVerifier:
                 if expected is None and offset >= self._checksums.image_bytes:
                     expected = ZERO_BLOCK_CHECKSUM
                 if checksum(block) != expected:
-                    raise ReplicaDamagedError(self._path, f"has corrupt data at byte {offset} of the disk")
+                    raise ReplicaDamagedError(
+                        self._path, f"has corrupt data at byte {offset} of the disk"
+                    )

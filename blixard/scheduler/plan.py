@@ -15,11 +15,11 @@ from blixard.scheduler.placement.filters import choose_node, no_node_error, node
 from blixard.scheduler.vm import clones
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import update as vms
-from blixard.scheduler.vm.update import VmPlan, DesiredVm
+from blixard.scheduler.vm.update import DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import replica_nodes_of
 from blixard.state.placement.cordons import cordon_blocker
-from blixard.state.vm.clones import pending_clone_blocker, change_blocker
+from blixard.state.vm.clones import change_blocker, pending_clone_blocker
 
 
 def plan_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
@@ -67,7 +67,9 @@ def _check_node(state: ClusterState, desired: DesiredVm) -> None:
         raise BlixardError(
             Code.NOT_FOUND, f"there is no node {asked} (nodes: {known})", field=field
         )
-    existing = state.vm(desired.spec.name) or (state.vm(desired.clone_of) if desired.clone_of else None)
+    existing = state.vm(desired.spec.name) or (
+        state.vm(desired.clone_of) if desired.clone_of else None
+    )
     if state.level < c.PLACEMENT_LEVEL and existing is not None and existing.node != asked:
         same = existing.name == desired.spec.name
         which, do = ("is", ": migrate the VM first") if same else ("can only be cloned", "")
@@ -132,7 +134,9 @@ def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
     outline = new_vm.draft_record(state, desired)
     if desired.on_node:
         planned = new_vm.plan_create(state, desired, outline, desired.on_node)
-        chosen = NodeVerdict(node=desired.on_node, verdict=Verdict.CHOSEN, reason="requested by name")
+        chosen = NodeVerdict(
+            node=desired.on_node, verdict=Verdict.CHOSEN, reason="requested by name"
+        )
         return replace(planned, nodes=(chosen,))
     if not replica_nodes_of(state, state.images[outline.image].sha256):
         raise BlixardError(

@@ -46,7 +46,9 @@ def as_settled(vm: VmRecord) -> VmRecord:
     return replace(vm, report=report, moving=UNSET, clone_of=UNSET, cloning=UNSET, detaching=UNSET)
 
 
-def with_planned_migrations(state: ClusterState, vms: Iterable[VmRecord], *, drained_node: str = "") -> ClusterState:
+def with_planned_migrations(
+    state: ClusterState, vms: Iterable[VmRecord], *, drained_node: str = ""
+) -> ClusterState:
     """Return the state in which `vms` are about to migrate as the operation `PLANNED_OPERATION_ID`.
 
     In that state no clone is in progress, and reachable nodes have removed the leftovers of earlier

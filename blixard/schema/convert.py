@@ -97,7 +97,9 @@ def decode(cls: type[V], data: bytes) -> V:
 
 
 def _fill(message: Message, value: Value) -> None:
-    for (_, put, _, always), item in zip(_field_converters(type(value)), astuple(value), strict=True):
+    for (_, put, _, always), item in zip(
+        _field_converters(type(value)), astuple(value), strict=True
+    ):
         if item or always:
             put(message, item)
 
@@ -109,7 +111,9 @@ def _decode_plan(cls: type[Value]) -> _DecodePlan:
     absent = {field.name: field.get(empty) for field in _field_converters(cls)}
     mappings = tuple(name for name, value in absent.items() if isinstance(value, dict))
     return _DecodePlan(
-        cls(**absent), mappings, {proto_fields[field.name].number: field for field in _field_converters(cls)}
+        cls(**absent),
+        mappings,
+        {proto_fields[field.name].number: field for field in _field_converters(cls)},
     )
 
 
@@ -134,7 +138,9 @@ def _field_converter(proto_field: FieldDescriptor, hint: Any, default: Any) -> _
         )
     if UnsetType in typing.get_args(hint):  # a tuple that is UNSET when empty
         given = _field_converter(proto_field, hint.__args__[0], ())
-        return _FieldConverter(name, lambda m, v: given.put(m, v or ()), lambda m: given.get(m) or UNSET)
+        return _FieldConverter(
+            name, lambda m, v: given.put(m, v or ()), lambda m: given.get(m) or UNSET
+        )
     if isinstance(hint, types.UnionType):
         (hint,) = (arm for arm in hint.__args__ if arm is not types.NoneType)
     origin = typing.get_origin(hint)
@@ -201,7 +207,9 @@ def _repeated_converter(proto_field: FieldDescriptor, cls: type) -> _FieldConver
             lambda m, v: getattr(m, name).extend([to_number[item] for item in v]),
             lambda m: tuple(_enum_member(name, cls, from_number, n) for n in getattr(m, name)),
         )
-    return _FieldConverter(name, lambda m, v: getattr(m, name).extend(v), lambda m: tuple(getattr(m, name)))
+    return _FieldConverter(
+        name, lambda m, v: getattr(m, name).extend(v), lambda m: tuple(getattr(m, name))
+    )
 
 
 def _enum_tables(

@@ -62,7 +62,9 @@ def components(
     )
     found: dict[str, Json] = {}
     for cls in reply_types:
-        found[cls.__name__] = _reply_schema(cls, always) if issubclass(cls, Value) else _enum_schema(cls)
+        found[cls.__name__] = (
+            _reply_schema(cls, always) if issubclass(cls, Value) else _enum_schema(cls)
+        )
     for cls in request_types:
         if issubclass(cls, Value):
             found[input_name(cls, shared)] = _request_schema(cls, shared, rules)
@@ -106,7 +108,9 @@ def _reply_schema(cls: type[Value], always: Collection[tuple[str, str]]) -> Json
         for name, hint in typing.get_type_hints(cls).items()
     }
     proto_fields = descriptor(cls.__name__).fields_by_name
-    fields = {name: _field_schema(hint, proto_fields[name], frozenset()) for name, hint in hints.items()}
+    fields = {
+        name: _field_schema(hint, proto_fields[name], frozenset()) for name, hint in hints.items()
+    }
     carried = [name for name, hint in hints.items() if UnsetType not in typing.get_args(hint)]
     return {**_description(cls), "type": "object", "required": carried, "properties": fields}
 
@@ -118,7 +122,9 @@ def _request_schema(cls: type[Value], shared: frozenset[str], rules: Rules) -> J
     for name, hint in hints.items():
         rule = rules.get((cls.__name__, name), NO_RULE)
         given = _without_none(hint) if rule.required else hint
-        fields[name] = with_keywords(_field_schema(given, proto_fields[name], shared), rule.keywords)
+        fields[name] = with_keywords(
+            _field_schema(given, proto_fields[name], shared), rule.keywords
+        )
         if rule.required:
             required.append(name)
     found = {**_description(cls), "type": "object", "properties": fields}
@@ -131,7 +137,9 @@ def _field_schema(hint: Any, proto_field: FieldDescriptor, shared: frozenset[str
     if UnsetType in typing.get_args(hint):
         return _field_schema(hint.__args__[0], proto_field, shared)
     if isinstance(hint, types.UnionType):
-        return {"anyOf": [_field_schema(_without_none(hint), proto_field, shared), {"type": "null"}]}
+        return {
+            "anyOf": [_field_schema(_without_none(hint), proto_field, shared), {"type": "null"}]
+        }
     origin = typing.get_origin(hint)
     if origin is tuple:
         return {"type": "array", "items": _field_schema(hint.__args__[0], proto_field, shared)}

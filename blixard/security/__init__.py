@@ -10,7 +10,7 @@ The service layer uses this package as follows for a call with an API token:
 1. `blixard.security.tokens.parse` splits the token into an ID and a secret.
 2. `blixard.security.identity.from_token` checks the token against its record and returns a
    `Principal`.
-3. `blixard.security.rates.RateLimiter` applies the caller's rate limit.
+3. `blixard.security.rate_limit.RateLimiter` applies the caller's rate limit.
 4. `blixard.security.policy.check` authorizes the call by role and tenant. If the operator has
    defined Cedar policies, `blixard.security.cedar.PolicySet` evaluates them.
 5. `blixard.security.audit.trail.AuditTrail` records the resulting change or the denial.

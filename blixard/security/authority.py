@@ -22,10 +22,10 @@ from blixard.security.certificates import (
     PrivateKey,
     certificate_pem,
     key_pem,
+    matches_key,
     new_ca,
     new_key,
     new_node_certificate,
-    matches_key,
 )
 from blixard.security.node_identity import NodeIdentity, cluster_uri, uris_of
 
@@ -58,8 +58,7 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
         if request.name != identity.name:
             raise BlixardError(
                 Code.PERMISSION_DENIED,
-                f"the certificate request is for {request.name!r}, but was sent by "
-                f"{identity.name}",
+                f"the certificate request is for {request.name!r}, but was sent by {identity.name}",
                 field="certificate_request",
             )
         return new_node_certificate(
@@ -97,7 +96,9 @@ def create(directory: Path, *, cluster_id: str, now: datetime) -> None:
 
 def file_contents(certificate: bytes, key: bytes | None) -> dict[str, bytes]:
     """Return the contents of a node's CA files by file name. `key` is None for a non-voter."""
-    return {CERTIFICATE: certificate} | ({KEY: key} if key else {NO_KEY_MARKER: _NO_KEY_MARKER_TEXT})
+    return {CERTIFICATE: certificate} | (
+        {KEY: key} if key else {NO_KEY_MARKER: _NO_KEY_MARKER_TEXT}
+    )
 
 
 def add_key(directory: Path, key: bytes, certificate: x509.Certificate) -> None:
@@ -130,7 +131,9 @@ def load(directory: Path, *, cluster_id: str, now: datetime) -> Authority:
     if key is not None and not matches_key(ca, key):
         raise damaged_ca_error(directory, f"{KEY} is not the key of {CERTIFICATE}")
     if (uris := uris_of(ca)) != [cluster_uri(cluster_id)]:
-        raise damaged_ca_error(directory, f"the CA belongs to {', '.join(uris)}, not to cluster {cluster_id}")
+        raise damaged_ca_error(
+            directory, f"the CA belongs to {', '.join(uris)}, not to cluster {cluster_id}"
+        )
     if not ca.not_valid_before_utc <= now < ca.not_valid_after_utc:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

@@ -21,7 +21,7 @@ from blixard.model.command import (
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.governing import PolicyRecord
 from blixard.model.tenant import SHARED
-from blixard.security import cedar_advice
+from blixard.security import cedar_warnings
 from blixard.security.cedar_text import PolicyText
 from blixard.security.policy import (
     BY_ROLE,
@@ -49,7 +49,9 @@ def _default_set() -> dict[str, str]:
     """Return the role and tenant rules of `blixard.security.policy` as Cedar policies."""
     texts = {}
     for role in Role:
-        actions = _format_actions(permission for permission in BY_ROLE if has_permission(role, permission))
+        actions = _format_actions(
+            permission for permission in BY_ROLE if has_permission(role, permission)
+        )
         texts[role.value] = (
             f"permit (principal, action in [{actions}], resource)\n"
             f'when {{ principal.role == "{role.value}" }};\n'
@@ -138,9 +140,9 @@ def required_level(text: str, methods: Mapping[str, str]) -> int:
 def warnings(text: str, callers: Collection[str]) -> tuple[str, ...]:
     """Return warnings about parts of valid policies that can never match. Blocking.
 
-    See `blixard.security.cedar_advice.warnings`.
+    See `blixard.security.cedar_warnings.warnings`.
     """
-    return cedar_advice.warnings(text, _parse(text), callers)
+    return cedar_warnings.warnings(text, _parse(text), callers)
 
 
 def _parse_error(text: str) -> str:

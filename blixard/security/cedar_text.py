@@ -49,7 +49,8 @@ class PolicyText:
         """Describe a syntax error, including its position.
 
         :param error: Cedar's message for the complete text.
-        :param parse_error: returns Cedar's message for a prefix of the text, or '' if the prefix parses.
+        :param parse_error: returns Cedar's message for a prefix of the text, or '' if the prefix
+            parses.
         """
         if error == UNEXPECTED_END or not self._tokens:
             return f"{self._format_position(len(self._text.rstrip()))}: {error}"
@@ -63,7 +64,9 @@ class PolicyText:
                 high = middle
         before = self._tokens[low - 2] if low > 1 else None
         if before and self._tokens[low - 1].text in {"permit", "forbid"} and before.text != ";":
-            return f"{self._format_position(before.end)}: missing semicolon at the end of the policy"
+            return (
+                f"{self._format_position(before.end)}: missing semicolon at the end of the policy"
+            )
         named = _quoted_fragment(error)
         if named and named != self._tokens[low].text:
             policy = sum(token.text == ";" for token in self._tokens[:low])
@@ -89,7 +92,8 @@ class PolicyText:
                 continue  # a consequence of an earlier error in the same policy
             found.setdefault(self.locate(named, number), []).append(message)
         return [
-            f"{place}: {messages[0] if len(messages) == 1 else _ENTITY_TYPE_SUFFIX.sub('', messages[0])}"
+            f"{place}: "
+            f"{messages[0] if len(messages) == 1 else _ENTITY_TYPE_SUFFIX.sub('', messages[0])}"
             for place, messages in found.items()
         ]
 

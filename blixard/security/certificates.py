@@ -147,7 +147,16 @@ def new_caller_certificate(
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
     uses = (ExtendedKeyUsageOID.CLIENT_AUTH,)
     starts = now - BACKDATE
-    return _new_leaf(key, ca, ca_key, subject=subject, names=names, uses=uses, not_before=starts, not_after=not_after)
+    return _new_leaf(
+        key,
+        ca,
+        ca_key,
+        subject=subject,
+        names=names,
+        uses=uses,
+        not_before=starts,
+        not_after=not_after,
+    )
 
 
 def _new_leaf(

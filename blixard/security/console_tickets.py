@@ -55,7 +55,9 @@ class Tickets:
         """
         ticket = self._decode(text)
         if now_ms >= ticket.until_ms:
-            raise _ticket_error(f"the console ticket has expired: tickets are valid for {LIFETIME_SECONDS} s")
+            raise _ticket_error(
+                f"the console ticket has expired: tickets are valid for {LIFETIME_SECONDS} s"
+            )
         if (ticket.method, ticket.name) != (method, name):
             raise _ticket_error(
                 f"the console ticket is valid only for {ticket.method} on VM {ticket.name}"

@@ -1,7 +1,8 @@
 """Writes key files atomically and durably, and rejects key files that other users can read.
 
 A file or directory is created under a temporary name, synced and renamed. A process that is killed
-in between leaves only the temporary name, which ``remove_temporary_files`` removes at the next start.
+in between leaves only the temporary name, which ``remove_temporary_files`` removes at the next
+start.
 """
 
 from __future__ import annotations

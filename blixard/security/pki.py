@@ -26,12 +26,12 @@ from blixard.security.authority import Authority
 from blixard.security.certificates import (
     PrivateKey,
     certificate_pem,
+    is_signed_by,
     key_pem,
+    matches_key,
     new_key,
     new_node_certificate,
     node_names,
-    matches_key,
-    is_signed_by,
 )
 from blixard.security.node_identity import NodeIdentity, names_of
 from blixard.security.peer_id import certified_id, ensure_peer_key, id_of
@@ -56,7 +56,8 @@ class NodeCredentials(msgspec.Struct, frozen=True, kw_only=True):
     - ``not_after``: expiry of the node certificate, in UTC.
     - ``node_file``: the PEM file with the node's key and certificates.
     - ``issue_reason``: why the certificate was just issued; empty if the existing one was kept.
-    - ``renewal_reason``: why a new certificate must be requested from another node; otherwise empty.
+    - ``renewal_reason``: why a new certificate must be requested from another node; otherwise
+      empty.
     - ``has_ca_key``: whether this node has the CA key.
     """
 

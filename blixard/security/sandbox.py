@@ -133,7 +133,9 @@ class Sandbox:
         assert process.stdout is not None and process.stderr is not None
         try:
             async with asyncio.timeout(limits.wall_seconds), asyncio.TaskGroup() as group:
-                output = group.create_task(_read_tail(process.stdout, limits.output_bytes, on_output))
+                output = group.create_task(
+                    _read_tail(process.stdout, limits.output_bytes, on_output)
+                )
                 errors = group.create_task(_read_tail(process.stderr, limits.output_bytes))
                 status = await process.wait()
         finally:

@@ -111,8 +111,8 @@ def open_box(directory: Path, *, required_key_ids: frozenset[str]) -> SecretBox:
     """Load a node's `SecretBox`, creating its key if needed. Blocking; one caller at a time.
 
     :param directory: holds the key file. Created with mode 0700 if missing.
-    :param required_key_ids: IDs of the keys under which the state holds secrets. If there are any, a missing
-        key is an error and no new key is created.
+    :param required_key_ids: IDs of the keys under which the state holds secrets. If there are any,
+        a missing key is an error and no new key is created.
     :raises BlixardError: FAILED_PRECONDITION if the key is missing, damaged, readable by other
         users or not the needed key; UNAVAILABLE if files cannot be read or written.
     """

@@ -17,14 +17,19 @@ from blixard.services.authz.actions import (
     CREATE_VM,
     GET_IMAGE,
     Action,
-    command_actions,
     backup_actions,
+    command_actions,
     exported_images,
 )
 from blixard.services.authz.authorizer import POLICY_EXEMPT_KINDS, Authorizer
 from blixard.services.base.call import Call
 from blixard.services.base.node_context import NodeContext
-from blixard.services.base.resources import needs_backup_lookup, images_used, call_resources, uses_node_ssh_key
+from blixard.services.base.resources import (
+    call_resources,
+    images_used,
+    needs_backup_lookup,
+    uses_node_ssh_key,
+)
 from blixard.services.images.records import leaves_shared_image_unchanged
 
 _CLUSTER = (policy.CLUSTER,)
@@ -42,7 +47,9 @@ class CallAuthorizer:
         principal = effective_principal(call.principal, call.method.key)
         permission = policy.Permission(call.method.permission)
         state, check = node_ctx.state, self._authorizer.check
-        if needs_backup_lookup(call, state) and self._authorizer.can_defer(state, principal, call.method.key):
+        if needs_backup_lookup(call, state) and self._authorizer.can_defer(
+            state, principal, call.method.key
+        ):
             return  # the handler resolves the backups and then authorizes again
         judged = principal.tenants or (state.policies and principal.kind not in POLICY_EXEMPT_KINDS)
         about = call_resources(call, state) if judged else _CLUSTER
@@ -89,7 +96,12 @@ class CallAuthorizer:
         state = node_ctx.state
         if not self._authorizer.has_policies_for(state, call.principal):
             return
-        self._check_actions(node_ctx, call, call_resources(call, state), command_actions(state, body, call.method.key))
+        self._check_actions(
+            node_ctx,
+            call,
+            call_resources(call, state),
+            command_actions(state, body, call.method.key),
+        )
 
     def authorize_new_vm(self, node_ctx: NodeContext, call: Call, vm: Resource) -> None:
         """Authorize the creation of a VM before gigabytes of disk data are transferred for it."""
@@ -97,14 +109,24 @@ class CallAuthorizer:
             self._check_actions(node_ctx, call, (), (Action(CREATE_VM, vm, implied=True),))
 
     def _check_actions(
-        self, node_ctx: NodeContext, call: Call, call_resources: Iterable[Resource], call_actions: Sequence[Action]
+        self,
+        node_ctx: NodeContext,
+        call: Call,
+        call_resources: Iterable[Resource],
+        call_actions: Sequence[Action],
     ) -> None:
         try:
-            self._authorizer.check_actions(node_ctx.state, call.principal, call.method.key, call_resources, call_actions)
+            self._authorizer.check_actions(
+                node_ctx.state, call.principal, call.method.key, call_resources, call_actions
+            )
         except BlixardError as error:
             record_denied(node_ctx, call, error)
             raise
 
-    def is_forbidden(self, node_ctx: NodeContext, call: Call, action: str, resource: Resource) -> bool:
+    def is_forbidden(
+        self, node_ctx: NodeContext, call: Call, action: str, resource: Resource
+    ) -> bool:
         """Return whether a policy forbids the caller to use a method on a resource."""
-        return bool(self._authorizer.denying_policy(node_ctx.state, call.principal, action, resource))
+        return bool(
+            self._authorizer.denying_policy(node_ctx.state, call.principal, action, resource)
+        )

@@ -35,9 +35,13 @@ from blixard.security import (
     tokens,
 )
 from blixard.security.principal import Principal
-from blixard.security.rates import RateLimiter
+from blixard.security.rate_limit import RateLimiter
 from blixard.security.secretbox import SecretBox
-from blixard.services.audit.service import record_denied, record_cross_tenant_access, record_unauthenticated
+from blixard.services.audit.service import (
+    record_cross_tenant_access,
+    record_denied,
+    record_unauthenticated,
+)
 from blixard.services.authorization import CallAuthorizer
 from blixard.services.authz.authorizer import Authorizer
 from blixard.services.base.call import Call
@@ -46,7 +50,7 @@ from blixard.services.base.node_context import NodeContext, ScopedNodeContext
 from blixard.services.base.resources import SUBJECT_FIELD, check_tenant_unchanged, named_records
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.orphans import orphan_backing_images
-from blixard.services.registry import validate_request, build_handlers
+from blixard.services.registry import build_handlers, validate_request
 from blixard.services.sessions import Sessions
 from blixard.services.shutdown import ShutdownSignal
 from blixard.services.validation.normalize import normalize_request
@@ -98,10 +102,14 @@ class Pipeline:
         self.shutdown = ShutdownSignal()
         self.sessions = Sessions(lambda: node_ctx.state, node_ctx.now_ms)
         self.import_tracker = ImportTracker(
-            node_ctx.images, lambda: node_ctx.state, lambda: orphan_backing_images(node_ctx.files.vms, node_ctx.state.vms)
+            node_ctx.images,
+            lambda: node_ctx.state,
+            lambda: orphan_backing_images(node_ctx.files.vms, node_ctx.state.vms),
         )
         self._handlers = build_handlers(self.readiness, self.import_tracker)
-        self._scoped_context = lru_cache(maxsize=SCOPES_MAX)(partial(ScopedNodeContext.for_tenants, node_ctx))
+        self._scoped_context = lru_cache(maxsize=SCOPES_MAX)(
+            partial(ScopedNodeContext.for_tenants, node_ctx)
+        )
 
     async def unary(self, call: Call) -> Value:
         """Run a call that has one reply."""
@@ -120,7 +128,9 @@ class Pipeline:
         await self._linearize(call)
         context.reauthorize()
         record_cross_tenant_access(self._node_ctx, call, context.node_ctx.state)
-        items = self.guard_stream(call, self._handlers[call.method.key](context, context.call.request))
+        items = self.guard_stream(
+            call, self._handlers[call.method.key](context, context.call.request)
+        )
         async with aclosing(items):
             async for item in items:
                 yield item
@@ -173,7 +183,9 @@ class Pipeline:
         if (request := normalize_request(call.request)) is not call.request:
             call = replace(call, request=request)
         node_ctx = self.context_for(call.principal)
-        if not self.authorizer.needs_compile(node_ctx.state):  # otherwise authorized after the policies compile
+        if not self.authorizer.needs_compile(
+            node_ctx.state
+        ):  # otherwise authorized after the policies compile
             self._call_authorizer.admit(node_ctx, call)
         validate.caller(call.caller)
         if (reason := self._readiness()) and not self._can_serve_before_ready(call):
@@ -183,13 +195,17 @@ class Pipeline:
         validate_request(call.request)
         check_tenant_unchanged(call, node_ctx.state)
         if call.method.effect is not Effect.REPLICATED:
-            return CallContext(node_ctx=node_ctx, call=call, digest=lambda: "", authorizer=self._call_authorizer)
+            return CallContext(
+                node_ctx=node_ctx, call=call, digest=lambda: "", authorizer=self._call_authorizer
+            )
         if trouble := self._node_ctx.clocks.skew_error:
             raise BlixardError(Code.UNAVAILABLE, trouble)
         if (request_id := self._validate_request_id(call.request_id)) != call.request_id:
             call = replace(call, request_id=request_id)
         binding = partial(request_digest, call, self._node_ctx.secrets)
-        return CallContext(node_ctx=node_ctx, call=call, digest=binding, authorizer=self._call_authorizer)
+        return CallContext(
+            node_ctx=node_ctx, call=call, digest=binding, authorizer=self._call_authorizer
+        )
 
     def _can_serve_before_ready(self, call: Call) -> bool:
         """Return whether to serve a call before the node is ready, which a leader may have to."""
@@ -220,7 +236,8 @@ class Pipeline:
         if not self._node_ctx.clocks.is_certain:
             raise BlixardError(
                 Code.UNAVAILABLE,
-                f"the timestamp of {given} does not match the clock of {self._node_ctx.node}, which "
+                f"the timestamp of {given} does not match the clock of {self._node_ctx.node}, "
+                "which "
                 "cannot be verified until more voters have reported their time",
                 retry_after=1.0,
             )
@@ -272,7 +289,9 @@ class Pipeline:
             self._rates.charge(principal, time.monotonic())
         return principal
 
-    def authenticate_certificate(self, certificate: bytes, *, rate_limited: bool = True) -> Principal:
+    def authenticate_certificate(
+        self, certificate: bytes, *, rate_limited: bool = True
+    ) -> Principal:
         """Return the principal of a client certificate (DER); count the call against its rate."""
         claimed = _read_caller_certificate(certificate)
         record = self._node_ctx.state.tokens.get(claimed.id)

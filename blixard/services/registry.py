@@ -51,7 +51,9 @@ REQUEST_RULES = {request: rpc.fields for request, rpc in RPCS.items() if rpc.fie
 """The field rules of each request type that has any."""
 
 
-def build_handlers(readiness: Callable[[], str], import_tracker: ImportTracker) -> Mapping[str, Handler[Any]]:
+def build_handlers(
+    readiness: Callable[[], str], import_tracker: ImportTracker
+) -> Mapping[str, Handler[Any]]:
     """Create one node's services, and return the handlers, indexed by method key."""
     services = {
         VmService: VmService(import_tracker),
@@ -66,7 +68,9 @@ def build_handlers(readiness: Callable[[], str], import_tracker: ImportTracker) 
         handler = RPCS[method.request].handler
         if isinstance(handler, BoundHandler):
             handler = handler.select(services[handler.service])
-        found[method.key] = with_capacity_warnings(method.key, with_tenant_warnings(method.key, handler))
+        found[method.key] = with_capacity_warnings(
+            method.key, with_tenant_warnings(method.key, handler)
+        )
     return found
 
 

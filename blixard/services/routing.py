@@ -107,14 +107,20 @@ class Router:
 
     def stream(self, call: Call) -> AsyncIterator[Value]:
         """Run a streaming call on the responsible node."""
-        if is_console_stream(call) and not call.entry_node:  # even with one node: others may join later
+        if (
+            is_console_stream(call) and not call.entry_node
+        ):  # even with one node: others may join later
             return stream_across_migrations(call, self._route_stream, lambda: self._node_ctx.state)
         if isinstance(call.request, r.BackupVmRequest) and not call.entry_node:
             return self._stream_backup(call)
         if call.method.where is Routing.HERE or self._is_single_node():
             return self._pipeline.stream(call)
         if call.method.where is Routing.EVERY:
-            return self._pipeline.stream(call) if call.entry_node else self._stream_merged_audit_log(call)
+            return (
+                self._pipeline.stream(call)
+                if call.entry_node
+                else self._stream_merged_audit_log(call)
+            )
         return self._route_stream(call)
 
     async def _stream_backup(self, call: Call) -> AsyncGenerator[Value, None]:
@@ -146,7 +152,9 @@ class Router:
         to = 0 if self._is_single_node() else await self._owner_member_id(call, call.method.where)
         if to:
             admitted = self._pipeline.admit(call).call
-            check_feature_levels(self._node_ctx.state, call)  # an older node would ignore newer fields
+            check_feature_levels(
+                self._node_ctx.state, call
+            )  # an older node would ignore newer fields
             items = self._pipeline.guard_stream(call, self._peers.stream(to, admitted))
         else:
             items = self._pipeline.stream(call)
@@ -186,7 +194,8 @@ class Router:
                     return await self._peers.unary(standing.leader, call)
                 raise BlixardError(
                     Code.UNAVAILABLE,
-                    f"{self._node_ctx.node} has no leader: the node is partitioned from the others, "
+                    f"{self._node_ctx.node} has no leader: the node is partitioned from the "
+                    "others, "
                     "or the cluster has lost quorum; blixard cluster status shows which",
                     retry_after=1.0,
                 )
@@ -195,7 +204,9 @@ class Router:
                 tried_once = call.method.effect is Effect.LOCAL and standing.leader
                 if error.code is not Code.UNAVAILABLE or left <= 0 or tried_once:
                     raise
-                await self._wait_for_new_leader(standing, min(left, error.retry_after or _RETRY_SECONDS))
+                await self._wait_for_new_leader(
+                    standing, min(left, error.retry_after or _RETRY_SECONDS)
+                )
 
     async def _run_as_leader(self, call: Call) -> Value:
         """Run a forwarded call as leader. If this node is not the leader, the sender retries."""
@@ -239,7 +250,9 @@ class Router:
         node = find(seen, self._node_ctx.node, call.request)
         if node == self._node_ctx.node:
             return 0
-        if where is Routing.STORE_NODE and await should_open_store_locally(self._node_ctx, call, node):
+        if where is Routing.STORE_NODE and await should_open_store_locally(
+            self._node_ctx, call, node
+        ):
             return 0
         if call.entry_node:
             raise _misrouted_error(f"the resource is on {node}, not on {self._node_ctx.node}")

@@ -46,7 +46,9 @@ class Sessions:
         session = Session(principal, vm)
         end = self._deadline(session)
         if end is not None and end <= asyncio.get_running_loop().time():
-            raise self._session_ended_error(session)  # a timeout would interrupt only work that suspends
+            raise self._session_ended_error(
+                session
+            )  # a timeout would interrupt only work that suspends
         limit = asyncio.timeout_at(end)
         try:
             async with limit:
@@ -65,7 +67,9 @@ class Sessions:
         async for _ in watch(self._watched):
             before, tokens = tokens, self._state().tokens
             for limit, session in self._active.items():
-                if (tokens is not before or self._has_lost_vm_access(session)) and not limit.expired():
+                if (
+                    tokens is not before or self._has_lost_vm_access(session)
+                ) and not limit.expired():
                     limit.reschedule(self._deadline(session))
 
     def _watched(self) -> tuple[object, ...]:

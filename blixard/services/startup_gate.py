@@ -27,7 +27,8 @@ class StartupGate:
     """The dispatcher that answers calls until `serve` installs the node's real dispatcher.
 
     :param reason: returns why the node is not ready.
-    :param is_awaiting_state: returns whether the node awaits the state of a cluster that has admitted it.
+    :param is_awaiting_state: returns whether the node awaits the state of a cluster that has
+        admitted it.
     :param cluster_switch: switches the node to another cluster.
     :param user_name: returns the user name for a uid.
     """
@@ -83,7 +84,9 @@ class StartupGate:
             raise self._not_ready_error()
         return self._delegate.authenticate(bearer, rate_limited=rate_limited)
 
-    def authenticate_certificate(self, certificate: bytes, *, rate_limited: bool = True) -> Principal:
+    def authenticate_certificate(
+        self, certificate: bytes, *, rate_limited: bool = True
+    ) -> Principal:
         """As Dispatcher.certified."""
         if self._delegate is None:
             raise self._not_ready_error()

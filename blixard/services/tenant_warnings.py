@@ -41,11 +41,17 @@ def new_tenant_warnings(ctx: CallContext) -> tuple[str, ...]:
         return ()
     state, limits = ctx.node_ctx.state, isinstance(request, SetTenantQuotaRequest)
     new = sorted(asked - quotas.known_tenants(state))
-    return tuple(_new_tenant_warning(state, name, "" if limits else _quota_note(state)) for name in new)
+    return tuple(
+        _new_tenant_warning(state, name, "" if limits else _quota_note(state)) for name in new
+    )
 
 
 def _quota_note(state: ClusterState) -> str:
-    return ", and has the default quota" if quotas.DEFAULT_QUOTA_TENANT in state.quotas else ", and has no quota"
+    return (
+        ", and has the default quota"
+        if quotas.DEFAULT_QUOTA_TENANT in state.quotas
+        else ", and has no quota"
+    )
 
 
 def _new_tenant_warning(state: ClusterState, name: str, quota_note: str) -> str:

@@ -19,7 +19,7 @@ from blixard.state.images import usage as image_usage
 from blixard.state.nodes import members
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity, cordons
-from blixard.state.results import advance_clock, may_be_evicted, find_outcome, with_result
+from blixard.state.results import advance_clock, find_outcome, may_be_evicted, with_result
 
 _NOT_A_MEMBER = Outcome(
     code=Code.UNAVAILABLE,

@@ -63,7 +63,9 @@ def change_vm_fields(before: ClusterState, command: c.Command, body: c.ChangeVm)
     return (*differ, *platform, *power, *name, *home, *moved)
 
 
-def _tenant_transfer_fields(before: ClusterState, old: VmRecord, body: c.ChangeVm, tenant: str) -> tuple[str, ...]:
+def _tenant_transfer_fields(
+    before: ClusterState, old: VmRecord, body: c.ChangeVm, tenant: str
+) -> tuple[str, ...]:
     """Return the new tenant, and the volumes and images that are transferred with the VM."""
     vm = replace(old, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)
     vm = replace(vm, drivers_sha256=body.drivers_after(old))
@@ -82,7 +84,9 @@ def deletion_fields(before: ClusterState, command: c.Command, body: object) -> t
     return ("deleted",) if command.level >= c.TELLING_LEVEL else ()
 
 
-def resize_fields(before: ClusterState, command: c.Command, body: c.ChangeVolume) -> tuple[str, ...]:
+def resize_fields(
+    before: ClusterState, command: c.Command, body: c.ChangeVolume
+) -> tuple[str, ...]:
     """Return the volume's new size."""
     return (f"size_mib={body.size_mib}",) if command.level >= c.TELLING_LEVEL else ()
 
@@ -117,7 +121,9 @@ def revert_fields(before: ClusterState, command: c.Command, body: c.RevertVm) ->
     return (f"snapshot={body.snapshot}", f"power={body.power.value}")
 
 
-def create_token_fields(before: ClusterState, command: c.Command, body: c.CreateToken) -> tuple[str, ...]:
+def create_token_fields(
+    before: ClusterState, command: c.Command, body: c.CreateToken
+) -> tuple[str, ...]:
     """Return the token's name, role, tenants and lifetime.
 
     The state eventually drops the token, and audit records identify callers by the token's name.
@@ -129,10 +135,17 @@ def create_token_fields(before: ClusterState, command: c.Command, body: c.Create
     if command.level < c.TELLING_LEVEL:
         return found
     delegated = ("delegated",) if new.delegated is True else ()
-    return (*found, *_token_tenant_fields(new), *delegated, _ttl_field(new.created_at_ms, new.expires_at_ms))
+    return (
+        *found,
+        *_token_tenant_fields(new),
+        *delegated,
+        _ttl_field(new.created_at_ms, new.expires_at_ms),
+    )
 
 
-def revoke_token_fields(before: ClusterState, command: c.Command, body: c.RevokeToken) -> tuple[str, ...]:
+def revoke_token_fields(
+    before: ClusterState, command: c.Command, body: c.RevokeToken
+) -> tuple[str, ...]:
     """Return the revoked token's tenants and its name, which identifies its callers in the log."""
     old = before.tokens.get(body.id)
     if old is None or command.level < c.TELLING_LEVEL:
@@ -146,7 +159,9 @@ def _token_tenant_fields(token: TokenRecord) -> tuple[str, ...]:
     return () if token.tenants is UNSET else tuple(f"tenant={name}" for name in token.tenants)
 
 
-def enrolment_fields(before: ClusterState, command: c.Command, body: c.CreateEnrolment) -> tuple[str, ...]:
+def enrolment_fields(
+    before: ClusterState, command: c.Command, body: c.CreateEnrolment
+) -> tuple[str, ...]:
     """Return the enrolment token's role, number of uses and lifetime."""
     if command.level < c.TELLING_LEVEL:
         return ()
@@ -171,24 +186,32 @@ def quota_fields(before: ClusterState, command: c.Command, body: c.PutQuota) -> 
     return tuple(f"{name}={limit}" for name, limit in new.items() if limit != had[name])
 
 
-def admit_member_fields(before: ClusterState, command: c.Command, body: c.AdmitMember) -> tuple[str, ...]:
+def admit_member_fields(
+    before: ClusterState, command: c.Command, body: c.AdmitMember
+) -> tuple[str, ...]:
     """Return the new member's role and ID, and the enrolment token that it used."""
     by = (f"enrolment={body.enrolment}",) if body.enrolment else ()
     return (f"role={body.member.role.value}", f"id={body.member.id}", *by)
 
 
-def change_member_fields(before: ClusterState, command: c.Command, body: c.ChangeMember) -> tuple[str, ...]:
+def change_member_fields(
+    before: ClusterState, command: c.Command, body: c.ChangeMember
+) -> tuple[str, ...]:
     """Return the new role, and a marker if the address changed."""
     role = () if body.role is None else (f"role={body.role.value}",)
     return role if body.address is None else (*role, "address")
 
 
-def remove_member_fields(before: ClusterState, command: c.Command, body: c.RemoveMember) -> tuple[str, ...]:
+def remove_member_fields(
+    before: ClusterState, command: c.Command, body: c.RemoveMember
+) -> tuple[str, ...]:
     """Return the member's ID, and a marker if data that only this node had was given up."""
     return (f"id={body.id}", *(("data_lost",) if body.data_lost else ()))
 
 
-def image_placement_fields(before: ClusterState, command: c.Command, body: c.PlaceImage) -> tuple[str, ...]:
+def image_placement_fields(
+    before: ClusterState, command: c.Command, body: c.PlaceImage
+) -> tuple[str, ...]:
     """Return the image's placement settings that changed."""
     return tuple(
         f"{name}={_format_value(getattr(body.after, name))}"
@@ -197,12 +220,16 @@ def image_placement_fields(before: ClusterState, command: c.Command, body: c.Pla
     )
 
 
-def image_rules_fields(before: ClusterState, command: c.Command, body: c.SetImageRules) -> tuple[str, ...]:
+def image_rules_fields(
+    before: ClusterState, command: c.Command, body: c.SetImageRules
+) -> tuple[str, ...]:
     """Return all image rules."""
     return tuple(f"{name}={value}" for name, value in asdict(body.rules).items())
 
 
-def platform_fields(before: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[str, ...]:
+def platform_fields(
+    before: ClusterState, command: c.Command, body: c.PutPlatform
+) -> tuple[str, ...]:
     """Return the CPU baseline's number, machine type and CPU models."""
     new = body.platform
     cpus = (f"cpu={cpu.model}" for cpu in new.cpus)
@@ -220,7 +247,9 @@ def operation_resource(before: ClusterState, body: Any) -> str:
     return f"vm/{found.name}" if found is not None and single_vm else f"operation/{body.id}"
 
 
-def begin_migration_fields(before: ClusterState, command: c.Command, body: c.BeginMigration) -> tuple[str, ...]:
+def begin_migration_fields(
+    before: ClusterState, command: c.Command, body: c.BeginMigration
+) -> tuple[str, ...]:
     """Return the migration's ID, source, target and method."""
     record = body.operation
     return (
@@ -231,12 +260,16 @@ def begin_migration_fields(before: ClusterState, command: c.Command, body: c.Beg
     )
 
 
-def advance_operation_fields(before: ClusterState, command: c.Command, body: c.AdvanceOperation) -> tuple[str, ...]:
+def advance_operation_fields(
+    before: ClusterState, command: c.Command, body: c.AdvanceOperation
+) -> tuple[str, ...]:
     """Return the operation's new state. From COMPLETING on, the VM belongs to the target."""
     return (f"operation={body.id}", f"state={body.state.value}")
 
 
-def cancel_operation_fields(before: ClusterState, command: c.Command, body: c.CancelOperation) -> tuple[str, ...]:
+def cancel_operation_fields(
+    before: ClusterState, command: c.Command, body: c.CancelOperation
+) -> tuple[str, ...]:
     """Return the ID of the operation to cancel."""
     return (f"operation={body.id}", "cancelled")
 
@@ -261,7 +294,9 @@ def cordon_fields(before: ClusterState, command: c.Command, body: c.CordonNode) 
     return ("cordoned", *((f"reason={body.reason}",) if body.reason else ()))
 
 
-def uncordon_fields(before: ClusterState, command: c.Command, body: c.UncordonNode) -> tuple[str, ...]:
+def uncordon_fields(
+    before: ClusterState, command: c.Command, body: c.UncordonNode
+) -> tuple[str, ...]:
     """Mark an uncordon and return the VMs that start as a result."""
     cordon = before.cordons.get(body.node)
     stopped = () if cordon is None or cordon.stopped is UNSET else cordon.stopped
@@ -275,7 +310,9 @@ def begin_plan_resource(before: ClusterState, body: c.BeginPlan) -> str:
     return f"node/{node}" if node else "cluster/balance"
 
 
-def begin_plan_fields(before: ClusterState, command: c.Command, body: c.BeginPlan) -> tuple[str, ...]:
+def begin_plan_fields(
+    before: ClusterState, command: c.Command, body: c.BeginPlan
+) -> tuple[str, ...]:
     """Return the batch operation's ID, kind and number of VMs."""
     record = body.operation
     vms = 0 if record.plan is UNSET else len(record.plan.steps)
@@ -294,7 +331,9 @@ def advance_plan_resource(before: ClusterState, body: c.AdvancePlan) -> str:
     return f"operation/{body.id}" if body.state in ENDED else ""
 
 
-def advance_plan_fields(before: ClusterState, command: c.Command, body: c.AdvancePlan) -> tuple[str, ...]:
+def advance_plan_fields(
+    before: ClusterState, command: c.Command, body: c.AdvancePlan
+) -> tuple[str, ...]:
     """Return whether the step starts or stops its VM, or else the operation's final state."""
     if (step := _power_step(before, body)) is not None:
         return (f"operation={body.id}", step.way.value)

@@ -180,7 +180,9 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     def vms_using_image(self, sha256: str) -> list[VmRecord]:
         """Return the VMs that need the image content (see `VmRecord.images`), sorted by name."""
-        found = [vm for vm in self.visible_vms() if any(sha256 == needed for _, needed in vm.images)]
+        found = [
+            vm for vm in self.visible_vms() if any(sha256 == needed for _, needed in vm.images)
+        ]
         return sorted(found, key=lambda vm: vm.name)
 
     def vms_by_volume(self) -> dict[str, VmRecord]:

@@ -15,11 +15,9 @@ from blixard.model import vm_recovery as recovery
 from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
-from blixard.state import audit_descriptions
-from blixard.state import failover, feature_levels, liveness
+from blixard.state import audit_descriptions, failover, feature_levels, liveness
 from blixard.state.access import policies, quotas, tokens
-from blixard.state.backup import imports
-from blixard.state.backup import restores, schedules
+from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
 from blixard.state.images import replicas
@@ -40,16 +38,18 @@ def _allow_any_proposer(state: ClusterState, command: c.Command, body: object) -
 class CommandSpec(NamedTuple):
     """The rule, audit description and restrictions of one command type.
 
-    `rule` returns the next state and the key of the affected record. `audit_resource` names the resource for
-    the audit log. If `audit_resource` is empty the command is not audited, which suits observations such as
-    a node's reports on its guests or the leader's reports on nodes. `audit_fields` returns the audit
-    record's fields. `check_proposer` refuses nodes that may not propose the command. `level` is the
-    feature level that a node must support to read the command.
+    `rule` returns the next state and the key of the affected record. `audit_resource` names the
+    resource for the audit log. If `audit_resource` is empty the command is not audited, which suits
+    observations such as a node's reports on its guests or the leader's reports on nodes.
+    `audit_fields` returns the audit record's fields. `check_proposer` refuses nodes that may not
+    propose the command. `level` is the feature level that a node must support to read the command.
     """
 
     rule: Callable[[ClusterState, c.Command, Any], tuple[ClusterState, str]]
     audit_resource: str | Callable[[ClusterState, Any], str]
-    audit_fields: Callable[[ClusterState, c.Command, Any], tuple[str, ...]] = audit_descriptions.no_fields
+    audit_fields: Callable[[ClusterState, c.Command, Any], tuple[str, ...]] = (
+        audit_descriptions.no_fields
+    )
     check_proposer: Callable[[ClusterState, c.Command, Any], None] = _allow_any_proposer
     level: int = 1
 
@@ -58,71 +58,176 @@ COMMANDS: Mapping[type, CommandSpec] = {
     c.Initialise: CommandSpec(nodes.initialise, "cluster/{0.cluster_id}"),
     c.PutNode: CommandSpec(nodes.put, "node/{0.node.name}", check_proposer=nodes.check_proposer),
     c.CreateVm: CommandSpec(vms.create, "vm/{0.vm.name}", audit_descriptions.creation_fields),
-    c.ChangeVm: CommandSpec(vms.change, audit_descriptions.vm_resource, audit_descriptions.change_vm_fields),
-    c.DeleteVm: CommandSpec(vms.delete, audit_descriptions.vm_resource, audit_descriptions.deletion_fields),
-    c.RemoveVm: CommandSpec(vms.remove, audit_descriptions.vm_resource, check_proposer=permits.check_proposer),
+    c.ChangeVm: CommandSpec(
+        vms.change, audit_descriptions.vm_resource, audit_descriptions.change_vm_fields
+    ),
+    c.DeleteVm: CommandSpec(
+        vms.delete, audit_descriptions.vm_resource, audit_descriptions.deletion_fields
+    ),
+    c.RemoveVm: CommandSpec(
+        vms.remove, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
+    ),
     c.ReportVm: CommandSpec(vms.report, "", check_proposer=permits.check_proposer),
-    c.PutImage: CommandSpec(images.put, "image/{0.image.key}", audit_descriptions.put_image_fields, check_proposer=images.check_importing_proposer),
-    c.DropImage: CommandSpec(images.drop, "image/{0.name}:{0.version}", audit_descriptions.deletion_fields),
-    c.CreateToken: CommandSpec(tokens.create, "token/{0.token.id}", audit_descriptions.create_token_fields),
-    c.RevokeToken: CommandSpec(tokens.revoke, "token/{0.id}", audit_descriptions.revoke_token_fields),
-    c.SealVm: CommandSpec(vms.encrypt_user_data, audit_descriptions.vm_resource, check_proposer=permits.check_proposer),
-    c.ReportImage: CommandSpec(images.report, audit_descriptions.image_resource, audit_descriptions.image_replica_fields, check_proposer=images.check_replica_proposer),
+    c.PutImage: CommandSpec(
+        images.put,
+        "image/{0.image.key}",
+        audit_descriptions.put_image_fields,
+        check_proposer=images.check_importing_proposer,
+    ),
+    c.DropImage: CommandSpec(
+        images.drop, "image/{0.name}:{0.version}", audit_descriptions.deletion_fields
+    ),
+    c.CreateToken: CommandSpec(
+        tokens.create, "token/{0.token.id}", audit_descriptions.create_token_fields
+    ),
+    c.RevokeToken: CommandSpec(
+        tokens.revoke, "token/{0.id}", audit_descriptions.revoke_token_fields
+    ),
+    c.SealVm: CommandSpec(
+        vms.encrypt_user_data, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
+    ),
+    c.ReportImage: CommandSpec(
+        images.report,
+        audit_descriptions.image_resource,
+        audit_descriptions.image_replica_fields,
+        check_proposer=images.check_replica_proposer,
+    ),
     c.NoteGuestAccess: CommandSpec(
-        vms.audit_guest_access, audit_descriptions.vm_resource, audit_descriptions.guest_access_fields, check_proposer=permits.check_proposer
+        vms.audit_guest_access,
+        audit_descriptions.vm_resource,
+        audit_descriptions.guest_access_fields,
+        check_proposer=permits.check_proposer,
     ),
-    c.CreateVmSnapshot: CommandSpec(snapshots.create, audit_descriptions.vm_resource, audit_descriptions.snapshot_fields),
-    c.DeleteVmSnapshot: CommandSpec(snapshots.delete, audit_descriptions.vm_resource, audit_descriptions.snapshot_fields),
-    c.RevertVm: CommandSpec(snapshots.revert, audit_descriptions.vm_resource, audit_descriptions.revert_fields),
+    c.CreateVmSnapshot: CommandSpec(
+        snapshots.create, audit_descriptions.vm_resource, audit_descriptions.snapshot_fields
+    ),
+    c.DeleteVmSnapshot: CommandSpec(
+        snapshots.delete, audit_descriptions.vm_resource, audit_descriptions.snapshot_fields
+    ),
+    c.RevertVm: CommandSpec(
+        snapshots.revert, audit_descriptions.vm_resource, audit_descriptions.revert_fields
+    ),
     c.ReportVmSnapshot: CommandSpec(snapshots.report, "", check_proposer=permits.check_proposer),
-    c.CreateVolume: CommandSpec(volumes.create, "volume/{0.volume.name}", audit_descriptions.creation_fields),
-    c.ChangeVolume: CommandSpec(volumes.change, "volume/{0.name}", audit_descriptions.resize_fields),
-    c.DeleteVolume: CommandSpec(volumes.delete, "volume/{0.name}", audit_descriptions.deletion_fields),
-    c.RemoveVolume: CommandSpec(volumes.remove, "volume/{0.name}", check_proposer=volumes.check_proposer),
-    c.ReportVolume: CommandSpec(volumes.report, "", check_proposer=volumes.check_proposer),
-    c.ReleaseVolumes: CommandSpec(volumes.release, audit_descriptions.vm_resource, check_proposer=permits.check_proposer),
-    c.CloneMade: CommandSpec(clones.finish_clone, audit_descriptions.vm_resource, check_proposer=permits.check_proposer),
-    c.ImportVm: CommandSpec(
-        imports.import_vm, "vm/{0.vm.name}", imports.audit_fields, check_proposer=images.check_importing_proposer
+    c.CreateVolume: CommandSpec(
+        volumes.create, "volume/{0.volume.name}", audit_descriptions.creation_fields
     ),
-    NoteVmBackups: CommandSpec(restores.audit_only, restores.audit_resource, restores.audit_fields, level=BACKUPS_LEVEL),
-    VmRestored: CommandSpec(restores.finish_restore, "", check_proposer=permits.check_proposer, level=BACKUPS_LEVEL),
-    c.CreateEnrolment: CommandSpec(enrolments.create, "enrolment/{0.enrolment.id}", audit_descriptions.enrolment_fields),
+    c.ChangeVolume: CommandSpec(
+        volumes.change, "volume/{0.name}", audit_descriptions.resize_fields
+    ),
+    c.DeleteVolume: CommandSpec(
+        volumes.delete, "volume/{0.name}", audit_descriptions.deletion_fields
+    ),
+    c.RemoveVolume: CommandSpec(
+        volumes.remove, "volume/{0.name}", check_proposer=volumes.check_proposer
+    ),
+    c.ReportVolume: CommandSpec(volumes.report, "", check_proposer=volumes.check_proposer),
+    c.ReleaseVolumes: CommandSpec(
+        volumes.release, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
+    ),
+    c.CloneMade: CommandSpec(
+        clones.finish_clone, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
+    ),
+    c.ImportVm: CommandSpec(
+        imports.import_vm,
+        "vm/{0.vm.name}",
+        imports.audit_fields,
+        check_proposer=images.check_importing_proposer,
+    ),
+    NoteVmBackups: CommandSpec(
+        restores.audit_only, restores.audit_resource, restores.audit_fields, level=BACKUPS_LEVEL
+    ),
+    VmRestored: CommandSpec(
+        restores.finish_restore, "", check_proposer=permits.check_proposer, level=BACKUPS_LEVEL
+    ),
+    c.CreateEnrolment: CommandSpec(
+        enrolments.create, "enrolment/{0.enrolment.id}", audit_descriptions.enrolment_fields
+    ),
     c.RevokeEnrolment: CommandSpec(enrolments.revoke, "enrolment/{0.id}"),
-    c.AdmitMember: CommandSpec(members.admit, "member/{0.member.name}", audit_descriptions.admit_member_fields),
-    c.ChangeMember: CommandSpec(members.change, "member/{0.name}", audit_descriptions.change_member_fields),
-    c.RemoveMember: CommandSpec(members.remove, "member/{0.name}", audit_descriptions.remove_member_fields),
+    c.AdmitMember: CommandSpec(
+        members.admit, "member/{0.member.name}", audit_descriptions.admit_member_fields
+    ),
+    c.ChangeMember: CommandSpec(
+        members.change, "member/{0.name}", audit_descriptions.change_member_fields
+    ),
+    c.RemoveMember: CommandSpec(
+        members.remove, "member/{0.name}", audit_descriptions.remove_member_fields
+    ),
     c.ActivateLevel: CommandSpec(feature_levels.activate, "level/{0.level}"),
-    c.PutPolicy: CommandSpec(policies.put, "policy/{0.policy.name}", audit_descriptions.policy_fields, level=c.TENANTS_LEVEL),
-    c.DropPolicy: CommandSpec(policies.drop, "policy/{0.name}", audit_descriptions.deletion_fields, level=c.TENANTS_LEVEL),
-    c.PutQuota: CommandSpec(quotas.put, "quota/{0.quota.tenant}", audit_descriptions.quota_fields, level=c.TENANTS_LEVEL),
-    c.DropQuota: CommandSpec(quotas.drop, "quota/{0.tenant}", audit_descriptions.deletion_fields, level=c.TENANTS_LEVEL),
+    c.PutPolicy: CommandSpec(
+        policies.put,
+        "policy/{0.policy.name}",
+        audit_descriptions.policy_fields,
+        level=c.TENANTS_LEVEL,
+    ),
+    c.DropPolicy: CommandSpec(
+        policies.drop, "policy/{0.name}", audit_descriptions.deletion_fields, level=c.TENANTS_LEVEL
+    ),
+    c.PutQuota: CommandSpec(
+        quotas.put, "quota/{0.quota.tenant}", audit_descriptions.quota_fields, level=c.TENANTS_LEVEL
+    ),
+    c.DropQuota: CommandSpec(
+        quotas.drop, "quota/{0.tenant}", audit_descriptions.deletion_fields, level=c.TENANTS_LEVEL
+    ),
     s.PutSchedule: CommandSpec(
         schedules.put, "schedule/{0.spec.name}", schedules.put_audit_fields, level=s.SCHEDULES_LEVEL
     ),
     s.DropSchedule: CommandSpec(
-        schedules.drop, "schedule/{0.name}", audit_descriptions.deletion_fields, level=s.SCHEDULES_LEVEL
+        schedules.drop,
+        "schedule/{0.name}",
+        audit_descriptions.deletion_fields,
+        level=s.SCHEDULES_LEVEL,
     ),
-    s.BeginRun: CommandSpec(schedules.begin_run, "", check_proposer=permits.check_proposer, level=s.SCHEDULES_LEVEL),
+    s.BeginRun: CommandSpec(
+        schedules.begin_run, "", check_proposer=permits.check_proposer, level=s.SCHEDULES_LEVEL
+    ),
     s.EndRun: CommandSpec(
-        schedules.end_run, audit_descriptions.vm_resource, schedules.end_run_audit_fields, permits.check_proposer, level=s.SCHEDULES_LEVEL
+        schedules.end_run,
+        audit_descriptions.vm_resource,
+        schedules.end_run_audit_fields,
+        permits.check_proposer,
+        level=s.SCHEDULES_LEVEL,
     ),
     c.PlaceImage: CommandSpec(
-        replicas.set_placement, "image/{0.name}:{0.version}", audit_descriptions.image_placement_fields, level=c.PLACING_LEVEL
+        replicas.set_placement,
+        "image/{0.name}:{0.version}",
+        audit_descriptions.image_placement_fields,
+        level=c.PLACING_LEVEL,
     ),
     c.HoldImage: CommandSpec(
-        replicas.add_replica, audit_descriptions.image_resource, audit_descriptions.image_replica_fields, check_proposer=images.check_replica_proposer, level=c.PLACING_LEVEL
+        replicas.add_replica,
+        audit_descriptions.image_resource,
+        audit_descriptions.image_replica_fields,
+        check_proposer=images.check_replica_proposer,
+        level=c.PLACING_LEVEL,
     ),
-    c.DropReplica: CommandSpec(replicas.drop, audit_descriptions.image_resource, check_proposer=images.check_replica_proposer, level=c.PLACING_LEVEL),
+    c.DropReplica: CommandSpec(
+        replicas.drop,
+        audit_descriptions.image_resource,
+        check_proposer=images.check_replica_proposer,
+        level=c.PLACING_LEVEL,
+    ),
     c.SetImageRules: CommandSpec(
-        replicas.set_rules, "cluster/images", audit_descriptions.image_rules_fields, level=c.PLACING_LEVEL
+        replicas.set_rules,
+        "cluster/images",
+        audit_descriptions.image_rules_fields,
+        level=c.PLACING_LEVEL,
     ),
     c.NoteSilence: CommandSpec(liveness.record_liveness, "", level=c.SILENCE_LEVEL),
     c.ReportClock: CommandSpec(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
-    c.PutPlatform: CommandSpec(platforms.put, "cluster/platform", audit_descriptions.platform_fields, level=c.PLATFORM_LEVEL),
-    c.GiveAddresses: CommandSpec(addresses.assign, "", check_proposer=permits.check_proposer, level=c.ADDRESSES_LEVEL),
+    c.PutPlatform: CommandSpec(
+        platforms.put,
+        "cluster/platform",
+        audit_descriptions.platform_fields,
+        level=c.PLATFORM_LEVEL,
+    ),
+    c.GiveAddresses: CommandSpec(
+        addresses.assign, "", check_proposer=permits.check_proposer, level=c.ADDRESSES_LEVEL
+    ),
     c.BeginMigration: CommandSpec(
-        operations.begin, "vm/{0.operation.name}", audit_descriptions.begin_migration_fields, level=c.MOVING_LEVEL
+        operations.begin,
+        "vm/{0.operation.name}",
+        audit_descriptions.begin_migration_fields,
+        level=c.MOVING_LEVEL,
     ),
     c.AdvanceOperation: CommandSpec(
         operations.advance,
@@ -132,30 +237,83 @@ COMMANDS: Mapping[type, CommandSpec] = {
         level=c.MOVING_LEVEL,
     ),
     c.CancelOperation: CommandSpec(
-        operations.cancel, audit_descriptions.operation_resource, audit_descriptions.cancel_operation_fields, level=c.MOVING_LEVEL
+        operations.cancel,
+        audit_descriptions.operation_resource,
+        audit_descriptions.cancel_operation_fields,
+        level=c.MOVING_LEVEL,
     ),
     c.ResolveOperation: CommandSpec(
-        operations.resolve, audit_descriptions.operation_resource, audit_descriptions.resolve_operation_fields, level=c.MOVING_LEVEL
+        operations.resolve,
+        audit_descriptions.operation_resource,
+        audit_descriptions.resolve_operation_fields,
+        level=c.MOVING_LEVEL,
     ),
     c.ExpireOperation: CommandSpec(
-        operations.expire, audit_descriptions.operation_resource, operations.expire_audit_fields, level=c.INTEGRITY_LEVEL
+        operations.expire,
+        audit_descriptions.operation_resource,
+        operations.expire_audit_fields,
+        level=c.INTEGRITY_LEVEL,
     ),
-    c.TidyOperation: CommandSpec(operations.record_cleanup, "", check_proposer=operations.check_cleanup_proposer, level=c.MOVING_LEVEL),
+    c.TidyOperation: CommandSpec(
+        operations.record_cleanup,
+        "",
+        check_proposer=operations.check_cleanup_proposer,
+        level=c.MOVING_LEVEL,
+    ),
     c.SetPlacementRules: CommandSpec(
-        capacity.set_rules, "cluster/placement", audit_descriptions.placement_rules_fields, level=c.PLACEMENT_LEVEL
+        capacity.set_rules,
+        "cluster/placement",
+        audit_descriptions.placement_rules_fields,
+        level=c.PLACEMENT_LEVEL,
     ),
-    c.ReportRoom: CommandSpec(capacity.report_disk_space, "", check_proposer=capacity.check_proposer, level=c.PLACEMENT_LEVEL),
-    c.CordonNode: CommandSpec(cordons.cordon, "node/{0.node}", audit_descriptions.cordon_fields, level=c.PLACEMENT_LEVEL),
-    c.UncordonNode: CommandSpec(drain_rules.uncordon, "node/{0.node}", audit_descriptions.uncordon_fields, level=c.PLACEMENT_LEVEL),
-    c.BeginPlan: CommandSpec(drain_rules.begin, audit_descriptions.begin_plan_resource, audit_descriptions.begin_plan_fields, level=c.PLACEMENT_LEVEL),
-    c.AdvancePlan: CommandSpec(drain_rules.advance, audit_descriptions.advance_plan_resource, audit_descriptions.advance_plan_fields, level=c.PLACEMENT_LEVEL),
-    ReportStandbys: CommandSpec(replica_rules.report, "", check_proposer=permits.check_proposer, level=PROTECT_LEVEL),
-    LoseStandby: CommandSpec(replica_rules.record_loss, "", check_proposer=replica_rules.check_proposer, level=PROTECT_LEVEL),
+    c.ReportRoom: CommandSpec(
+        capacity.report_disk_space,
+        "",
+        check_proposer=capacity.check_proposer,
+        level=c.PLACEMENT_LEVEL,
+    ),
+    c.CordonNode: CommandSpec(
+        cordons.cordon, "node/{0.node}", audit_descriptions.cordon_fields, level=c.PLACEMENT_LEVEL
+    ),
+    c.UncordonNode: CommandSpec(
+        drain_rules.uncordon,
+        "node/{0.node}",
+        audit_descriptions.uncordon_fields,
+        level=c.PLACEMENT_LEVEL,
+    ),
+    c.BeginPlan: CommandSpec(
+        drain_rules.begin,
+        audit_descriptions.begin_plan_resource,
+        audit_descriptions.begin_plan_fields,
+        level=c.PLACEMENT_LEVEL,
+    ),
+    c.AdvancePlan: CommandSpec(
+        drain_rules.advance,
+        audit_descriptions.advance_plan_resource,
+        audit_descriptions.advance_plan_fields,
+        level=c.PLACEMENT_LEVEL,
+    ),
+    ReportStandbys: CommandSpec(
+        replica_rules.report, "", check_proposer=permits.check_proposer, level=PROTECT_LEVEL
+    ),
+    LoseStandby: CommandSpec(
+        replica_rules.record_loss,
+        "",
+        check_proposer=replica_rules.check_proposer,
+        level=PROTECT_LEVEL,
+    ),
     ReportDiskDamage: CommandSpec(
-        disk_damage.report, audit_descriptions.vm_resource, disk_damage.audit_fields, permits.check_proposer, c.INTEGRITY_LEVEL
+        disk_damage.report,
+        audit_descriptions.vm_resource,
+        disk_damage.audit_fields,
+        permits.check_proposer,
+        c.INTEGRITY_LEVEL,
     ),
     recovery.RecoverVm: CommandSpec(
-        failover.fail_over, audit_descriptions.vm_resource, failover.audit_fields, level=recovery.RECOVERY_LEVEL
+        failover.fail_over,
+        audit_descriptions.vm_resource,
+        failover.audit_fields,
+        level=recovery.RECOVERY_LEVEL,
     ),
     recovery.FinishRecovery: CommandSpec(
         failover.finish,
@@ -175,6 +333,9 @@ COMMANDS: Mapping[type, CommandSpec] = {
         level=c.INTEGRITY_LEVEL,
     ),
     recovery.DeleteOldDisk: CommandSpec(
-        old_disks.delete, old_disks.audit_resource, old_disks.audit_fields, level=recovery.RECOVERY_LEVEL
+        old_disks.delete,
+        old_disks.audit_resource,
+        old_disks.audit_fields,
+        level=recovery.RECOVERY_LEVEL,
     ),
 }

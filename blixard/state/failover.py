@@ -52,7 +52,9 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
     cordoned = "" if overrides_cordon else cordon_message(state, body.node)
     if reason := unreachable_reason(state, body.node) or cordoned:
         raise Refused(Code.FAILED_PRECONDITION, reason, field="node")
-    state = _transfer_to_replica(state, vm, replica, power_after_failover(vm, stays_off=body.stays_off is True))
+    state = _transfer_to_replica(
+        state, vm, replica, power_after_failover(vm, stays_off=body.stays_off is True)
+    )
     if not body.forced:
         affinity.check(state, command, vm, replica.node)
     lacking = capacity.compute_blocker(state, replica.node, state.vms[vm.uuid])
@@ -130,7 +132,9 @@ def survives_node_removal(vm: VmRecord) -> bool:
     return not vm.deleting and vm.has_copy
 
 
-def record_after_failover(state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power) -> VmRecord:
+def record_after_failover(
+    state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power
+) -> VmRecord:
     """Return the VM's record after a failover, with only the disks and images still available."""
     spec = replace(vm.spec, disks=_replicated_disks(state, vm, replica))
     cdrom, drivers = vm.cdrom_sha256, vm.drivers_sha256
@@ -175,7 +179,9 @@ def _replicated_disks(
 
 
 def is_image_available(state: ClusterState, sha256: str, lost_node: str) -> bool:
-    """Return whether a reachable node other than `lost_node` has an undamaged replica of the image."""
+    """Return whether a reachable node other than `lost_node` has an undamaged replica of the
+    image.
+    """
     nodes = {node for image in state.images_by_content(sha256) for node in image.sources}
     return any(node != lost_node and not unreachable_reason(state, node) for node in nodes)
 
@@ -187,10 +193,14 @@ def _transfer_to_replica(
     names = [disk.volume for disk in _replicated_disks(state, vm, replica)]
     state = fence_old_node(state, vm, names, f"VM {vm.name} failed over to its replica")
     new = record_after_failover(state, state.vms[vm.uuid], replica, power)
-    return vm_table.put(_transfer_volumes(state, names, replica.node), addresses.drop_unusable_addresses(state, new))
+    return vm_table.put(
+        _transfer_volumes(state, names, replica.node), addresses.drop_unusable_addresses(state, new)
+    )
 
 
-def fence_old_node(state: ClusterState, vm: VmRecord, volumes: Sequence[str], reason: str) -> ClusterState:
+def fence_old_node(
+    state: ClusterState, vm: VmRecord, volumes: Sequence[str], reason: str
+) -> ClusterState:
     """Return the state in which the VM's node must stop the guest and keep its disks as old disks.
 
     The caller gives the VM to another node, with the next epoch of the run permit.
@@ -209,7 +219,9 @@ def fence_old_node(state: ClusterState, vm: VmRecord, volumes: Sequence[str], re
         state = operations.fail_migration(state, migration, reason)
     vm = state.vms[vm.uuid]
     for node in keepers:
-        state = old_disks.record_old_disk(operations.cancel_cleanup(state, vm.uuid, node), vm, node, volumes)
+        state = old_disks.record_old_disk(
+            operations.cancel_cleanup(state, vm.uuid, node), vm, node, volumes
+        )
     return state
 
 
@@ -231,7 +243,9 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
         )
     done = replace(vm.recovery, copy_at_ms=body.copy_at_ms)
     state = _transfer_volumes(state, [disk.volume for disk in vm.spec.disks], vm.node)
-    new = replace(replica_rules.without_replica(vm, vm.node), recovery=done, revision=vm.revision + 1)
+    new = replace(
+        replica_rules.without_replica(vm, vm.node), recovery=done, revision=vm.revision + 1
+    )
     return vm_table.put(state, new), vm.uuid
 
 
@@ -256,7 +270,9 @@ def audit_fields(before: ClusterState, command: c.Command, body: RecoverVm) -> t
     )
 
 
-def finish_audit_fields(before: ClusterState, command: c.Command, body: FinishRecovery) -> tuple[str, ...]:
+def finish_audit_fields(
+    before: ClusterState, command: c.Command, body: FinishRecovery
+) -> tuple[str, ...]:
     """Return the audit fields: the time of the replica that was actually promoted."""
     return (_replica_time_field(body.copy_at_ms),)
 

@@ -13,7 +13,9 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
 
-def record_liveness(state: ClusterState, command: c.Command, body: c.NoteSilence) -> tuple[ClusterState, str]:
+def record_liveness(
+    state: ClusterState, command: c.Command, body: c.NoteSilence
+) -> tuple[ClusterState, str]:
     """Record that a node became unreachable or reachable. A `PutNode` also clears the mark."""
     node = state.nodes.get(body.node)
     if node is None:

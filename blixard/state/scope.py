@@ -89,7 +89,9 @@ class Scope:
         fields["schedules"] = self._visible_schedules(state.schedules)
         return ScopedState(**fields, tenants=self._tenants)
 
-    def _visible_images(self, images: HashTrieMap[str, ImageRecord]) -> HashTrieMap[str, ImageRecord]:
+    def _visible_images(
+        self, images: HashTrieMap[str, ImageRecord]
+    ) -> HashTrieMap[str, ImageRecord]:
         seen = self._tenants | {SHARED}
         return HashTrieMap({key: image for key, image in images.items() if image.owner in seen})
 

@@ -32,12 +32,16 @@ class AddressBook:
         """Return the address at which to try a node now, or '' if none is known."""
         listed = self._refresh_registered(member)
         announced = self._announced.get(member, "")
-        return announced if announced and (member in self._prefer_announced or not listed) else listed
+        return (
+            announced if announced and (member in self._prefer_announced or not listed) else listed
+        )
 
     def record_announced(self, member: int, address: str) -> None:
         """Record an address announced by the authenticated node or by an administrator."""
         if address:
-            self._refresh_registered(member)  # mark the table's current entry as older than this address
+            self._refresh_registered(
+                member
+            )  # mark the table's current entry as older than this address
             self._announced[member] = address
             self._prefer_announced.add(member)
 
@@ -75,6 +79,8 @@ class AddressBook:
     def _refresh_registered(self, member: int) -> str:
         listed = self._registered(member)
         if self._last_registered.get(member, listed) != listed:
-            self._prefer_announced.discard(member)  # the table has been updated since the announcement
+            self._prefer_announced.discard(
+                member
+            )  # the table has been updated since the announcement
         self._last_registered[member] = listed
         return listed

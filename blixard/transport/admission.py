@@ -51,7 +51,9 @@ class Admission:
         """Raise PERMISSION_DENIED (a `BlixardError`) unless the peer is a cluster member."""
         peer_name = f"{peer.name} ({peer.number})"
         if peer.cluster_id != self._identity.cluster_id:
-            message = f"{peer_name} belongs to cluster {peer.cluster_id}, not {self._identity.cluster_id}"
+            message = (
+                f"{peer_name} belongs to cluster {peer.cluster_id}, not {self._identity.cluster_id}"
+            )
             raise self.refuse(OTHER_CLUSTER, address, message)
         if not self._is_member(peer.name, peer.number):
             raise self.refuse(NOT_A_MEMBER, address, f"{peer_name} is not a member of this cluster")
@@ -94,7 +96,9 @@ def origin_of(member: NodeIdentity, principal: bytes | None, address: str = "") 
     if not principal:
         return Origin(identity.from_member(member.name), forwarded_by=member.name)
     try:
-        return Origin(_principal_decoder.decode(principal), forwarded_by=member.name, address=address)
+        return Origin(
+            _principal_decoder.decode(principal), forwarded_by=member.name, address=address
+        )
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise BlixardError(
             Code.INVALID_ARGUMENT,

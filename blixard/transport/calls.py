@@ -17,7 +17,8 @@ from blixard.services.base.call import Call, Dispatcher
 Observer = Callable[[str, str, str, float], None]
 """Called for each finished call with (transport, ``Service/Method``, code, seconds).
 
-The code is ``ok``, ``cancelled`` or a value of Code. A nonexistent method is ``unknown_key_message``.
+The code is ``ok``, ``cancelled`` or a value of Code. A nonexistent method is
+``unknown_key_message``.
 """
 
 OK = "ok"

@@ -3,7 +3,7 @@
   hosts: node1
   gather_facts: false
   vars:
-    commit: ff1f3ae169678a86f93bd8e85b3544772aa553de # 0.5.0, as in tests/compatibility
+    commit: ff1f3ae169678a86f93bd8e85b3544772aa553de # 0.5.0, as in tests/system/compatibility
   tasks:
     - name: Build the wheels
       ansible.builtin.command:

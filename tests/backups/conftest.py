@@ -9,8 +9,8 @@ import pytest
 
 from blixard.hypervisor.fake import content
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, WaitCondition
-from tests.support.node import InProcessNode
-from tests.support.vm_backups import BLOCK, disk, init, seeded_bytes, volume
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm.backups import BLOCK, disk, init, seeded_bytes, volume
 
 IMAGE = seeded_bytes("image", 2 * BLOCK + 512)
 SECRET = "#cloud-config\npassword: correct-horse\n"

@@ -22,13 +22,13 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
-from tests.backups.test_taking import Stuck
+from tests.backups.test_create import Stuck
 from tests.conftest import Daemons
-from tests.daemon.test_moves import settings
-from tests.support.daemon import scratch_directory
-from tests.support.founder import SeedNode
+from tests.daemon.migration.test_migration import settings
+from tests.support.clusters.seed_node import SeedNode
+from tests.support.programs.daemon import scratch_directory
 from tests.support.tasks import start_task
-from tests.support.vm_backups import BLOCK, store_files, seeded_bytes
+from tests.support.vm.backups import BLOCK, seeded_bytes, store_files
 
 pytestmark = pytest.mark.slow
 

@@ -22,18 +22,18 @@ from blixard.model.cluster import Role
 from blixard.model.vm_backup import VmBackupStore
 from blixard.reconcile.backup.scheduled_runs import _restorable_by_id
 from tests.backups.conftest import IMAGE
-from tests.support.node import ROLES, InProcessNode
-from tests.support.vm_backups import (
+from tests.support.clusters.in_process_node import ROLES, InProcessNode
+from tests.support.vm.backups import (
     BLOCK,
     back_up,
     delete,
     disk,
     disks,
-    store_files,
-    list_backups,
-    seeded_bytes,
     expect_error,
+    list_backups,
     restore,
+    seeded_bytes,
+    store_files,
     store_path,
     verify_backups,
     volume,
@@ -74,7 +74,11 @@ async def status_count(node: InProcessNode, **outer: Any) -> int:
 def scrubber(node: InProcessNode, *, interval_ms: int = WEEK_MS, rate: int = 1 << 40) -> Scrubber:
     node_ctx = node.pipeline.node_ctx
     return Scrubber(
-        node_ctx.backups, "nas", interval_ms=interval_ms, bytes_per_second=rate, now_ms=node_ctx.now_ms
+        node_ctx.backups,
+        "nas",
+        interval_ms=interval_ms,
+        bytes_per_second=rate,
+        now_ms=node_ctx.now_ms,
     )
 
 

@@ -14,10 +14,10 @@ from blixard.model.governing import Amounts
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import VolumeState
 from tests.backups.conftest import FAR
-from tests.backups.test_restoring import ACME, OTHER, own_files
-from tests.permissions.test_actions import set_policy
-from tests.support.node import CALL_KEYWORDS, InProcessNode
-from tests.support.vm_backups import BLOCK, back_up, disk, disks, expect_error, volume
+from tests.backups.test_restore import ACME, OTHER, own_files
+from tests.support.clusters.in_process_node import CALL_KEYWORDS, InProcessNode
+from tests.support.vm.backups import BLOCK, back_up, disk, disks, expect_error, volume
+from tests.system.permissions.test_actions import set_policy
 
 
 async def restore_disk(

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from blixard.backups import visit
-from tests.support.fuse_mount import FuseMount, fuse_mount, needs_fuse
-from tests.support.node import InProcessNode
-from tests.support.vm_backups import back_up, init, list_backups, expect_error, verify_backups
+from blixard.backups import store_handle
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.storage.fuse_mount import FuseMount, fuse_mount, needs_fuse
+from tests.support.vm.backups import back_up, expect_error, init, list_backups, verify_backups
 
 pytestmark = needs_fuse
 
@@ -70,7 +70,7 @@ async def test_a_hung_mount_can_be_replaced_without_a_restart(
     await init(node)
     mount.hang_at_next("read")
     with monkeypatch.context() as patched:
-        patched.setattr(visit, "FIRST_RESPONSE_SECONDS", 0.5)
+        patched.setattr(store_handle, "FIRST_RESPONSE_SECONDS", 0.5)
         assert "does not answer" in (await expect_error(list_backups(node))).message
     mount.wait_until("hung")
     assert "does not answer" in (await expect_error(init(node))).message

@@ -7,10 +7,10 @@ from blixard.model.command import NoteSilence
 from blixard.model.errors import Code
 from blixard.model.requests import RestoreVmRequest
 from blixard.services.backup.routing import store_node
-from tests.state.test_cordons import cluster, record
-from tests.state.test_operations import told
-from tests.support.node import InProcessNode
-from tests.support.vm_backups import back_up, expect_error, restore
+from tests.state.migration.test_operations import told
+from tests.state.placement.test_cordons import cluster, record
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm.backups import back_up, expect_error, restore
 
 
 async def test_host_is_off_takes_an_admin_and_a_vm_to_replace(node: InProcessNode) -> None:

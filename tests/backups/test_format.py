@@ -12,8 +12,8 @@ import pytest
 
 from blixard.backups import directory
 from blixard.hypervisor.fake.content import DiskContent
-from tests.support.node import InProcessNode
-from tests.support.vm_backups import (
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm.backups import (
     back_up,
     disk,
     disks,

@@ -17,10 +17,10 @@ from blixard.client.retry import RetryPolicy
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
-from tests.support.daemon import DaemonProcess
-from tests.support.fuse_mount import FuseMount, fuse_mount, needs_fuse
-from tests.support.leftovers import remove_domains
-from tests.support.vm_backups import seeded_bytes
+from tests.support.programs.daemon import DaemonProcess
+from tests.support.programs.stale_domains import remove_domains
+from tests.support.storage.fuse_mount import FuseMount, fuse_mount, needs_fuse
+from tests.support.vm.backups import seeded_bytes
 
 pytestmark = [needs_fuse, pytest.mark.slow]
 

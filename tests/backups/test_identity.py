@@ -7,19 +7,19 @@ from blixard.model.cluster import Role
 from blixard.model.errors import Code
 from blixard.model.vm import DesiredState, WaitCondition
 from blixard.model.vm_backup import VmBackup
-from tests.backups.test_restoring import stop
-from tests.permissions.test_actions import set_policy
-from tests.support.node import InProcessNode
-from tests.support.vm_backups import (
+from tests.backups.test_restore import stop
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm.backups import (
     back_up,
     disk,
     disks,
-    list_backups,
     expect_error,
+    list_backups,
     restore,
     store_path,
     verify_backups,
 )
+from tests.system.permissions.test_actions import set_policy
 
 
 async def recreate(node: InProcessNode) -> None:

@@ -15,8 +15,8 @@ from blixard.model.schedule import BackupScheduleSpec
 from blixard.schema.methods import BY_KEY
 from blixard.services.base.call import Call
 from blixard.services.registry import check_feature_levels
-from tests.support.node import ROLES, InProcessNode
-from tests.support.vm_backups import init, limit_backups, expect_error
+from tests.support.clusters.in_process_node import ROLES, InProcessNode
+from tests.support.vm.backups import expect_error, init, limit_backups
 
 
 async def test_new_features_wait_for_all_members(

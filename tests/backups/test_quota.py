@@ -13,8 +13,15 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, BackupAmounts, TenantQuota
 from blixard.model.vm import DesiredState, WaitCondition
-from tests.support.node import InProcessNode
-from tests.support.vm_backups import back_up, delete, limit_backups, list_backups, expect_error, store_path
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm.backups import (
+    back_up,
+    delete,
+    expect_error,
+    limit_backups,
+    list_backups,
+    store_path,
+)
 
 DISKS_MIB = 64 + 32
 

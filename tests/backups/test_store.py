@@ -17,18 +17,18 @@ from msgspec.structs import replace
 
 from blixard.backups import contents, directory, lease, manifest, packs
 from blixard.backups.lease import LeasePurpose
-from blixard.backups.manifest import ManifestBody, StoredContent, Manifest
+from blixard.backups.manifest import Manifest, ManifestBody, StoredContent
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.pruning import PruneResult
+from blixard.backups.store_handle import OpenStore
 from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.server import serve
 from blixard.backups.stores import _try_prune
 from blixard.backups.verifying import Verifier
-from blixard.backups.visit import OpenStore
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.vm_backup import VmBackup, backup_id
-from tests.support.vm_backups import store_files, seeded_bytes
+from tests.support.vm.backups import seeded_bytes, store_files
 
 PIECE = 2048
 UUID = "0b5e7a52-1c6f-4d0e-9a3b-7f1d2c4e8a90"
@@ -56,7 +56,9 @@ class Shared:
         """A backup up to its last step, which is returned."""
         store = self.visit(node)
         held = store.take_lease(LeasePurpose.WRITE)
-        root = contents.update_block_list(store.chunks, "", {n: seeded_bytes(s, PIECE) for n, s in enumerate(seeds)})
+        root = contents.update_block_list(
+            store.chunks, "", {n: seeded_bytes(s, PIECE) for n, s in enumerate(seeds)}
+        )
         store.chunks.flush()
         made = a_manifest(StoredContent(1 << 20, {0: root}), held.token)
 
@@ -91,7 +93,9 @@ class Shared:
     def pieces(self) -> int:
         """How many the packs hold, lists aside."""
         files = self.visit().directory
-        return sum(not one.compressed for pack in files.packs() for one in files.read_pack_table(pack))
+        return sum(
+            not one.compressed for pack in files.packs() for one in files.read_pack_table(pack)
+        )
 
 
 def a_manifest(root: StoredContent, unique: str = "") -> Manifest:
@@ -99,7 +103,9 @@ def a_manifest(root: StoredContent, unique: str = "") -> Manifest:
         backup_id(0, unique), name="web1", uuid=UUID, tenant="default", node="n1", image="tiny:1"
     )
     image = manifest.Image("tiny", "1", "ab" * 32, ImageFormat.RAW, 0, {}, StoredContent())
-    return Manifest(backup, ManifestBody({}, None, {}, "", image, root, (), StoredContent(), StoredContent()))
+    return Manifest(
+        backup, ManifestBody({}, None, {}, "", image, root, (), StoredContent(), StoredContent())
+    )
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ import pytest
 
 from bench import __main__ as command
 from bench.report import CannotMeasure, Progress, Report, Target
-from tests.support.daemon import ROOT
+from tests.support.programs.daemon import ROOT
 
 
 def measured(*, quick: bool, progress: Progress) -> Report:

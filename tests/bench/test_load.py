@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from bench.load import Load, run_load, median_load
+from bench.common.load import Load, median_load, run_load
 
 
 @pytest.mark.parametrize("outstanding", [1, 7])

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.plain_libvirt import URI, PlainLibvirt
+from bench.common.plain_libvirt import URI, PlainLibvirt
 from blixard.hypervisor.libvirt.host.accelerator import BOOT_DISK
-from tests.support.daemon import scratch_directory
+from tests.support.programs.daemon import scratch_directory
 
 pytestmark = pytest.mark.libvirt
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.processes import reset_peak_rss, peak_rss_mib, thread_seconds, tree, usage
+from bench.common.processes import peak_rss_mib, reset_peak_rss, thread_seconds, tree, usage
 
 MIB = 2**20
 # A parent with a child; each says when it is up, and lives until its input ends.

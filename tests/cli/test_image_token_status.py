@@ -19,7 +19,7 @@ from blixard.transport.http.server import HttpServer
 from tests.cli.conftest import Run
 from tests.support import replies
 from tests.support.api_node import ApiNode
-from tests.support.certificates import certificates
+from tests.support.security.certificates import certificates
 
 
 async def test_import_of_a_file_here(run: Run, cluster: ApiNode, tmp_path: Path) -> None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 from blixard.cli.base import failures
 from tests.cli.conftest import Run
 from tests.support.api_node import ApiNode
-from tests.support.ssh_home import SshHome, home, start_sshd
+from tests.support.ssh.ssh_home import SshHome, home, start_sshd
 
 __all__ = ["home", "start_sshd"]
 
 
-async def test_a_command_through_ssh(home: SshHome, run: Run, endpoint: str, cluster: ApiNode) -> None:
+async def test_a_command_through_ssh(
+    home: SshHome, run: Run, endpoint: str, cluster: ApiNode
+) -> None:
     await cluster.add_vm("web1")
     far = "ssh://node1" + endpoint.removeprefix("unix://")
     ran = await run("--endpoint", far, "vm", "list", "--quiet")

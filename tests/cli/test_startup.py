@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 from blixard.cli import tree
-from tests.support.daemon import ROOT, DaemonProcess
+from tests.support.programs.daemon import ROOT, DaemonProcess
 
 PROGRAM = """
 import sys

@@ -17,7 +17,7 @@ from blixard.cli.base.settings import Output, Settings
 from blixard.cli.main import main
 from blixard.client.blocking import Client
 from blixard.model.errors import BlixardError, Code
-from tests.support.daemon import ROOT, DaemonProcess
+from tests.support.programs.daemon import ROOT, DaemonProcess
 
 Capture = pytest.CaptureFixture[str]
 OUTAGE = BlixardError(Code.UNAVAILABLE, "no leader")

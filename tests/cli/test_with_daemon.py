@@ -15,7 +15,7 @@ from blixard.client.blocking import Client
 from blixard.model.placement import NodeState
 from blixard.model.requests import ImageTransfer
 from blixard.model.vm import Power, VmSpec
-from tests.support.daemon import DaemonProcess
+from tests.support.programs.daemon import DaemonProcess
 
 Capture = pytest.CaptureFixture[str]
 

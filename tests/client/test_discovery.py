@@ -19,8 +19,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.transport.http.server import HttpServer
 from tests.support import replies
 from tests.support.api_node import ApiNode
-from tests.support.certificates import certificates
-from tests.support.dns_server import DnsServer, dns_server
+from tests.support.network.dns_server import DnsServer, dns_server
+from tests.support.security.certificates import certificates
 
 NAME = f"{SERVICE}.cluster.test"
 

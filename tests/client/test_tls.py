@@ -13,7 +13,7 @@ from blixard.transport.grpc.server import GrpcServer
 from blixard.transport.http.server import HttpServer
 from tests.client.conftest import QUICK
 from tests.support.api_node import ApiNode
-from tests.support.certificates import certificates
+from tests.support.security.certificates import certificates
 
 HOST = "127.0.0.1"
 

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from blixard.cloud_init import first_boot, passwords, public_keys
 from blixard.cloud_init.user_data import problems
-from tests.support import real_cloud_init
-from tests.support.public_keys import public_key
+from tests.support.ssh.public_keys import public_key
+from tests.support.vm import real_cloud_init
 
 ANNA, BEN = public_key(1), public_key(2, 'Ben "B" \\ #1: \U0001f680')
 HASH = passwords.sha512_crypt(b"secret", "salt", 1000)

@@ -10,7 +10,7 @@ from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, hang_up, reply
 from tests.collection.conftest import Play
-from tests.support.ssh_home import SshHome, home, start_sshd
+from tests.support.ssh.ssh_home import SshHome, home, start_sshd
 
 __all__ = ["home", "start_sshd"]
 
@@ -53,7 +53,9 @@ def test_a_file_is_sent(home: SshHome, api: ApiServer, far: str, tmp_path: Path)
         ("IdentityFile /nowhere", "unauthenticated", "Permission denied"),
     ],
 )
-def test_why_there_is_no_way_in(home: SshHome, far: str, setting: str, code: str, words: str) -> None:
+def test_why_there_is_no_way_in(
+    home: SshHome, far: str, setting: str, code: str, words: str
+) -> None:
     config, name = home.path / "config", setting.partition(" ")[0]
     kept = [line for line in config.read_text().splitlines() if not line.startswith(name)]
     config.write_text("\n".join([*kept, setting]))

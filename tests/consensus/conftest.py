@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.etcd import Etcd, etcd
+from tests.support.clusters.etcd import Etcd, etcd
 
 
 @pytest.fixture(scope="session")

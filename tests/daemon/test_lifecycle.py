@@ -18,7 +18,7 @@ from blixard.client.retry import NEVER
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
-from tests.support.daemon import DaemonFailed, DaemonProcess
+from tests.support.programs.daemon import DaemonFailed, DaemonProcess
 
 SEED = """\
 [transport]

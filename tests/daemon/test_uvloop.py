@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.test_images import spread
-from tests.support.cluster import Cluster
-from tests.support.daemon import scratch_directory
+from tests.support.clusters.daemons import Cluster
+from tests.support.programs.daemon import scratch_directory
+from tests.system.compatibility.test_images import spread
 
 pytestmark = pytest.mark.slow
 

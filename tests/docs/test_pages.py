@@ -110,7 +110,7 @@ def test_tests_that_pages_name_exist() -> None:
 
 def test_each_contract_suite_is_listed() -> None:
     listed = {file for file, _ in links(DOCS / "development/testing.md")}
-    suites = set((ROOT / "tests/hypervisor").glob("test_*_contract.py"))
+    suites = set((ROOT / "tests/hypervisor/contract").glob("test_*.py"))
     assert suites
     assert suites <= listed
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from blixard.foreign_vms import fitting
+from blixard.foreign_vms import conversion
+from blixard.foreign_vms.detect import read
 from blixard.foreign_vms.machine import DIFFERENCES_MAX, Machine
-from blixard.foreign_vms.reading import read
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError
 from blixard.model.hardware import GuestClock
 from blixard.model.vm import Autostart, NicSpec, VmSpec
-from tests.support.ovf import disk_item, item, ovf_text
+from tests.support.vm.ovf import disk_item, item, ovf_text
 
 MAC_1, MAC_2 = "52:54:00:00:0a:01", "52:54:00:00:0a:02"
 
@@ -46,13 +46,13 @@ def machine_of(text: str, root_disk: str = "") -> Machine:
 
 
 def spec_of(text: str) -> VmSpec:
-    return fitting.spec_for(machine_of(text), "sample", ())
+    return conversion.spec_for(machine_of(text), "sample", ())
 
 
 def listed(text: str, root_disk: str = "") -> str:
     machine = machine_of(text, root_disk)
-    spec = fitting.spec_for(machine, "sample", ())
-    return "\n".join(fitting.differences(machine, spec, BootState()))
+    spec = conversion.spec_for(machine, "sample", ())
+    return "\n".join(conversion.differences(machine, spec, BootState()))
 
 
 def labels(text: str, root_disk: str = "") -> list[str]:
@@ -184,19 +184,19 @@ def test_virtualbox_has_its_own_mac_addresses_and_clock() -> None:
 def test_an_unplugged_card_is_never_connected(text: str) -> None:
     assert spec_of(text).nics == ()
     assert "unplugged" in listed(text) and MAC_1 in listed(text)
-    assert fitting.connected_networks(machine_of(text), ("lan",)) == ()
+    assert conversion.connected_networks(machine_of(text), ("lan",)) == ()
 
 
 def test_networks_may_be_given_with_or_without_unplugged_cards() -> None:
     machine = machine_of(proxmox("net0: virtio,link_down=1", "net1: virtio", "net2: virtio"))
     for given in (("a", "b", "c"), ("b", "c")):
-        assert fitting.connected_networks(machine, given) == ("b", "c")
+        assert conversion.connected_networks(machine, given) == ("b", "c")
 
 
 def test_current_and_maximum_sizes() -> None:
     spec = spec_of(domain(top="<vcpu current='3'>12</vcpu><currentMemory>524288</currentMemory>"))
     assert (spec.vcpus, spec.max_vcpus, spec.memory_mib, spec.max_memory_mib) == (3, 12, 512, 8192)
-    given = fitting.with_overrides(spec, {"vcpus": 20})
+    given = conversion.with_overrides(spec, {"vcpus": 20})
     assert (given.vcpus, given.max_vcpus, given.max_memory_mib) == (20, 0, 8192)
     spec = spec_of(proxmox("sockets: 2", "cores: 4", "vcpus: 3"))
     assert (spec.vcpus, spec.max_vcpus) == (3, 8)
@@ -285,4 +285,4 @@ def test_ovf_0_9() -> None:
 
 def test_a_machine_without_a_name_needs_the_option() -> None:
     with pytest.raises(BlixardError, match="--name"):
-        fitting.name_for(machine_of("sata0: local:a"))
+        conversion.name_for(machine_of("sata0: local:a"))

@@ -9,9 +9,6 @@ from pathlib import Path
 import pytest
 
 from blixard.model.errors import BlixardError
-from tests.faults.host import LibvirtHost as Namespaces
-from tests.faults.host import libvirt_host as namespaces
-from tests.faults.place import Unable
 from tests.hypervisor.hosts import (
     LIBVIRT_URI,
     FakeHost,
@@ -21,6 +18,9 @@ from tests.hypervisor.hosts import (
     guest_directory,
     remove_guest_directory,
 )
+from tests.system.faults.environment import Unable
+from tests.system.faults.libvirt_host import LibvirtHost as Namespaces
+from tests.system.faults.libvirt_host import libvirt_host as namespaces
 
 SHORT_CPU_PROBE = (
     '<qemu:capabilities xmlns:qemu="http://libvirt.org/schemas/domain/qemu/1.0">'

@@ -32,7 +32,7 @@ from blixard.hypervisor.contract.backend import (
 from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.fake.store import FakeStore
 from blixard.hypervisor.networks.table import NetworkTable
-from tests.support.dhcp import veth_pair, lease
+from tests.support.network.dhcp import lease, veth_pair
 
 LIBVIRT_URI = "qemu:///system"
 PATIENCE_SECONDS = 180

@@ -27,7 +27,9 @@ def test_each_address_has_its_turn_once() -> None:
 
 
 def test_the_first_is_the_one_that_dnsmasq_gives() -> None:
-    """As dnsmasq 2.90 did; tests/hypervisor/libvirt/test_networks.py asks the host's own."""
+    """As dnsmasq 2.90 did; tests/hypervisor/libvirt/networks/test_networks.py asks the host's
+    own.
+    """
     given = {
         "52:54:00:a6:03:ef": "10.217.250.29",
         "52:54:00:07:43:9b": "10.217.250.246",

@@ -9,7 +9,7 @@ from blixard.daemon.telemetry.gauges import update_state_gauges
 from blixard.model.operation import MigrationWay, OperationState, Progress
 from blixard.observability.metrics import Metrics
 from blixard.state.cluster import ClusterState
-from tests.support.moves import migration_record
+from tests.support.migration.operations import migration_record
 
 
 def scraped(metrics: Metrics) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
@@ -75,7 +75,9 @@ def test_overdue_migrations_are_counted_until_they_end() -> None:
     metrics = Metrics(version="1", node="n1")
     for reached, count in ((OperationState.SWITCHING, 1), (OperationState.FAILED, 0)):
         overdue = migration_record("1", "x", state=reached, overdue="too slow")
-        state = ClusterState(operations=HashTrieMap({"1": overdue, "2": migration_record("2", "y")}))
+        state = ClusterState(
+            operations=HashTrieMap({"1": overdue, "2": migration_record("2", "y")})
+        )
         update_state_gauges(metrics, state, applied_index=1, local_node="n1")
         assert scraped(metrics)[key("blixard_migrations_overdue")] == count
 

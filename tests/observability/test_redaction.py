@@ -6,7 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.observability.redaction import REDACTED, is_secret_key, redact, redact_item, redact_text
+from blixard.observability.redaction import (
+    REDACTED,
+    is_secret_key,
+    redact,
+    redact_item,
+    redact_text,
+)
 
 SECRET = "Zm9v-_bar" * 5
 TOKEN = f"blx_0123456789ab_{SECRET}"

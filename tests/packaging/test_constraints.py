@@ -8,7 +8,7 @@ from importlib.metadata import distributions
 
 import pytest
 
-from tests.support.daemon import ROOT
+from tests.support.programs.daemon import ROOT
 
 FILE = ROOT / "constraints" / f"python{sys.version_info[0]}.{sys.version_info[1]}.txt"
 FREE = {"blixard", "libvirt-python", "pip", "setuptools"}

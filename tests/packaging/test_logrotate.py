@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from blixard.services.guest.console_log import LogReader
-from tests.support.daemon import ROOT
+from tests.support.programs.daemon import ROOT
 
 LIMIT = 4 << 20
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.daemon import ROOT, DaemonProcess
+from tests.support.programs.daemon import ROOT, DaemonProcess
 
 ROLES = ROOT / "ansible_collections" / "blixard" / "core" / "roles"
 SETTINGS = {

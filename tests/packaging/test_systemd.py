@@ -152,7 +152,7 @@ def test_tmpfiles_makes_what_the_unit_makes(tmp_path: Path) -> None:
 
 
 def test_the_unit_waits_for_its_kernel_modules() -> None:
-    """tests/real_host shows the effect on a host that boots."""
+    """tests/system/real_host shows the effect on a host that boots."""
     lines = [line.split("=", 1) for line in UNIT.read_text().splitlines() if "=" in line]
     modules = {f"modprobe@{name}.service" for name in ("kvm_intel", "kvm_amd", "tcp_bbr")}
     for setting in ("Wants", "After"):

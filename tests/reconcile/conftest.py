@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.node import InProcessNode
+from tests.support.clusters.in_process_node import InProcessNode
 
 CONTENT = b"boot" * 1024
 

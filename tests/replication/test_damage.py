@@ -19,9 +19,9 @@ from blixard.reconcile.replication import plan as replication_plan
 from blixard.replication import health
 from blixard.services.views import records as views
 from blixard.state.vm.disk_damage import known_damage
-from tests.replication.test_protecting import VOLUME, Guest, guest
-from tests.replication.test_recovering import runs, with_volume
-from tests.replication.test_verifying import flip_in
+from tests.replication.test_failover import runs, with_volume
+from tests.replication.test_replication import VOLUME, Guest, guest
+from tests.replication.test_verify import flip_in
 
 __all__ = ["guest"]
 

@@ -11,8 +11,8 @@ from blixard.scheduler.placement import scores
 from blixard.scheduler.vm.disks import check_image_available
 from blixard.services.images.distribution import prefetch_selectors
 from blixard.services.views import records as views
-from tests.replication.test_protecting import Guest, guest
-from tests.support.hosts_in_memory import IMAGE
+from tests.replication.test_replication import Guest, guest
+from tests.support.clusters.in_process_hosts import IMAGE
 
 __all__ = ["guest"]
 
@@ -31,4 +31,6 @@ async def test_a_vm_of_a_second_name_for_the_same_bytes_gets_its_replica(guest: 
     assert not prefetch_selectors(state, second, ["n2"])
     assert "fetches" not in scores.describe_rank(state, state.vms[uuid], "n2")
     closed = replace(state.nodes["n2"], image_sharing=False)
-    check_image_available(replace(state, nodes=state.nodes.insert("n2", closed)), second, "n2", "image")
+    check_image_available(
+        replace(state, nodes=state.nodes.insert("n2", closed)), second, "n2", "image"
+    )

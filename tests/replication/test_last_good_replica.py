@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.contract.migration import TargetLayout, MigrationSockets
+from blixard.hypervisor.contract.migration import MigrationSockets, TargetLayout
 from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
@@ -18,8 +18,8 @@ from blixard.state.replication.last_copies import vms_with_last_replica_on
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm.disk_damage import known_damage
 from tests.replication.test_damage import overwrite_header, stop
-from tests.replication.test_protecting import VOLUME, Guest, guest
-from tests.replication.test_recovering import with_volume
+from tests.replication.test_failover import with_volume
+from tests.replication.test_replication import VOLUME, Guest, guest
 
 __all__ = ["guest"]
 
@@ -48,7 +48,10 @@ async def test_known_damage_protects_the_replica(guest: Guest) -> None:
     check_no_newer_replica(vm, replica.taken_at_ms)
 
     stopped = replace(vm, report=replace(vm.report, state=VmState.STOPPED))
-    assert "damaged header" in vms_with_last_replica_on(vm_table.put(state, stopped), replica.node)["web1"]
+    assert (
+        "damaged header"
+        in vms_with_last_replica_on(vm_table.put(state, stopped), replica.node)["web1"]
+    )
 
 
 async def test_an_offline_migration_onto_the_replica_checks_the_disks(guest: Guest) -> None:

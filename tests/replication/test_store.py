@@ -19,8 +19,8 @@ from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmSpec
 from blixard.replication import boot, index, pieces
-from blixard.replication.copy import DELTAS_MAX
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
+from blixard.replication.replica import DELTAS_MAX
 from blixard.replication.store import ReplicaStore
 from tests.images.conftest import small_disk
 
@@ -104,7 +104,9 @@ FIRST = ("first", {ROOT_DISK_KEY: {1: b"a", 2: b"a"}, VOLUME: {0: b"v"}})
 
 async def test_deltas_are_few_and_the_newest_wins(holder: Holder) -> None:
     for number in range(2 * DELTAS_MAX + 3):
-        await holder.send(f"c{number}", {ROOT_DISK_KEY: {2: bytes([65 + number]), 0: b"\0"}, VOLUME: {}})
+        await holder.send(
+            f"c{number}", {ROOT_DISK_KEY: {2: bytes([65 + number]), 0: b"\0"}, VOLUME: {}}
+        )
         assert 0 < len(list(holder.directory.glob("delta-*"))) <= DELTAS_MAX
     assert await holder.recovered() == (
         "c18",

@@ -25,13 +25,13 @@ from blixard.security.node_identity import NodeIdentity, identity_of
 from blixard.security.peer_id import (
     KEY_FILE,
     certified_id,
+    create_proof,
     ensure_peer_key,
     host_of,
     id_of,
     new_peer_key,
-    create_proof,
 )
-from blixard.security.pki import NODE_FILE, NodeCredentials, ensure, node_file, install_certificate
+from blixard.security.pki import NODE_FILE, NodeCredentials, ensure, install_certificate, node_file
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 WHO = NodeIdentity(cluster_id="c1", name="n1", number=7)
@@ -111,7 +111,10 @@ def test_a_request_proves_its_id() -> None:
     stolen = thief.replace(thief.split(b":")[1], id_of(owner).encode())
     for said, why in (
         (stolen, "did not sign this request"),
-        (create_proof(owner, new_key().public_key()), "did not sign this request"),  # seen elsewhere
+        (
+            create_proof(owner, new_key().public_key()),
+            "did not sign this request",
+        ),  # seen elsewhere
         (proof[:-1], "another form"),
         (proof + b"\n", "another form"),
         (id_of(owner).encode(), "another form"),

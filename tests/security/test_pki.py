@@ -30,9 +30,9 @@ from blixard.security.peer_id import ensure_peer_key, host_of, id_of
 from blixard.security.pki import (
     NodeCredentials,
     ensure,
+    install_certificate,
     renewal_time,
     server_ssl_context,
-    install_certificate,
 )
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
@@ -276,7 +276,11 @@ def test_a_node_without_the_cas_key_keeps_its_certificate_and_says_when_it_is_du
         ({"now": NOW + 300 * DAY}, "less than a third of its life is left"),
     ):
         later = made(pki, **changes)  # type: ignore[arg-type]
-        assert (later.renewal_reason, later.issue_reason, later.cert_pem) == (reason, "", first.cert_pem)
+        assert (later.renewal_reason, later.issue_reason, later.cert_pem) == (
+            reason,
+            "",
+            first.cert_pem,
+        )
     with pytest.raises(BlixardError, match=r"its life has ended.*let it join anew"):
         made(pki, now=NOW + 365 * DAY)
 
@@ -301,9 +305,13 @@ def test_a_node_without_the_cas_key_takes_what_a_voter_issues(pki: Path, tmp_pat
 
     assert ca.key is not None
     with pytest.raises(BlixardError, match="not that of the cluster's CA"):
-        install_certificate(pki, key, issued, ca_key=key_pem(new_key()), identity=identity, now=later)
+        install_certificate(
+            pki, key, issued, ca_key=key_pem(new_key()), identity=identity, now=later
+        )
     assert not made(pki, now=later).has_ca_key
-    assert install_certificate(pki, key, issued, ca_key=key_pem(ca.key), identity=identity, now=later).has_ca_key
+    assert install_certificate(
+        pki, key, issued, ca_key=key_pem(ca.key), identity=identity, now=later
+    ).has_ca_key
     assert made(pki, names=["renamed"], now=later).issue_reason == "the names changed"
 
 

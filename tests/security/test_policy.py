@@ -7,7 +7,7 @@ import pytest
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import METHODS
-from blixard.security.policy import Permission, has_permission, check
+from blixard.security.policy import Permission, check, has_permission
 from blixard.security.principal import Principal
 
 RIGHTS = {

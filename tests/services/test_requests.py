@@ -32,11 +32,11 @@ from blixard.security.policy import Permission, has_permission
 from blixard.services.registry import build_handlers
 from blixard.state.results import FUTURE_SLACK_MS
 from tests.services.conftest import CONTENT
-from tests.support.archives import MANIFEST, valid_archive
-from tests.support.moves import begin_two_migrations, record_drain
-from tests.support.node import InProcessNode, iter_chunks
-from tests.support.vm_backups import KNOWN_ID, create_known_backup
-from tests.support.web import file, web_server
+from tests.support.clusters.in_process_node import InProcessNode, iter_chunks
+from tests.support.migration.operations import begin_two_migrations, record_drain
+from tests.support.network.web_server import file, web_server
+from tests.support.vm.archives import MANIFEST, valid_archive
+from tests.support.vm.backups import KNOWN_ID, create_known_backup
 
 SHA = hashlib.sha256(CONTENT).hexdigest()
 BODY = b"other content" * 100
@@ -346,7 +346,7 @@ async def perform(node: InProcessNode, key: str, request: Any, **more: Any) -> A
 def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
     assert set(build_handlers(lambda: "", None)) == set(BY_KEY)  # type: ignore[arg-type]
     replicated = {method.key for method in METHODS if method.effect is Effect.REPLICATED}
-    # That one wants an enrolment token: see tests/daemon/test_joining.py.
+    # That one wants an enrolment token: see tests/daemon/joining/test_join.py.
     assert replicated == set(REQUESTS) | {"ClusterService/JoinCluster"}
 
 
@@ -495,7 +495,10 @@ async def is_judged_first(empty: InProcessNode, key: str, role: Role) -> None:
 async def test_before_it_is_ready_a_node_says_why(empty: InProcessNode) -> None:
     empty.node.reason = "recovering the state"
     for method in METHODS:
-        if has_permission(Role.ADMIN, Permission(method.permission)) and method.name != "HealthCheck":
+        if (
+            has_permission(Role.ADMIN, Permission(method.permission))
+            and method.name != "HealthCheck"
+        ):
             with pytest.raises(BlixardError, match="recovering") as caught:
                 await perform(empty, method.key, method.request())
             assert (caught.value.code, caught.value.retry_after) == (Code.UNAVAILABLE, 1.0), method

@@ -20,10 +20,10 @@ from blixard.model.vm import Autostart, DesiredState, NicSpec, Power, VmSpec, Wa
 from blixard.schema.methods import Effect
 from blixard.services.base.call import Call
 from blixard.services.routing import Router
-from tests.services.cluster import Pair, pair
-from tests.support.node import InProcessNode
-from tests.support.scripted import ScriptedDispatcher
+from tests.services.two_nodes import Pair, pair
+from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.tasks import start_task
+from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 
 PATIENCE = 60.0
 

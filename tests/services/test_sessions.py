@@ -17,7 +17,7 @@ from blixard.model.record import TokenRecord
 from blixard.security import tokens
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call
-from tests.support.node import InProcessNode
+from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.tasks import start_task
 
 PATIENCE = 60.0

@@ -8,7 +8,7 @@ from blixard.consensus.ports import OutcomeUnknown
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
 from blixard.services.base.context import UNKNOWN_OUTCOMES_MAX
-from tests.support.node import InProcessNode
+from tests.support.clusters.in_process_node import InProcessNode
 
 
 async def test_it_is_answered_with_the_first_result(

@@ -50,14 +50,14 @@ from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.state import codec
 from blixard.state.machine import StateMachine
-from blixard.state.migration.drain import vms_needing_step, active_batch
+from blixard.state.migration.drain import active_batch, vms_needing_step
 from tests.services.conftest import CONTENT
 from tests.services.test_requests import BODY, REQUESTS, perform, prepare
 from tests.state.test_recorded_history import code_of
-from tests.support.moves import advance_migration, begin_migration, migration_record
-from tests.support.node import InProcessNode
-from tests.support.vm_backups import create_known_backup
-from tests.support.web import file, web_server
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.migration.operations import advance_migration, begin_migration, migration_record
+from tests.support.network.web_server import file, web_server
+from tests.support.vm.backups import create_known_backup
 
 
 @contextlib.asynccontextmanager

@@ -28,7 +28,7 @@ from blixard.state import codec
 from blixard.state.apply import UnknownLevel, apply
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
-from blixard.state.results import REFUSE_EVICTED_FROM_LEVEL, FUTURE_SLACK_MS, earliest_accepted_ms
+from blixard.state.results import FUTURE_SLACK_MS, REFUSE_EVICTED_FROM_LEVEL, earliest_accepted_ms
 from blixard.state.tables import vms as vm_table
 
 SHA = "ab" * 32

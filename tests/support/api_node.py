@@ -29,7 +29,7 @@ from blixard.schema.methods import METHODS, Kind
 from blixard.security import tokens
 from blixard.services.base.call import Call
 from blixard.services.views import records as views
-from tests.support.node import InProcessNode
+from tests.support.clusters.in_process_node import InProcessNode
 
 BOOT_LOG = b"fake guest web1 booted\nuser-data of 0 bytes present, not executed\n"
 """The console output of the fake hypervisor for a VM named web1."""

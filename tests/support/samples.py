@@ -22,7 +22,10 @@ def sample(cls: type[V], seed: int = 1) -> V:
     """Return a `cls` with no empty field. Different seeds give different values."""
     hints = _hints(cls)
     return cls(
-        **{name: _sample_value(hint, name, seed + at) for at, (name, hint) in enumerate(hints.items())}
+        **{
+            name: _sample_value(hint, name, seed + at)
+            for at, (name, hint) in enumerate(hints.items())
+        }
     )
 
 

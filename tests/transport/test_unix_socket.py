@@ -23,7 +23,7 @@ from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
 from blixard.transport.unix_socket import PublishedSocket
 from blixard.transport.unreachable import Unreachable
-from tests.support.scripted import ScriptedDispatcher
+from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 from tests.support.unix import NOBODY, as_user, short_directory
 
 LIST = method("VmService", "ListVms")

@@ -9,9 +9,9 @@ import msgspec
 
 from blixard.backups.store_io.protocol import Connect
 from blixard.dataplane.sidecar import process
-from blixard.dataplane.sidecar.keeper import Supervisor
 from blixard.dataplane.sidecar.messages import Idle
-from blixard.dataplane.sidecar.process import SidecarKind, Sidecar
+from blixard.dataplane.sidecar.process import Sidecar, SidecarKind
+from blixard.dataplane.sidecar.supervisor import Supervisor
 from blixard.model.errors import BlixardError, Code
 
 

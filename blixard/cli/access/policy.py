@@ -69,7 +69,9 @@ async def check(session: Session, file: File) -> None:
         blixard policy check night.cedar
     """
     count = await session.client.check_policy(file)
-    session.show_result({"policies": count}, f"valid: {count} {'policy' if count == 1 else 'policies'}")
+    session.show_result(
+        {"policies": count}, f"valid: {count} {'policy' if count == 1 else 'policies'}"
+    )
 
 
 def _format_policy(policy: Policy) -> str:

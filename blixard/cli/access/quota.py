@@ -70,7 +70,9 @@ async def set_(
         replace(quota.limits, **changes),
         backup_limits=replace(quota.backup_limits, **backup_changes) if backup_changes else None,
     )
-    session.show_result(reply, f"the quota of {tenant} is {'set' if reply.changed else 'unchanged'}")
+    session.show_result(
+        reply, f"the quota of {tenant} is {'set' if reply.changed else 'unchanged'}"
+    )
 
 
 @command("quota get")
@@ -119,7 +121,9 @@ def _table(quotas: Sequence[TenantQuota]) -> str:
     return table(headers, rows)
 
 
-def _usage_cells(used: Amounts | BackupAmounts | None, limits: Amounts | BackupAmounts) -> Iterable[str]:
+def _usage_cells(
+    used: Amounts | BackupAmounts | None, limits: Amounts | BackupAmounts
+) -> Iterable[str]:
     for name in limits.__struct_fields__:
         shown = _format_size if name.endswith("_mib") else str
         have, most = "" if used is None else shown(getattr(used, name)), getattr(limits, name)

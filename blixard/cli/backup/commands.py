@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
-from blixard.cli.backup.options import OptionalName, Name, Node, Store
+from blixard.cli.backup.options import Name, Node, OptionalName, Store
 from blixard.cli.backup.stores import freed_line
 from blixard.cli.base.completion import vm_names
 from blixard.cli.base.failures import CommandError
@@ -16,7 +16,7 @@ from blixard.cli.base.hints import hint_for
 from blixard.cli.base.options import TenantFilter, command
 from blixard.cli.base.parallel import raise_if_any_failed
 from blixard.cli.base.precheck import missing_names
-from blixard.cli.base.progress import transfer_bar, spinner
+from blixard.cli.base.progress import spinner, transfer_bar
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import tenant_table
 from blixard.cli.base.values import mapping
@@ -93,7 +93,11 @@ async def create(
 
 @command("vm backup list", watchable=True)
 async def list_(
-    session: Session, name: OptionalName = "", store: Store = "", node: Node = "", tenant: TenantFilter = ""
+    session: Session,
+    name: OptionalName = "",
+    store: Store = "",
+    node: Node = "",
+    tenant: TenantFilter = "",
 ) -> None:
     """List backups, oldest first.
 

@@ -11,7 +11,7 @@ from msgspec.structs import asdict
 
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
-from blixard.cli.base.tables import tenant_table, pairs, table
+from blixard.cli.base.tables import pairs, table, tenant_table
 from blixard.cli.base.values import mapping, seconds
 from blixard.cli.views import records as views
 from blixard.model.requests import RetainedBackup
@@ -77,8 +77,12 @@ async def set_(
     ] = None,
     keep_last: Annotated[int | None, _count_option("Keep the newest N backups of each VM.")] = None,
     keep_daily: Annotated[int | None, _count_option("Keep one backup per day for N days.")] = None,
-    keep_weekly: Annotated[int | None, _count_option("Keep one backup per week for N weeks.")] = None,
-    keep_monthly: Annotated[int | None, _count_option("Keep one backup per month for N months.")] = None,
+    keep_weekly: Annotated[
+        int | None, _count_option("Keep one backup per week for N weeks.")
+    ] = None,
+    keep_monthly: Annotated[
+        int | None, _count_option("Keep one backup per month for N months.")
+    ] = None,
     paused: Annotated[
         bool | None, typer.Option("--pause/--resume", help="Pause or resume the schedule.")
     ] = None,

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from blixard.cli.backup.options import StoreNode, Store
+from blixard.cli.backup.options import Store, StoreNode
 from blixard.cli.base.options import command
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session

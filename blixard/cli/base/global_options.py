@@ -33,7 +33,9 @@ def root(
     ctx: typer.Context,
     endpoint: Annotated[
         str | None,
-        typer.Option(envvar="BLIXARD_ENDPOINT", show_envvar=True, metavar="URL", help=ENDPOINT_HELP),
+        typer.Option(
+            envvar="BLIXARD_ENDPOINT", show_envvar=True, metavar="URL", help=ENDPOINT_HELP
+        ),
     ] = None,
     token: Annotated[
         str | None,

@@ -67,7 +67,8 @@ def command(
         accepts --yes. A dry run skips the question.
     :param prompt_if: if given, the question is asked only when this flag is set.
     :param validate: checks the arguments before the question.
-    :param resolve_arguments: fills in the arguments that only the cluster knows, before the question.
+    :param resolve_arguments: fills in the arguments that only the cluster knows, before the
+        question.
     :param watchable: whether the command accepts --watch. The command must only read.
     :param option_groups: the headings under which the help lists the command's options.
     """
@@ -138,7 +139,9 @@ def _signature(definition: _Definition) -> inspect.Signature:
         own.insert(at, own[at - 1].replace(name=pairs.LABELS, annotation=pairs.Labels))
     extra = [*([_YES_OPTION] if definition.asks else []), *(_WATCH if definition.watchable else ())]
     context = inspect.Parameter("ctx", _POSITIONAL, annotation=typer.Context)
-    return signature.replace(parameters=[context, *own, *extra, *_SHARED_OPTIONS], return_annotation=None)
+    return signature.replace(
+        parameters=[context, *own, *extra, *_SHARED_OPTIONS], return_annotation=None
+    )
 
 
 def _shared_option(name: str, annotation: object, default: object) -> inspect.Parameter:
@@ -151,7 +154,10 @@ _OPTIONAL_TEXT = str | None
 _YES_OPTION = _shared_option(
     "yes", Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")], False
 )
-_WATCH = (_shared_option("watch", watch.WatchFlag, False), _shared_option("interval", watch.Interval, None))
+_WATCH = (
+    _shared_option("watch", watch.WatchFlag, False),
+    _shared_option("interval", watch.Interval, None),
+)
 _SHARED_OPTIONS = (
     _shared_option("endpoint", Annotated[_OPTIONAL_TEXT, typer.Option(hidden=True)], None),
     _shared_option("token", Annotated[_OPTIONAL_TEXT, typer.Option(hidden=True)], None),

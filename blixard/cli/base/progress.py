@@ -62,7 +62,9 @@ class _Spinner:
             polling = self._poll_status(self._get_status, lambda text: status.update(escape(text)))
             self._poll_task = spawn(polling, name="progress", on_failure=lambda _: None)
 
-    async def _poll_status(self, get_status: Callable[[], Awaitable[str]], update: Callable[[str], None]) -> None:
+    async def _poll_status(
+        self, get_status: Callable[[], Awaitable[str]], update: Callable[[str], None]
+    ) -> None:
         while True:
             with suppress(BlixardError):  # the waiting command reports errors
                 status = await get_status()

@@ -14,7 +14,9 @@ def table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "".join(f" {_pad_row(line, widths)}\n" for line in lines)
 
 
-def tenant_table(headers: Sequence[str], rows: Iterable[Sequence[str]], tenants: Iterable[str]) -> str:
+def tenant_table(
+    headers: Sequence[str], rows: Iterable[Sequence[str]], tenants: Iterable[str]
+) -> str:
     """Format a table, with a TENANT column if any row belongs to a non-default tenant."""
     owners = tuple(tenants)
     if not set(owners) - {"", DEFAULT}:

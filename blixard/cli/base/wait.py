@@ -43,8 +43,12 @@ def vm_spinner(session: Session, text: str, name: str) -> AbstractContextManager
 async def wait_for_vm(
     session: Session, vm: Vm, condition: WaitCondition, wait: bool, timeout: int | None
 ) -> Vm:
-    """Wait until `condition` is reached, and return the VM. Without `wait`, return it immediately."""
+    """Wait until `condition` is reached, and return the VM. Without `wait`, return it
+    immediately.
+    """
     if not wait:
         return vm
-    reply = await session.client.wait_vm(vm.spec.name, [condition], timeout_seconds=effective_timeout(timeout))
+    reply = await session.client.wait_vm(
+        vm.spec.name, [condition], timeout_seconds=effective_timeout(timeout)
+    )
     return reply.vm or vm

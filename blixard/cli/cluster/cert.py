@@ -76,7 +76,9 @@ async def _show_all(session: Session) -> None:
     async def fetch_certificate(name: str) -> MemberCertificateReply | BlixardError:
         async with slots:
             try:
-                return await session.client.member_certificate(name, timeout_seconds=TIMEOUT_SECONDS)
+                return await session.client.member_certificate(
+                    name, timeout_seconds=TIMEOUT_SECONDS
+                )
             except BlixardError as error:
                 return error
 

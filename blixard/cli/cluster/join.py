@@ -59,7 +59,9 @@ async def join(
     made = await session.client.enter_cluster(
         list(map(host_and_port, addresses)), enrolment.strip()
     )
-    session.print_note(f"{made.name} is joining cluster {made.cluster_id}; its daemon is restarting")
+    session.print_note(
+        f"{made.name} is joining cluster {made.cluster_id}; its daemon is restarting"
+    )
     try:
         async with asyncio.timeout(timeout or WAIT_SECONDS):
             while True:

@@ -237,10 +237,14 @@ async def create(
     shown = {"id": record.id, "role": record.role.value, "uses": uses, "token": text}
     session.show(shown, lambda: f"{text}\n")
     made = (
-        f"one host as {_role_with_article(record.role)}" if uses == 1 else f"{uses} hosts as {record.role.value}s"
+        f"one host as {_role_with_article(record.role)}"
+        if uses == 1
+        else f"{uses} hosts as {record.role.value}s"
     )
     host = session.client.addresses[0].host or "NODE"
-    session.print_note(_JOIN_NOTE.format(makes=made, until=format_time(record.expires_at_ms), host=host))
+    session.print_note(
+        _JOIN_NOTE.format(makes=made, until=format_time(record.expires_at_ms), host=host)
+    )
 
 
 @command("cluster token list", watchable=True)

@@ -86,7 +86,9 @@ def _details(reply: PlatformReply) -> str:
 
 def _format_platform(shown: Platform) -> str:
     roms = " without boot ROMs" if shown.nic_boot_rom == NO_BOOT_ROM else ""
-    return f"platform {shown.number}: {shown.machine}{roms}, {'; '.join(map(_format_cpu, shown.cpus))}"
+    return (
+        f"platform {shown.number}: {shown.machine}{roms}, {'; '.join(map(_format_cpu, shown.cpus))}"
+    )
 
 
 def _format_cpu(cpu: GuestCpu) -> str:

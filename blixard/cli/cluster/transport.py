@@ -30,7 +30,9 @@ async def status(session: Session, name: Name = "") -> None:
     """
     session.member = name
     found = await session.client.transport_status(name)
-    session.show(found, lambda: f"{found.name}\n" if session.settings.quiet else _format_status(found))
+    session.show(
+        found, lambda: f"{found.name}\n" if session.settings.quiet else _format_status(found)
+    )
 
 
 def _format_status(reply: TransportStatusReply) -> str:
@@ -60,7 +62,13 @@ def _link_table(links: Iterable[TransportLink]) -> str:
     return table(
         ("TO", "TRANSPORT", "STATE", "ROUND TRIP", "TROUBLE"),
         (
-            (link.node, link.transport.value, _format_link_state(link), _format_ms(link.round_trip_us), link.error)
+            (
+                link.node,
+                link.transport.value,
+                _format_link_state(link),
+                _format_ms(link.round_trip_us),
+                link.error,
+            )
             for link in links
         ),
     )

@@ -7,7 +7,7 @@ from datetime import timedelta
 
 from blixard.cli.doctor.accelerator import check_accelerator
 from blixard.cli.doctor.backup_stores import check_backup_stores
-from blixard.cli.doctor.clocks import check_time_sync, check_clock_skew
+from blixard.cli.doctor.clocks import check_clock_skew, check_time_sync
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
 from blixard.cli.doctor.guest_logs import check_settings as judge_guest_logs
 from blixard.cli.doctor.networks import check_networks

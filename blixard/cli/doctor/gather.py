@@ -33,7 +33,7 @@ from blixard.cli.doctor.firmware import has_uefi
 from blixard.config.loader import ConfigError, load
 from blixard.config.settings import Settings
 from blixard.model.errors import BlixardError
-from blixard.security.sandbox import SANDBOX_TOOLS, IMAGE_USER
+from blixard.security.sandbox import IMAGE_USER, SANDBOX_TOOLS
 
 PROGRAM_TIMEOUT_SECONDS = 10.0
 _TIME_ERROR = 5  # adjtimex(2): the clock is not synchronised

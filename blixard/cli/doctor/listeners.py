@@ -38,7 +38,9 @@ def ports(configured: Mapping[str, int], *, proc: Path = Path("/proc")) -> tuple
     )
 
 
-def _port_facts(setting: str, number: int, inodes: set[str], owners: Mapping[str, _Process]) -> Port:
+def _port_facts(
+    setting: str, number: int, inodes: set[str], owners: Mapping[str, _Process]
+) -> Port:
     found = sorted({owners[inode] for inode in inodes if inode in owners})
     return Port(
         setting=setting,

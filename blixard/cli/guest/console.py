@@ -110,7 +110,9 @@ async def _attach(session: Session, name: str, force: bool) -> None:
     )
 
 
-async def _show_until_detached(output: AsyncGenerator[bytes, None], detached: asyncio.Event) -> None:
+async def _show_until_detached(
+    output: AsyncGenerator[bytes, None], detached: asyncio.Event
+) -> None:
     """Show the guest's output until it ends or the user detaches."""
     loop = asyncio.get_running_loop()
     # A TaskGroup would wrap the daemon's error in an ExceptionGroup.

@@ -94,7 +94,9 @@ async def exec_(
     if not session.is_text_output:
         session.show(kept, str)
     if kept.truncated:
-        session.print_note(f"the program in {name} was killed because its output exceeded the limit")
+        session.print_note(
+            f"the program in {name} was killed because its output exceeded the limit"
+        )
     code = SIGNAL_EXIT_BASE + kept.signal if kept.signal else kept.exit_code
     raise typer.Exit(code if kept.exited else FAILURE_EXIT_CODE)
 
@@ -188,7 +190,9 @@ async def cp(
                 guest_source.name, guest_source.path, local, overwrite=True, progress=report
             )
     if not reply.verified:
-        session.print_note(f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest")
+        session.print_note(
+            f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest"
+        )
     size = format_bytes(reply.size_bytes)
     session.show_result(reply, f"{source} is copied to {target} ({size}, sha256 {reply.sha256})")
 
@@ -199,7 +203,9 @@ async def _copy_directory_to_guest(session: Session, source: str, destination: _
         path += _target_name(source)
     target = f"{destination.name}:{path}"
     with transfer_bar(target, quiet=session.settings.quiet) as report:
-        copy = await session.client.copy_directory_to_vm(source, destination.name, path, progress=report)
+        copy = await session.client.copy_directory_to_vm(
+            source, destination.name, path, progress=report
+        )
     _show_copy_result(session, copy, source, target)
 
 
@@ -233,7 +239,9 @@ def _show_copy_result(session: Session, copy: DirectoryCopy, source: str, target
     if (more := len(copy.left_out) - _MAX_SKIPPED_SHOWN) > 0:
         session.print_note(f"skipped: {more} more; use -o json to list them")
     if not copy.verified:
-        session.print_note(f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest")
+        session.print_note(
+            f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest"
+        )
     files = f"{copy.files} file{'' if copy.files == 1 else 's'}"
     session.show_result(
         copy, f"{source} is copied to {target} ({files}, {format_bytes(copy.size_bytes)})"

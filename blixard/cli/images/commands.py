@@ -77,7 +77,9 @@ async def export(
             name, version, file, overwrite=force, progress=report
         )
     size = format_bytes(image.size_bytes)
-    session.show_result(image, f"{session.image} is exported to {file} ({size}, sha256 {image.sha256})")
+    session.show_result(
+        image, f"{session.image} is exported to {file} ({size}, sha256 {image.sha256})"
+    )
 
 
 @command("image verify")

@@ -247,7 +247,9 @@ def _resolve_login(user: str) -> tuple[str, str]:
         signal.signal(signal.SIGINT, before)
 
 
-async def _follow_import(items: AsyncGenerator[ImportProgress, None], report: StepProgressCallback) -> ImageReply:
+async def _follow_import(
+    items: AsyncGenerator[ImportProgress, None], report: StepProgressCallback
+) -> ImageReply:
     """Report an import's progress, and return its final result."""
     last = None
     async with aclosing(items):

@@ -12,7 +12,7 @@ from blixard.cli.base.completion import image_references
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
-from blixard.cli.base.values import split_image_reference, seconds
+from blixard.cli.base.values import seconds, split_image_reference
 from blixard.cli.views.records import format_time
 from blixard.cli.views.transfers import live_transfers, transfer_table
 from blixard.model.errors import BlixardError, Code
@@ -113,7 +113,9 @@ async def prefetch(
         raise typer.BadParameter("give a node name, KEY=VALUE or all", param_hint="NODE")
     # Cancelling needs an explicit version: the newest may not be the version that was
     # requested.
-    parts = _split_reference(session, reference) if cancel else await resolve_image(session, reference)
+    parts = (
+        _split_reference(session, reference) if cancel else await resolve_image(session, reference)
+    )
     on = _selectors(nodes or [])
     reply = await session.client.prefetch_image(*parts, on, cancel=cancel)
     await _wait_and_show(session, reply, session.image, wait and not cancel, patience)
@@ -140,7 +142,9 @@ async def pin(
 
 
 @command("image unpin")
-async def unpin(session: Session, reference: VersionedReference, nodes: OptionalNodes = None) -> None:
+async def unpin(
+    session: Session, reference: VersionedReference, nodes: OptionalNodes = None
+) -> None:
     """Allow an image's pinned replicas to be evicted.
 
     Examples:

@@ -15,7 +15,7 @@ from blixard.cli.base.precheck import lookup_failures
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mib_per_second, seconds
 from blixard.cli.views.follow import watch_operations
-from blixard.cli.views.operations import started_line, format_outcome, dry_run_lines
+from blixard.cli.views.operations import dry_run_lines, format_outcome, started_line
 from blixard.cli.vm.power import Names
 from blixard.model.errors import BlixardError
 from blixard.model.operation import Operation
@@ -107,14 +107,18 @@ async def migrate(
     if dry_run:
         await _run_for_each(session, names, start_migration, dry_run_lines)
     elif not wait:
-        await _run_for_each(session, names, start_migration, lambda operation: [started_line(operation)])
+        await _run_for_each(
+            session, names, start_migration, lambda operation: [started_line(operation)]
+        )
     else:
         with watch_operations(session, patience) as watch:
 
             async def migrate_and_wait(name: str) -> Operation:
                 return await watch.wait_completed(await start_migration(name))
 
-            await _run_for_each(session, names, migrate_and_wait, lambda operation: [format_outcome(operation)])
+            await _run_for_each(
+                session, names, migrate_and_wait, lambda operation: [format_outcome(operation)]
+            )
 
 
 async def _check_names(session: Session, names: list[str]) -> None:
@@ -122,7 +126,9 @@ async def _check_names(session: Session, names: list[str]) -> None:
 
     :raises MultiTargetError: for the names that are not VMs.
     """
-    failed = await lookup_failures({name: session.for_vm(name) for name in names}, session.client.vm)
+    failed = await lookup_failures(
+        {name: session.for_vm(name) for name in names}, session.client.vm
+    )
     if failed:
         with suppress(BlixardError):  # the failed lookups are what to report
             for node in (await session.client.nodes()).nodes:
@@ -149,6 +155,7 @@ async def _run_for_each(
         return
     done, failed = await run_concurrently(under_way, action)
     session.show_result(
-        list(done.values()), *(line for operation in done.values() for line in format_lines(operation))
+        list(done.values()),
+        *(line for operation in done.values() for line in format_lines(operation)),
     )
     raise_if_any_failed(failed, names)

@@ -16,10 +16,10 @@ from blixard.cli.base.wait import effective_timeout
 from blixard.cli.views.drain import StepReporter, title
 from blixard.cli.views.follow import watch_operations
 from blixard.cli.views.operations import (
+    format_outcome,
     is_multi_vm,
     operation_details,
     operation_table,
-    format_outcome,
     step_line,
 )
 from blixard.model.errors import BlixardError, Code
@@ -136,7 +136,8 @@ async def cancel(
             )
     if is_multi_vm(operation):
         session.show_result(
-            operation, format_outcome(operation) if wait else f"{title(operation)} is being cancelled"
+            operation,
+            format_outcome(operation) if wait else f"{title(operation)} is being cancelled",
         )
         return
     verb = "stays" if wait else "will stay"
@@ -172,7 +173,9 @@ async def resolve(
     Examples:
         blixard operation resolve web1 --host-is-off
     """
-    operation = await session.client.resolve_operation(await _resolve_id(session, which), host_is_off=True)
+    operation = await session.client.resolve_operation(
+        await _resolve_id(session, which), host_is_off=True
+    )
     with watch_operations(session, patience) as watch:
         operation = await watch.wait_completed(operation)
     session.show_result(operation, f"{operation.name} runs on {operation.target}")

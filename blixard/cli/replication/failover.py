@@ -13,7 +13,7 @@ from blixard.cli.base.parallel import raise_if_any_failed, run_concurrently
 from blixard.cli.base.precheck import missing_names
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import tenant_table
-from blixard.cli.base.wait import Timeout, Wait, wait_for_vm, vm_spinner
+from blixard.cli.base.wait import Timeout, Wait, vm_spinner, wait_for_vm
 from blixard.cli.views.records import format_time
 from blixard.model.durations import roughly
 from blixard.model.errors import BlixardError, Code

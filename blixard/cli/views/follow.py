@@ -8,7 +8,7 @@ from contextlib import aclosing, contextmanager
 
 from blixard.cli.base.progress import DrawCallback, live_display
 from blixard.cli.base.session import Session
-from blixard.cli.views.operations import format_still_running, format_outcome, format_progress
+from blixard.cli.views.operations import format_outcome, format_progress, format_still_running
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import ENDED, Operation, OperationState
 
@@ -18,7 +18,9 @@ UpdateCallback = Callable[[Operation], None]
 class OperationWatcher:
     """Follows several operations together. `latest` maps each ID to the operation's last state."""
 
-    def __init__(self, session: Session, timeout: int | None, on_update: UpdateCallback, draw: DrawCallback) -> None:
+    def __init__(
+        self, session: Session, timeout: int | None, on_update: UpdateCallback, draw: DrawCallback
+    ) -> None:
         self._session = session
         self._timeout = timeout
         self._on_update = on_update
@@ -38,7 +40,8 @@ class OperationWatcher:
                         self._record_update(step)
         except TimeoutError as error:
             raise BlixardError(
-                Code.DEADLINE_EXCEEDED, f"timed out after {self._timeout} s; {format_still_running(operation)}"
+                Code.DEADLINE_EXCEEDED,
+                f"timed out after {self._timeout} s; {format_still_running(operation)}",
             ) from error
         operation = self.latest[operation.id]
         if operation.state is not OperationState.COMPLETED:

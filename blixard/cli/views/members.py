@@ -19,7 +19,10 @@ def members_details(reply: ListMembersReply) -> str:
     head = pairs(
         (
             ("leader", reply.leader or _explain_no_leader(reply.members, voters, needed)),
-            ("voters", f"{len(voters)}; {_format_fault_tolerance(voters, needed)}" if reply.leader else ""),
+            (
+                "voters",
+                f"{len(voters)}; {_format_fault_tolerance(voters, needed)}" if reply.leader else "",
+            ),
             ("feature level", str(reply.level)),
         )
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from blixard.cli.base.progress import format_bar
-from blixard.cli.base.tables import tenant_table, pairs
+from blixard.cli.base.tables import pairs, tenant_table
 from blixard.cli.views import drain as plan_views
 from blixard.cli.views.records import format_time
 from blixard.model.durations import roughly
@@ -27,7 +27,9 @@ def operation_table(operations: Sequence[Operation]) -> str:
         (
             (
                 operation.id,
-                f"{plan_views.format_done_count(operation)}" if is_multi_vm(operation) else operation.name,
+                f"{plan_views.format_done_count(operation)}"
+                if is_multi_vm(operation)
+                else operation.name,
                 operation.source,
                 operation.target,
                 format_state(operation),
@@ -128,7 +130,8 @@ def step_line(operation: Operation) -> str:
     if is_multi_vm(operation):
         return f"{plan_views.title(operation)}: {format_state(operation)}{why}"
     return (
-        f"{operation.name} from {operation.source} to {operation.target}: {format_state(operation)}{why}"
+        f"{operation.name} from {operation.source} to {operation.target}: "
+        f"{format_state(operation)}{why}"
     )
 
 

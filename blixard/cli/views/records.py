@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
-from blixard.cli.base.tables import tenant_table, pairs, table
+from blixard.cli.base.tables import pairs, table, tenant_table
 from blixard.cli.views import hardware
 from blixard.cli.views import replication as replication_views
 from blixard.cli.views.clocks import format_skew

@@ -42,7 +42,9 @@ QuiesceBackups = Annotated[
 ]
 
 
-def replication_settings(replicas: int | None, interval: int | None, current: Protect | None = None) -> Protect | None:
+def replication_settings(
+    replicas: int | None, interval: int | None, current: Protect | None = None
+) -> Protect | None:
     """Return the replication settings from the options, or None if no option is given.
 
     Settings that are not given are taken from `current`.
@@ -88,7 +90,9 @@ def _format_replica(replica: Standby) -> str:
     if not replica.taken_at_ms:
         return f"{replica.node}: not complete yet"
     age = (
-        f"{_format_age(replica.age_seconds)} old" if replica.age_seconds or replica.late else "up to date"
+        f"{_format_age(replica.age_seconds)} old"
+        if replica.age_seconds or replica.late
+        else "up to date"
     )
     return (
         f"{replica.node}: {age}{' (late)' if replica.late else ''}, "

@@ -13,7 +13,7 @@ from blixard.cli.base.options import Tenant, command
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import disks, mapping
-from blixard.cli.base.wait import Timeout, Wait, effective_timeout, wait_for_vm, vm_spinner
+from blixard.cli.base.wait import Timeout, Wait, effective_timeout, vm_spinner, wait_for_vm
 from blixard.cli.guest.console import Follow, Tail, write_log
 from blixard.cli.views import hardware
 from blixard.cli.views import replication as replication_views
@@ -356,7 +356,9 @@ async def console(session: Session, name: Name, follow: Follow = False, tail: Ta
     await write_log(session, name, follow=follow, tail=tail)
 
 
-def _requested_nics(given: list[NicSpec] | None, remove_all: bool = False) -> tuple[NicSpec, ...] | None:
+def _requested_nics(
+    given: list[NicSpec] | None, remove_all: bool = False
+) -> tuple[NicSpec, ...] | None:
     """Return the requested interfaces, or None if the options do not mention them."""
     if remove_all and given:
         raise typer.BadParameter("cannot be combined with --nic", param_hint="--no-nics")

@@ -80,7 +80,9 @@ async def _serve(session: Session, name: str, listener: Listener, stopped: async
     viewers: set[asyncio.Task[None]] = set()
 
     def on_connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        viewer = asyncio.get_running_loop().create_task(_serve_viewer(session, name, reader, writer))
+        viewer = asyncio.get_running_loop().create_task(
+            _serve_viewer(session, name, reader, writer)
+        )
         viewers.add(viewer)
         viewer.add_done_callback(on_disconnect)
 
@@ -133,14 +135,18 @@ async def _relay_display(
     writer: asyncio.StreamWriter,
     disconnected: asyncio.Event,
 ) -> None:
-    async with aclosing(session.client.open_display(name, _read_from_viewer(reader, disconnected))) as shown:
+    async with aclosing(
+        session.client.open_display(name, _read_from_viewer(reader, disconnected))
+    ) as shown:
         async for data in shown:
             writer.write(data)
             await writer.drain()
     session.print_note(f"The display of {name} closed the connection.")
 
 
-async def _read_from_viewer(reader: asyncio.StreamReader, disconnected: asyncio.Event) -> AsyncGenerator[bytes, None]:
+async def _read_from_viewer(
+    reader: asyncio.StreamReader, disconnected: asyncio.Event
+) -> AsyncGenerator[bytes, None]:
     """Yield the viewer's data, and set `disconnected` when the viewer disconnects."""
     with suppress(ConnectionError):  # a reset also counts as a disconnect
         while data := await reader.read(_READ_BYTES):

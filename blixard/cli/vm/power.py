@@ -13,7 +13,7 @@ from blixard.cli.base.parallel import raise_if_any_failed, run_concurrently
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
-from blixard.cli.base.wait import Timeout, Wait, wait_for_vm, vm_spinner
+from blixard.cli.base.wait import Timeout, Wait, vm_spinner, wait_for_vm
 from blixard.cli.views.records import vm_line
 from blixard.model.validate import vm_name
 from blixard.model.vm import Vm, WaitCondition
@@ -216,7 +216,9 @@ async def delete(
         return vm
 
     end = "deleted" if wait else "being deleted"
-    await _run_for_each(session, names, "deleting", delete_vm, lambda vm: f"{vm.spec.name} is {end}")
+    await _run_for_each(
+        session, names, "deleting", delete_vm, lambda vm: f"{vm.spec.name} is {end}"
+    )
 
 
 async def _run_for_each(
@@ -228,8 +230,8 @@ async def _run_for_each(
 ) -> None:
     """Run `action` for each VM concurrently, and print the results in the order of `names`.
 
-    :raises MultiTargetError: for several VMs: before any is changed if a name is unknown, and otherwise
-        after all have finished if any of them failed.
+    :raises MultiTargetError: for several VMs: before any is changed if a name is unknown, and
+        otherwise after all have finished if any of them failed.
     """
     under_way = {name: session.for_vm(name) for name in names}
     if len(under_way) == 1:
@@ -246,7 +248,11 @@ async def _run_for_each(
     async def pending_names() -> str:
         return ", ".join(under_way)
 
-    with spinner(f"{progress_text} {len(under_way)} VMs", quiet=session.settings.quiet, get_status=pending_names):
+    with spinner(
+        f"{progress_text} {len(under_way)} VMs",
+        quiet=session.settings.quiet,
+        get_status=pending_names,
+    ):
         done, failed = await run_concurrently(under_way, action)
     vms = list(done.values())
     session.show_result(vms, *map(format_line, vms))

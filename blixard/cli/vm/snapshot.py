@@ -108,7 +108,8 @@ async def delete(
 
 
 @command(
-    "vm snapshot revert", prompt="Revert {name} to snapshot {snapshot} and discard all later changes"
+    "vm snapshot revert",
+    prompt="Revert {name} to snapshot {snapshot} and discard all later changes",
 )
 async def revert(
     session: Session,

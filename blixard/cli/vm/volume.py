@@ -7,10 +7,10 @@ from typing import Annotated
 import typer
 
 from blixard.cli.base.completion import volume_names
-from blixard.cli.base.options import TenantFilter, Tenant, command
+from blixard.cli.base.options import Tenant, TenantFilter, command
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
-from blixard.cli.base.tables import tenant_table, pairs
+from blixard.cli.base.tables import pairs, tenant_table
 from blixard.cli.base.values import seconds, size_mib
 from blixard.cli.views.records import format_time
 from blixard.model.errors import BlixardError, Code
@@ -109,9 +109,7 @@ async def resize(
 
 
 @command("volume delete", prompt="Permanently delete volume {name} and its data")
-async def delete(
-    session: Session, name: Name, wait: Wait = True, patience: Timeout = None
-) -> None:
+async def delete(session: Session, name: Name, wait: Wait = True, patience: Timeout = None) -> None:
     """Delete a detached volume and its data.
 
     Examples:
@@ -124,7 +122,9 @@ async def delete(
     session.show_result(reply.volume or {}, f"{name} is {'deleted' if wait else 'being deleted'}")
 
 
-async def _wait_applied(session: Session, volume: Volume, wait: bool, timeout: int | None) -> Volume:
+async def _wait_applied(
+    session: Session, volume: Volume, wait: bool, timeout: int | None
+) -> Volume:
     """Wait until the node has applied the change, if `wait` is set, and return the volume."""
     if not wait:
         return volume

@@ -76,14 +76,20 @@ class Calls:
             method, request, timeout_seconds=timeout_seconds, request_id=request_id, inputs=inputs
         )
 
-    async def _unary(self, request: Value, reply: type[V], *, timeout_seconds: float | None = None) -> V:
+    async def _unary(
+        self, request: Value, reply: type[V], *, timeout_seconds: float | None = None
+    ) -> V:
         method = _METHOD_BY_REQUEST[type(request)]
-        return _expect_type(await self.call(method, request, timeout_seconds=timeout_seconds), reply)
+        return _expect_type(
+            await self.call(method, request, timeout_seconds=timeout_seconds), reply
+        )
 
     async def _upload_call(self, request: Value, reply: type[V], body: Body) -> V:
         """Make an UPLOAD call, which has no time limit."""
         method = _METHOD_BY_REQUEST[type(request)]
-        return _expect_type(self._report_warnings(await self._caller.unary(method, request, body=body)), reply)
+        return _expect_type(
+            self._report_warnings(await self._caller.unary(method, request, body=body)), reply
+        )
 
     async def _stream_items(
         self, request: Value, item: type[V], *, inputs: AsyncIterator[Value] | None = None

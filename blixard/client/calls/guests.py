@@ -64,7 +64,9 @@ class GuestCalls(Calls):
         through migrations, and calls `on_move` with the name of each new node.
         """
         request = r.ConsoleInput(name=name, force=force)
-        async with aclosing(self._stream_items(request, r.ConsoleChunk, inputs=_console_inputs(typed))) as chunks:
+        async with aclosing(
+            self._stream_items(request, r.ConsoleChunk, inputs=_console_inputs(typed))
+        ) as chunks:
             async for chunk in chunks:
                 if chunk.moved_to:
                     on_move(chunk.moved_to)
@@ -82,7 +84,9 @@ class GuestCalls(Calls):
         :raises BlixardError: CONFLICT if the VM has migrated; the viewer must then reconnect.
         """
         request = r.DisplayInput(name=name)
-        async with aclosing(self._stream_items(request, r.DisplayChunk, inputs=_display_inputs(sent))) as chunks:
+        async with aclosing(
+            self._stream_items(request, r.DisplayChunk, inputs=_display_inputs(sent))
+        ) as chunks:
             async for chunk in chunks:
                 yield chunk.data
 
@@ -195,7 +199,9 @@ class GuestCalls(Calls):
         place = await in_thread(lambda: directories.workplace(local), undo=shutil.rmtree)
         try:
             archive = place / "archive"
-            items = self._stream_items(r.CopyFromVmRequest(name=name, directory=path), r.CopyFromVmReply)
+            items = self._stream_items(
+                r.CopyFromVmRequest(name=name, directory=path), r.CopyFromVmReply
+            )
             async with aclosing(items):
                 reply = await receive(items, archive, overwrite=False, progress=progress)
             await in_thread(lambda: archive.chmod(0o600))

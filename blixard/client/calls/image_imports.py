@@ -177,7 +177,9 @@ class ImageImportCalls(Calls):
             await sent.wait()
             while on_step is not None:
                 await asyncio.sleep(ASK_SECONDS)
-                if (upload := await self._remote_upload_state(request.name, request.version)) is None:
+                if (
+                    upload := await self._remote_upload_state(request.name, request.version)
+                ) is None:
                     return
                 if upload.step:
                     on_step(upload.step, upload.done_bytes, upload.total_bytes)

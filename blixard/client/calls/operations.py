@@ -70,7 +70,9 @@ class OperationCalls(Calls):
         :raises BlixardError: DEADLINE_EXCEEDED.
         """
         request = r.GetOperationRequest(id=operation_id, wait_seconds=timeout_seconds)
-        return _operation_of(await self._unary(request, _REPLY, timeout_seconds=timeout_seconds + WAIT_GRACE))
+        return _operation_of(
+            await self._unary(request, _REPLY, timeout_seconds=timeout_seconds + WAIT_GRACE)
+        )
 
     async def follow_operation(self, operation_id: str) -> AsyncGenerator[Operation, None]:
         """Stream an operation's current state and each change, until the operation ends.

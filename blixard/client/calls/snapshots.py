@@ -43,4 +43,6 @@ class SnapshotCalls(Calls):
         request = r.WaitVmSnapshotRequest(
             name=vm, snapshot=snapshot, timeout_seconds=timeout_seconds
         )
-        return await self._unary(request, r.VmSnapshotReply, timeout_seconds=timeout_seconds + WAIT_GRACE)
+        return await self._unary(
+            request, r.VmSnapshotReply, timeout_seconds=timeout_seconds + WAIT_GRACE
+        )

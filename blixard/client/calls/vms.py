@@ -117,7 +117,9 @@ class VmCalls(Calls):
     async def stop_vm(self, name: str, *, force: bool = False, timeout_seconds: int = 0) -> Vm:
         """Request a graceful shutdown of a VM, or power it off with `force`."""
         request = r.StopVmRequest(name=name, force=force, timeout_seconds=timeout_seconds)
-        return vm_of(await self._unary(request, r.VmReply, timeout_seconds=self._timeout + timeout_seconds))
+        return vm_of(
+            await self._unary(request, r.VmReply, timeout_seconds=self._timeout + timeout_seconds)
+        )
 
     async def pause_vm(self, name: str) -> Vm:
         """Request that a running VM pause, keeping its memory."""
@@ -130,7 +132,9 @@ class VmCalls(Calls):
     async def restart_vm(self, name: str, *, force: bool = False, timeout_seconds: int = 0) -> Vm:
         """Request a restart of a VM, with a graceful shutdown unless `force` is set."""
         request = r.RestartVmRequest(name=name, force=force, timeout_seconds=timeout_seconds)
-        return vm_of(await self._unary(request, r.VmReply, timeout_seconds=self._timeout + timeout_seconds))
+        return vm_of(
+            await self._unary(request, r.VmReply, timeout_seconds=self._timeout + timeout_seconds)
+        )
 
     async def reset_vm(self, name: str) -> Vm:
         """Request a hard reset of a running VM."""
@@ -172,7 +176,9 @@ class VmCalls(Calls):
             console_text=console_text,
             timeout_seconds=timeout_seconds,
         )
-        return await self._unary(request, r.WaitVmReply, timeout_seconds=timeout_seconds + WAIT_GRACE)
+        return await self._unary(
+            request, r.WaitVmReply, timeout_seconds=timeout_seconds + WAIT_GRACE
+        )
 
 
 def vm_of(reply: r.VmReply) -> Vm:

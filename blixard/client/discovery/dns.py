@@ -41,12 +41,16 @@ async def look_up(address: Address) -> Found:
             name, "TXT", lifetime=ANSWER_SECONDS, raise_on_no_answer=False
         )
     except dns.exception.DNSException as error:
-        raise _discovery_error(address, f"failed to look up the SRV records of {name}: {error}") from error
+        raise _discovery_error(
+            address, f"failed to look up the SRV records of {name}: {error}"
+        ) from error
     assert hosts.rrset is not None  # an empty answer raises an exception
     records = [record for record in hosts.rrset.processing_order() if isinstance(record, SRV)]
     scheme = _scheme(record for record in texts.rrset or () if isinstance(record, TXT))
     if scheme not in DEFAULT_PORTS:
-        raise _discovery_error(address, f"the TXT record of {name} names an unknown scheme, {scheme!r}")
+        raise _discovery_error(
+            address, f"the TXT record of {name} names an unknown scheme, {scheme!r}"
+        )
     try:
         found = [_endpoint(scheme, record) for record in records if str(record.target) != "."]
     except AddressError as error:

@@ -33,7 +33,9 @@ async def browse(address: Address) -> Found:
         async with AsyncZeroconf() as network:
             found = await _listen(network.zeroconf, address.path)
     except (OSError, RuntimeError, Error) as error:
-        raise _discovery_error(address, f"multicast DNS is not available on this host: {error}") from error
+        raise _discovery_error(
+            address, f"multicast DNS is not available on this host: {error}"
+        ) from error
     if not found:
         raise _discovery_error(
             address, "no matching node is announced on the local network (transport.http.announce)"

@@ -19,7 +19,13 @@ import paramiko
 
 from blixard.client.ssh.route import Route
 from blixard.client.ssh.sockets import Transport
-from blixard.images.remote.known_hosts import KnownKeys, fingerprint, known_keys, format_host, usable_algorithms
+from blixard.images.remote.known_hosts import (
+    KnownKeys,
+    fingerprint,
+    format_host,
+    known_keys,
+    usable_algorithms,
+)
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")

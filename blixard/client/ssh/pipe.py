@@ -18,7 +18,9 @@ def near_end(channel: paramiko.Channel) -> socket.socket:
     near, far = socket.socketpair()
     inward = Thread(target=_copy_from_channel, args=(channel, far), name="ssh-in", daemon=True)
     inward.start()
-    Thread(target=_copy_to_channel, args=(channel, far, inward), name="ssh-out", daemon=True).start()
+    Thread(
+        target=_copy_to_channel, args=(channel, far, inward), name="ssh-out", daemon=True
+    ).start()
     return near
 
 
@@ -36,6 +38,7 @@ def _copy_to_channel(channel: paramiko.Channel, sock: socket.socket, reader_thre
             while data := sock.recv(_BUFFER_BYTES):
                 channel.sendall(data)
             channel.close()  # the local socket was closed
-        reader_thread.join()  # deliver the remaining data even if the remote side has stopped reading
+        # deliver the remaining data even if the remote side has stopped reading
+        reader_thread.join()
         with suppress(*_DISCONNECT_ERRORS):
             channel.close()

@@ -13,7 +13,9 @@ from blixard.model.errors import BlixardError, Code
 
 CHANNEL_SECONDS = 30.0
 _STREAMLOCAL = "direct-streamlocal@openssh.com"
-_CHANNEL_OPEN_PREFIX = cMSG_CHANNEL_OPEN + len(_STREAMLOCAL).to_bytes(4, "big") + _STREAMLOCAL.encode()
+_CHANNEL_OPEN_PREFIX = (
+    cMSG_CHANNEL_OPEN + len(_STREAMLOCAL).to_bytes(4, "big") + _STREAMLOCAL.encode()
+)
 
 
 class Transport(paramiko.Transport):

@@ -15,7 +15,7 @@ from blixard.client.ssh.pipe import near_end
 from blixard.client.ssh.route import Route, route_to
 from blixard.client.ssh.sockets import FarSocket, Transport
 from blixard.model.errors import BlixardError, invalid
-from blixard.transport.silence import enable_keepalive
+from blixard.transport.tcp_keepalive import enable_keepalive
 from blixard.transport.unreachable import unavailable
 
 CONNECT_SECONDS = 10.0
@@ -94,7 +94,9 @@ class _Login:
         if self._hops > HOPS_MAX:  # probably a loop of jump hosts
             raise invalid("endpoint", f"{address}: more than {HOPS_MAX} jump hosts")
         route = route_to(address)
-        transport = log_in(route, self._open_connection(route, route.jumps if jumps is None else jumps))
+        transport = log_in(
+            route, self._open_connection(route, route.jumps if jumps is None else jumps)
+        )
         self._transports.append(transport)
         return route, transport
 

@@ -17,25 +17,25 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.aiokit.watermark import Watermark
-from blixard.consensus.agent.copying import LocalState
-from blixard.consensus.agent.following import MemberFollower, candidate_order
-from blixard.consensus.agent.news import Update
-from blixard.consensus.agent.outside import AgentMembership
+from blixard.consensus.agent.follower import MemberFollower, candidate_order
+from blixard.consensus.agent.local_state import LocalState
+from blixard.consensus.agent.membership import AgentMembership
+from blixard.consensus.agent.updates import Update
 from blixard.consensus.core.errors import ProposalDropped
 from blixard.consensus.core.messages import NO_NODE, Message, ReadState
 from blixard.consensus.ports import StateMachine
-from blixard.consensus.raft.applying import Applier
-from blixard.consensus.raft.arriving import InboundSnapshots
-from blixard.consensus.raft.asked import NodeBase
-from blixard.consensus.raft.forwarding import ProposalForwarder
+from blixard.consensus.raft.applier import Applier
+from blixard.consensus.raft.forwarder import ProposalForwarder
+from blixard.consensus.raft.inbound_snapshots import InboundSnapshots
 from blixard.consensus.raft.membership import RaftStatus
+from blixard.consensus.raft.node_base import NodeBase
 from blixard.consensus.raft.options import Options
-from blixard.consensus.raft.ports import InboundSnapshot, Network, LogPosition
+from blixard.consensus.raft.ports import InboundSnapshot, LogPosition, Network
 from blixard.consensus.raft.proposals import Proposals
 from blixard.consensus.raft.reads import PendingReads
-from blixard.consensus.raft.surroundings import Store, Worker
-from blixard.consensus.raft.taking import Snapshotter
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
+from blixard.consensus.raft.runtime import Store, Worker
+from blixard.consensus.raft.snapshotter import Snapshotter
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.model.errors import BlixardError, Code
 
 _log = structlog.get_logger(__name__)
@@ -78,7 +78,9 @@ class Agent(NodeBase):
             wake=self._wake,
             on_failure=on_failure,
         )
-        self._local_state = LocalState(store, self._applier, log_worker=log_worker, on_applied=self.snapshotter.count_applied)
+        self._local_state = LocalState(
+            store, self._applier, log_worker=log_worker, on_applied=self.snapshotter.count_applied
+        )
         self._inbound_snapshots = InboundSnapshots(store, snapshot_worker, on_failure=on_failure)
         self._forwarder = ProposalForwarder(
             network, self._proposals, wake=self._wake, on_failure=on_failure
@@ -166,7 +168,9 @@ class Agent(NodeBase):
     def report_unreachable(self, node: int) -> None:
         """Do nothing, because an agent sends no Raft messages."""
 
-    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
+    async def open_snapshot(
+        self, sender: int, message: Message, offer: SnapshotOffer
+    ) -> InboundSnapshot:
         """See `Inbox.open_snapshot`."""
         return await self._inbound_snapshots.open(offer, lambda: self._install(message))
 
@@ -186,10 +190,14 @@ class Agent(NodeBase):
     # Processing.
 
     def _candidates(self, previous: int) -> list[int]:
-        return candidate_order(self._applier.position.conf_state, self._last_update.leader, previous, self._random)
+        return candidate_order(
+            self._applier.position.conf_state, self._last_update.leader, previous, self._random
+        )
 
     async def _handle_update(self, update: Update) -> None:
-        self._last_update = update if not update.entries else Update(update.leader, update.term, update.commit)
+        self._last_update = (
+            update if not update.entries else Update(update.leader, update.term, update.commit)
+        )
         await self._local_state.append(update.entries)
         self._on_progress()
 
@@ -200,7 +208,11 @@ class Agent(NodeBase):
     def _on_progress(self) -> None:
         """Handle a newer state or a leader change."""
         self._reads.mark_applied(self._applier.position.index)
-        current = (self._last_update.leader, self._last_update.term, self._applier.position.conf_state)
+        current = (
+            self._last_update.leader,
+            self._last_update.term,
+            self._applier.position.conf_state,
+        )
         if current != self._last_status:
             self._last_status = current
             self._forwarder.resume()

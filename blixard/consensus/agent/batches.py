@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from blixard.consensus.agent.news import FRAME_BYTES, Update, encode_frames
+from blixard.consensus.agent.updates import FRAME_BYTES, Update, encode_frames
 from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.storage import LogStorage
 

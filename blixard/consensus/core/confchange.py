@@ -40,7 +40,9 @@ def apply_change(tracker: Tracker, change: ConfChange, last_index: int) -> Chang
     return apply_simple_change(tracker, change.changes, last_index)
 
 
-def apply_simple_change(tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: int) -> ChangeResult:
+def apply_simple_change(
+    tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: int
+) -> ChangeResult:
     """Apply a change of at most one voter and any number of learners, without joint consensus."""
     if tracker.joint:
         raise ConfChangeRejected("can't apply simple config change in joint config")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from blixard.consensus.core import sending
+from blixard.consensus.core import outbound
 from blixard.consensus.core.messages import NO_NODE, Message, MessageKind, Role
 from blixard.consensus.core.quorum import VoteResult
 
@@ -40,7 +40,9 @@ def _start_election(raft: Raft, context: bytes) -> None:
     _request_votes(raft, _VOTE, _VOTE_RESP, raft.term, context)
 
 
-def _request_votes(raft: Raft, kind: MessageKind, response_kind: MessageKind, term: int, context: bytes) -> None:
+def _request_votes(
+    raft: Raft, kind: MessageKind, response_kind: MessageKind, term: int, context: bytes
+) -> None:
     last_index, last_term = raft.log.last_index(), raft.log.last_term()
     for voter in raft.tracker.voter_ids:
         if voter == raft.id:
@@ -70,7 +72,7 @@ def handle_vote_response(raft: Raft, message: Message) -> None:
         _start_election(raft, b"")
     elif result is VoteResult.WON:
         raft.become_leader()
-        sending.broadcast_append(raft)
+        outbound.broadcast_append(raft)
 
 
 def _learn_commit(raft: Raft, message: Message) -> None:
@@ -141,9 +143,9 @@ def handle_transfer(raft: Raft, message: Message) -> None:
     raft.election_elapsed = 0
     raft.lead_transferee = transferee
     if progress.match == raft.log.last_index():
-        sending.send_timeout_now(raft, transferee)
+        outbound.send_timeout_now(raft, transferee)
     else:
-        sending.send_append(raft, transferee, progress)
+        outbound.send_append(raft, transferee, progress)
 
 
 def forward_transfer(raft: Raft, message: Message) -> None:

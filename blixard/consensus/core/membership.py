@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from blixard.consensus.core import confchange, proposing, reading, sending
+from blixard.consensus.core import confchange, outbound, proposal, read_index
 from blixard.consensus.core.errors import ProposalDropped
 from blixard.consensus.core.messages import (
     NO_NODE,
@@ -40,11 +40,11 @@ def _update_leader(raft: Raft) -> None:
         return
     if raft.maybe_commit():
         # A smaller quorum can commit entries that the larger quorum could not.
-        sending.broadcast_append(raft)
+        outbound.broadcast_append(raft)
     else:
-        sending.broadcast_entries(raft)
+        outbound.broadcast_entries(raft)
     # The new quorum may also have confirmed pending reads already.
-    reading.release_confirmed(raft)
+    read_index.release_confirmed(raft)
     if raft.lead_transferee not in raft.tracker.voter_ids:
         raft.lead_transferee = NO_NODE
 
@@ -61,6 +61,6 @@ def leave_joint_when_due(raft: Raft) -> None:
         and raft.log.applied >= raft.pending_conf_index
     ):
         try:
-            proposing.propose_entries(raft, [(EntryKind.CONF_CHANGE_V2, b"")])
+            proposal.propose_entries(raft, [(EntryKind.CONF_CHANGE_V2, b"")])
         except ProposalDropped:
             return

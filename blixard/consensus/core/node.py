@@ -6,13 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from blixard.consensus.core import (
-    election,
-    membership,
-    proposing,
-    replication,
-    stepping,
-)
+from blixard.consensus.core import dispatch, election, membership, proposal, replication
 from blixard.consensus.core.config import Config
 from blixard.consensus.core.errors import InvalidMessage, UnknownPeer
 from blixard.consensus.core.messages import (
@@ -79,7 +73,7 @@ class RawNode:
 
     def tick(self) -> None:
         """Advance the logical clock by one tick."""
-        stepping.tick(self._raft)
+        dispatch.tick(self._raft)
 
     def campaign(self) -> None:
         """Start an election now. Does nothing if the node is the leader or is not eligible."""
@@ -107,9 +101,9 @@ class RawNode:
         if not data:
             raise InvalidMessage("data", "a proposal must not be empty")
         if self._raft.role is _LEADER:
-            return proposing.propose(self._raft, data)
+            return proposal.propose(self._raft, data)
         entries = tuple([Entry(0, 0, _NORMAL, command) for command in data])
-        stepping.step(self._raft, Message(_Kind.PROP, entries=entries))
+        dispatch.step(self._raft, Message(_Kind.PROP, entries=entries))
         return 0
 
     def propose_conf_change(
@@ -124,8 +118,8 @@ class RawNode:
         """
         data = encode_conf_change(change)
         if self._raft.role is _LEADER:
-            return proposing.propose_entries(self._raft, [(kind, data)])
-        stepping.step(self._raft, Message(_Kind.PROP, entries=(Entry(0, 0, kind, data),)))
+            return proposal.propose_entries(self._raft, [(kind, data)])
+        dispatch.step(self._raft, Message(_Kind.PROP, entries=(Entry(0, 0, kind, data),)))
         return 0
 
     def apply_conf_change(self, change: ConfChange) -> ConfState:
@@ -143,14 +137,14 @@ class RawNode:
         proposal, whose sender is not notified.
         """
         if not _IS_RESPONSE[message.kind] or not message.term:
-            stepping.validate_message(message)
+            dispatch.validate_message(message)
         elif message.sender not in self._raft.tracker.progress:
             raise UnknownPeer(message.sender)
         raft = self._raft
         if message.term == raft.term:
-            stepping.HANDLERS[raft.role][message.kind](raft, message)
+            dispatch.HANDLERS[raft.role][message.kind](raft, message)
         else:
-            stepping.step(raft, message)
+            dispatch.step(raft, message)
 
     def read_index(self, context: bytes) -> None:
         """Request a read index, which arrives as a `ReadState` with the same context.
@@ -159,19 +153,19 @@ class RawNode:
         The context must be unique among this node's pending requests. Raises `ProposalDropped` if
         there is no leader.
         """
-        stepping.step(self._raft, Message(_Kind.READ_INDEX, context=context))
+        dispatch.step(self._raft, Message(_Kind.READ_INDEX, context=context))
 
     def transfer_leader(self, to: int) -> None:
         """Transfer leadership to a voter. The attempt is aborted after an election timeout."""
-        stepping.step(self._raft, Message(_Kind.TRANSFER_LEADER, sender=to))
+        dispatch.step(self._raft, Message(_Kind.TRANSFER_LEADER, sender=to))
 
     def report_unreachable(self, node: int) -> None:
         """Report lost messages to ``node``. The leader only probes the node until it responds."""
-        stepping.step(self._raft, Message(_Kind.UNREACHABLE, sender=node))
+        dispatch.step(self._raft, Message(_Kind.UNREACHABLE, sender=node))
 
     def report_snapshot(self, node: int, ok: bool) -> None:
         """Report the outcome of the last SNAP sent to ``node``. Must be called for every SNAP."""
-        stepping.step(self._raft, Message(_Kind.SNAP_STATUS, sender=node, reject=not ok))
+        dispatch.step(self._raft, Message(_Kind.SNAP_STATUS, sender=node, reject=not ok))
 
     def has_ready(self) -> bool:
         """Return whether `ready` would return any work."""
@@ -274,7 +268,7 @@ class RawNode:
     def applied_early(self, entries: Sequence[Entry]) -> None:
         """Record that the state machine has applied the result of `early_entries`."""
         self._raft.log.applied_to(entries[-1].index)
-        proposing.release_uncommitted(self._raft, entries)
+        proposal.release_uncommitted(self._raft, entries)
 
     def withdraw(self, ready: Ready) -> Ready | None:
         """Withdraw the entries of a Ready that cannot be stored, and return the remaining work.
@@ -283,7 +277,7 @@ class RawNode:
         entry. The caller must then store them as soon as that is possible.
         """
         assert self._current_ready is ready, "not the Ready that is in progress"
-        if not proposing.withdraw(self._raft):
+        if not proposal.withdraw(self._raft):
             return None
         self._current_ready = msgspec.structs.replace(ready, entries=(), must_sync=False)
         return self._current_ready
@@ -304,14 +298,14 @@ class RawNode:
             log.applied_to(index)
         if ready.committed_entries:
             log.applied_to(ready.committed_entries[-1].index)
-            proposing.release_uncommitted(raft, ready.committed_entries)
+            proposal.release_uncommitted(raft, ready.committed_entries)
         if ready.snapshot is not None or ready.committed_entries:
             membership.leave_joint_when_due(raft)
 
     def _step_own_responses(self, ready: Ready) -> None:
         raft = self._raft
         for vote in self._own_votes:
-            stepping.step(raft, vote)
+            dispatch.step(raft, vote)
         term, index = self._own_append
         own = raft.tracker.own
         if ready.entries and term == raft.term and raft.role is _LEADER and own is not None:

@@ -63,18 +63,18 @@ class Progress:
 
     The logs are known to match up to ``match``. ``next`` is the next index to send and is always
     greater than ``match``. ``sent_commit`` is the highest commit index sent. ``recent_active``
-    means that the node has responded since the leader's last quorum check, and ``previously_active``
-    that it responded in the election timeout before that check.
+    means that the node has responded since the leader's last quorum check, and
+    ``previously_active`` that it responded in the election timeout before that check.
     """
 
     __slots__ = (
-        "previously_active",
         "flow_paused",
         "inflights",
         "learner",
         "match",
         "next",
         "pending_snapshot",
+        "previously_active",
         "recent_active",
         "sent_commit",
         "state",

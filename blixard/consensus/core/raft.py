@@ -1,7 +1,7 @@
 """Holds the state of one Raft node and implements the transitions between roles.
 
 The message handlers are in the sibling modules `election`, `following`, `replication`, `proposing`,
-`reading` and `membership`, and `blixard.consensus.core.stepping` dispatches to them. The handlers
+`reading` and `membership`, and `blixard.consensus.core.dispatch` dispatches to them. The handlers
 have no side effects other than modifying this state.
 """
 
@@ -39,7 +39,6 @@ class Raft:
     """
 
     __slots__ = (
-        "responses",
         "config",
         "election_elapsed",
         "election_timeout",
@@ -54,6 +53,7 @@ class Raft:
         "randomized_election_timeout",
         "read_states",
         "reads",
+        "responses",
         "role",
         "term",
         "tracker",

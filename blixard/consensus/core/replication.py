@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from blixard.consensus.core import reading, sending
+from blixard.consensus.core import outbound, read_index
 from blixard.consensus.core.errors import InvalidMessage
 from blixard.consensus.core.messages import Message
 from blixard.consensus.core.progress import Progress, ProgressState
@@ -42,7 +42,7 @@ def _handle_rejection(raft: Raft, message: Message, progress: Progress) -> None:
     if progress.decrease_to(message.index, hint):
         if progress.state is _REPLICATE:
             progress.become_probe()
-        sending.send_append(raft, message.sender, progress)
+        outbound.send_append(raft, message.sender, progress)
 
 
 def record_ack(raft: Raft, node: int, progress: Progress, index: int) -> None:
@@ -60,16 +60,16 @@ def record_ack(raft: Raft, node: int, progress: Progress, index: int) -> None:
         progress.become_replicate()
     # Acknowledgements of committed entries cannot advance the commit index.
     if index > raft.log.committed and raft.maybe_commit():
-        reading.start_deferred(raft)
-        sending.broadcast_append(raft)
+        read_index.start_deferred(raft)
+        outbound.broadcast_append(raft)
     elif node != raft.id and progress.sent_commit < min(raft.log.committed, progress.next - 1):
-        sending.send_append(raft, node, progress)
+        outbound.send_append(raft, node, progress)
     if node == raft.id:
         return
-    while sending.send_append(raft, node, progress, send_if_empty=False):
+    while outbound.send_append(raft, node, progress, send_if_empty=False):
         pass
     if node == raft.lead_transferee and progress.match == raft.log.last_index():
-        sending.send_timeout_now(raft, node)
+        outbound.send_timeout_now(raft, node)
 
 
 def handle_heartbeat_response(raft: Raft, message: Message) -> None:
@@ -81,9 +81,9 @@ def handle_heartbeat_response(raft: Raft, message: Message) -> None:
     # In-flight messages may have been lost, so allow another probe.
     progress.flow_paused = False
     if progress.match < raft.log.last_index() or progress.state is _PROBE:
-        sending.send_append(raft, message.sender, progress)
+        outbound.send_append(raft, message.sender, progress)
     if message.context:
-        reading.handle_ack(raft, message)
+        read_index.handle_ack(raft, message)
 
 
 def handle_snapshot_status(raft: Raft, message: Message) -> None:

@@ -11,12 +11,12 @@ from typing import Any, TypeVar
 import structlog
 
 from blixard.consensus.etcd import messages as m
-from blixard.consensus.etcd.access import ClientConfig
+from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.consensus.etcd.connection import Connection
 from blixard.consensus.etcd.errors import (
     Compacted,
-    EtcdError,
     DatabaseFull,
+    EtcdError,
     LeaseLost,
     RequestRejected,
     UncertainOutcome,
@@ -33,8 +33,8 @@ _log = structlog.get_logger(__name__)
 class EtcdClient:
     """An etcd client. Must be used from a single event loop.
 
-    While `retry_timeout` is not None, `retry_forever` gives up after that many seconds without a response, or
-    as soon as etcd rejects a call.
+    While `retry_timeout` is not None, `retry_forever` gives up after that many seconds without a
+    response, or as soon as etcd rejects a call.
     """
 
     def __init__(self, config: ClientConfig, *, outage_seconds: float) -> None:
@@ -61,7 +61,9 @@ class EtcdClient:
         """The number of seconds for which every call has failed."""
         return time.monotonic() - self._failing_since if self._failures else 0.0
 
-    async def get(self, key: bytes, end: bytes = b"", *, limit: int = 0, revision: int = 0) -> m.RangeResult:
+    async def get(
+        self, key: bytes, end: bytes = b"", *, limit: int = 0, revision: int = 0
+    ) -> m.RangeResult:
         """Read a key or a range, at the current revision or at revision `revision`."""
         request = m.RangeRequest(key=key, range_end=end, limit=limit, revision=revision)
         return m.to_range_result(await self._call("KV/Range", request))
@@ -157,7 +159,8 @@ class EtcdClient:
         """Return the result of an idempotent call, retrying indefinitely.
 
         :raises LeaseLost, Compacted: if the call raises them.
-        :raises BlixardError: instead of retrying further, while `retry_timeout` is set during startup.
+        :raises BlixardError: instead of retrying further, while `retry_timeout` is set during
+            startup.
         """
         while True:
             try:

@@ -14,8 +14,15 @@ from urllib.parse import urlsplit
 
 import grpc
 
-from blixard.consensus.etcd.access import ClientConfig
-from blixard.consensus.etcd.errors import Compacted, EtcdError, DatabaseFull, LeaseLost, RequestRejected, UncertainOutcome
+from blixard.consensus.etcd.client_config import ClientConfig
+from blixard.consensus.etcd.errors import (
+    Compacted,
+    DatabaseFull,
+    EtcdError,
+    LeaseLost,
+    RequestRejected,
+    UncertainOutcome,
+)
 from blixard.consensus.etcd.messages import REPLIES, AuthenticateRequest
 from blixard.model.saved_text import NotText, decode
 
@@ -125,18 +132,26 @@ class Connection:
         """Return the current endpoint's channel, creating it from the current files if needed."""
         channel = self._channels.get(self._endpoint_index)
         if channel is None:
-            channel = self._channels[self._endpoint_index] = _Channel(self.endpoint, self._read_tls_files())
+            channel = self._channels[self._endpoint_index] = _Channel(
+                self.endpoint, self._read_tls_files()
+            )
         return channel
 
     def _read_tls_files(self) -> tuple[bytes | None, ...]:
         access = self._config
-        return tuple(_read_file(path) for path in (access.ca_file, access.cert_file, access.key_file))
+        return tuple(
+            _read_file(path) for path in (access.ca_file, access.cert_file, access.key_file)
+        )
 
     def _switch_endpoint(self, failed_index: int) -> None:
-        """Switch from the failed endpoint `failed_index` to the next, unless another call already did."""
+        """Switch from the failed endpoint `failed_index` to the next, unless another call already
+        did.
+        """
         if failed_index != self._endpoint_index:
             return
-        if failed_index in self._channels and self._have_files_changed(self._channels[failed_index]):
+        if failed_index in self._channels and self._have_files_changed(
+            self._channels[failed_index]
+        ):
             # Do not close the channel yet, because that would cancel calls that still use it.
             self._retired.append(self._channels.pop(failed_index))
         self._endpoint_index = (failed_index + 1) % len(self._config.endpoints)
@@ -211,7 +226,9 @@ def _read_file(path: Path | None) -> bytes | None:
     try:
         return path.read_bytes()
     except OSError as error:
-        raise RequestRejected(f"cannot read the etcd client file {path}: {error.strerror}") from error
+        raise RequestRejected(
+            f"cannot read the etcd client file {path}: {error.strerror}"
+        ) from error
 
 
 def _translate_error(error: Any, endpoint: str) -> EtcdError:

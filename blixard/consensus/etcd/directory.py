@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from blixard.consensus.storage.durable import make_directory
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.raft.identity import Identity, read_identity, write_identity
 from blixard.consensus.storage.raft.layout import translate_directory_errors
-from blixard.consensus.storage.syncing import make_directory
 
 _NO_LOG = 0  # placeholder log ID: there are no local log files to match
 

@@ -12,10 +12,10 @@ import structlog
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.watermark import WatchedValues, Watermark
 from blixard.consensus.core.messages import ConfChange, ConfState, Message
-from blixard.consensus.etcd.access import ClientConfig
+from blixard.consensus.etcd.bootstrap import find_or_create_log
 from blixard.consensus.etcd.client import EtcdClient
+from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.consensus.etcd.directory import lock_directory
-from blixard.consensus.etcd.founding import find_or_create_log
 from blixard.consensus.etcd.layout import Layout
 from blixard.consensus.etcd.member import Member
 from blixard.consensus.etcd.membership import unsupported_error
@@ -27,7 +27,7 @@ from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.consensus.raft.ports import InboundSnapshot, LogPosition
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.raft.identity import Identity
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.model.errors import BlixardError, Code
 
 _DEFAULTS = Options()
@@ -66,8 +66,8 @@ class EtcdEngine:
         :param machine: an empty state machine, which `start` fills.
         :param member: the unique name of this node.
         :param prefix: the key prefix of the log in etcd. Nodes with the same prefix form a cluster.
-        :param bootstrap_identity: generates this node's identity when it starts a new log. Blocking. Raises a
-            BlixardError if the node must not start a new log.
+        :param bootstrap_identity: generates this node's identity when it starts a new log.
+            Blocking. Raises a BlixardError if the node must not start a new log.
         :param configuration: given this node's ID, returns the cluster's members according to the
             applied state. Only its voters can become the leader.
         :param name_of: returns the name of a member, given its ID.
@@ -236,7 +236,9 @@ class EtcdEngine:
     def report_unreachable(self, node: int) -> None:
         """Do nothing, because this engine sends no Raft messages."""
 
-    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
+    async def open_snapshot(
+        self, sender: int, message: Message, offer: SnapshotOffer
+    ) -> InboundSnapshot:
         """Raise UNSUPPORTED, because nodes get snapshots from etcd."""
         raise unsupported_error("snapshots from other members are not accepted")
 

@@ -1,8 +1,8 @@
 """Assembles the components of a running etcd engine and runs its three tasks.
 
-- `blixard.consensus.etcd.presence` renews this node's lease and campaigns to be the appender.
-- `blixard.consensus.etcd.sending` appends this node's proposals, or offers them to the appender.
-- `blixard.consensus.etcd.following` applies the log and passes results to the proposers. The
+- `blixard.consensus.etcd.session` renews this node's lease and campaigns to be the appender.
+- `blixard.consensus.etcd.sender` appends this node's proposals, or offers them to the appender.
+- `blixard.consensus.etcd.follower` applies the log and passes results to the proposers. The
   appender also gets the results of its commands this way.
 
 Snapshots are taken in separate tasks.
@@ -24,14 +24,14 @@ from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.etcd.client import EtcdClient
 from blixard.consensus.etcd.errors import EtcdError
-from blixard.consensus.etcd.following import Follower
+from blixard.consensus.etcd.follower import Follower
+from blixard.consensus.etcd.head import HeadReader
 from blixard.consensus.etcd.layout import Layout, Registration
 from blixard.consensus.etcd.membership import EtcdMembership
 from blixard.consensus.etcd.options import Options
 from blixard.consensus.etcd.outbox import Outbox
-from blixard.consensus.etcd.presence import LeaseSession
-from blixard.consensus.etcd.reading import HeadReader
-from blixard.consensus.etcd.sending import Sender
+from blixard.consensus.etcd.sender import Sender
+from blixard.consensus.etcd.session import LeaseSession
 from blixard.consensus.etcd.snapshots import Snapshotter
 from blixard.consensus.ports import OutcomeUnknown, StateMachine
 from blixard.consensus.storage.raft.identity import Identity

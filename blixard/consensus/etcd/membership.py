@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfState
-from blixard.consensus.etcd.presence import LeaseSession
+from blixard.consensus.etcd.session import LeaseSession
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.errors import BlixardError, Code
 
@@ -67,6 +67,7 @@ def unsupported_error(limitation: str) -> BlixardError:
     """Return the UNSUPPORTED error for a call that only applies to the Raft engine."""
     return BlixardError(
         Code.UNSUPPORTED,
-        f"this cluster stores its log in etcd, so {limitation}: etcd's operator manages its members and "
+        f"this cluster stores its log in etcd, so {limitation}: etcd's operator manages its "
+        "members and "
         "its leader with etcdctl member and etcdctl move-leader",
     )

@@ -130,4 +130,6 @@ def to_txn_result(reply: Any) -> TxnResult:
     """Convert a TxnResponse to an `TxnResult`."""
     revision: int = reply.header.revision
     reads = [op.response_range for op in reply.responses if op.WhichOneof("response")]
-    return TxnResult(reply.succeeded, revision, tuple(to_range_result(read, revision) for read in reads))
+    return TxnResult(
+        reply.succeeded, revision, tuple(to_range_result(read, revision) for read in reads)
+    )

@@ -138,9 +138,14 @@ class Snapshotter:
                     m.put(layout.snapshot, encode_json(pointer)),
                     m.delete(layout.log, layout.entries_key(pointer.index + 1)),
                     m.delete(layout.pieces, first),
-                    m.delete(layout.piece_key(pointer.id, pointer.pieces), m.prefix_end(layout.pieces)),
+                    m.delete(
+                        layout.piece_key(pointer.id, pointer.pieces), m.prefix_end(layout.pieces)
+                    ),
                 ],
                 [m.get(layout.snapshot)],
             )
         )
-        return outcome.succeeded or decode_json(outcome.reads[0].items[0], SnapshotPointer).id == pointer.id
+        return (
+            outcome.succeeded
+            or decode_json(outcome.reads[0].items[0], SnapshotPointer).id == pointer.id
+        )

@@ -13,8 +13,8 @@ from typing import TypeVar
 
 import structlog
 
-from blixard.aiokit.bell import Wakeup
 from blixard.aiokit.tasks import spawn
+from blixard.aiokit.wakeup import Wakeup
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.errors import InvalidMessage, ProposalDropped, UnknownPeer
 from blixard.consensus.core.messages import (
@@ -30,16 +30,16 @@ from blixard.consensus.core.messages import (
 )
 from blixard.consensus.core.node import RawNode
 from blixard.consensus.core.ready import Ready
-from blixard.consensus.raft.applying import Applier
-from blixard.consensus.raft.forwarding import ProposalForwarder
-from blixard.consensus.raft.keeping import LogRetention
+from blixard.consensus.raft.applier import Applier
+from blixard.consensus.raft.forwarder import ProposalForwarder
 from blixard.consensus.raft.options import Options
-from blixard.consensus.raft.ports import Network, LogPosition
+from blixard.consensus.raft.ports import LogPosition, Network
 from blixard.consensus.raft.proposals import Proposals, check_payload
 from blixard.consensus.raft.reads import PendingReads
-from blixard.consensus.raft.sending import MessageSender
-from blixard.consensus.raft.surroundings import Store, Worker
-from blixard.consensus.raft.taking import Snapshotter
+from blixard.consensus.raft.retention import LogRetention
+from blixard.consensus.raft.runtime import Store, Worker
+from blixard.consensus.raft.sender import MessageSender
+from blixard.consensus.raft.snapshotter import Snapshotter
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
@@ -78,8 +78,16 @@ class Driver:
         self._proposals, self._reads = proposals, reads
         self._snapshotter = snapshotter
         self._on_failure = on_failure
-        self._forwarder = ProposalForwarder(network, proposals, wake=self.wake, on_failure=on_failure)
-        self._sender = MessageSender(store, network, retention, on_snapshot_sent=self._on_snapshot_sent, on_failure=on_failure)
+        self._forwarder = ProposalForwarder(
+            network, proposals, wake=self.wake, on_failure=on_failure
+        )
+        self._sender = MessageSender(
+            store,
+            network,
+            retention,
+            on_snapshot_sent=self._on_snapshot_sent,
+            on_failure=on_failure,
+        )
         self.changes = Watermark()
         """Advances whenever the leader, the term or the configuration changes."""
         self._last_status = (NO_NODE, 0, applier.position.conf_state)
@@ -302,7 +310,9 @@ class Driver:
     async def _apply(self, entries: Sequence[Entry]) -> None:
         if not self._halted:
             await self._applier.apply(entries, self._apply_conf_change, self._process_early_work)
-            self._snapshotter.count_applied(len(entries), sum([len(entry.data) for entry in entries]))
+            self._snapshotter.count_applied(
+                len(entries), sum([len(entry.data) for entry in entries])
+            )
 
     def _apply_conf_change(self, change: ConfChange) -> ConfState:
         # Flush held messages first: a removed member must learn of its removal while it is still
@@ -416,7 +426,9 @@ class Driver:
     async def _install_snapshot(self, snapshot: Snapshot) -> None:
         newest = self._store.newest_snapshot
         assert newest is not None and newest.meta == snapshot.meta
-        state = await self._work_while_waiting(self._log_worker.run(partial(self._applier.read_snapshot, newest)))
+        state = await self._work_while_waiting(
+            self._log_worker.run(partial(self._applier.read_snapshot, newest))
+        )
         self._applier.restore(snapshot.meta, state)
         _log.info("snapshot_installed", index=snapshot.meta.index, bytes=newest.ref.size)
 

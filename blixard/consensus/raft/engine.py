@@ -13,15 +13,15 @@ from blixard.consensus.core.messages import ConfChange, ConfState, Message
 from blixard.consensus.fatal import OnFatal, exit_process
 from blixard.consensus.phase import Phase, not_serving_error
 from blixard.consensus.ports import StateMachine
-from blixard.consensus.raft.applying import ApplyError
+from blixard.consensus.raft.applier import ApplyError
 from blixard.consensus.raft.member import Member
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.consensus.raft.options import Options
-from blixard.consensus.raft.ports import InboundSnapshot, Network, LogPosition
-from blixard.consensus.raft.surroundings import Store, Worker, WorkerThread
+from blixard.consensus.raft.ports import InboundSnapshot, LogPosition, Network
+from blixard.consensus.raft.runtime import Store, Worker, WorkerThread
 from blixard.consensus.storage.files import StorageError
 from blixard.consensus.storage.raft.identity import Identity
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.model.errors import BlixardError, Code
 
 _DEFAULTS = Options()
@@ -252,7 +252,9 @@ class RaftEngine:
         if self._member is not None:
             self._member.report_unreachable(node)
 
-    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
+    async def open_snapshot(
+        self, sender: int, message: Message, offer: SnapshotOffer
+    ) -> InboundSnapshot:
         """See `Inbox`."""
         return await self._require_serving().open_snapshot(sender, message, offer)
 

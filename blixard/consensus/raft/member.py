@@ -8,25 +8,25 @@ from contextlib import suppress
 import structlog
 
 from blixard.aiokit.watermark import Watermark
-from blixard.consensus.agent.feeding import UpdatePublisher
-from blixard.consensus.agent.news import Update
+from blixard.consensus.agent.publisher import UpdatePublisher
+from blixard.consensus.agent.updates import Update
 from blixard.consensus.core.config import Config
 from blixard.consensus.core.messages import NO_NODE, Message
 from blixard.consensus.core.node import RawNode
 from blixard.consensus.ports import StateMachine
-from blixard.consensus.raft.applying import Applier
-from blixard.consensus.raft.arriving import InboundSnapshots
-from blixard.consensus.raft.asked import NodeBase
+from blixard.consensus.raft.applier import Applier
 from blixard.consensus.raft.driver import Driver
-from blixard.consensus.raft.keeping import LogRetention
+from blixard.consensus.raft.inbound_snapshots import InboundSnapshots
 from blixard.consensus.raft.members import RaftMembership
+from blixard.consensus.raft.node_base import NodeBase
 from blixard.consensus.raft.options import Options
-from blixard.consensus.raft.ports import InboundSnapshot, Network, LogPosition
+from blixard.consensus.raft.ports import InboundSnapshot, LogPosition, Network
 from blixard.consensus.raft.proposals import Proposals
 from blixard.consensus.raft.reads import PendingReads
-from blixard.consensus.raft.surroundings import Store, Worker
-from blixard.consensus.raft.taking import Snapshotter
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
+from blixard.consensus.raft.retention import LogRetention
+from blixard.consensus.raft.runtime import Store, Worker
+from blixard.consensus.raft.snapshotter import Snapshotter
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.model.errors import BlixardError
 
 _log = structlog.get_logger(__name__)
@@ -156,7 +156,9 @@ class Member(NodeBase):
 
     # Requests from other nodes.
 
-    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
+    async def open_snapshot(
+        self, sender: int, message: Message, offer: SnapshotOffer
+    ) -> InboundSnapshot:
         """See `Inbox.open_snapshot`."""
 
         async def deliver() -> None:
@@ -186,7 +188,10 @@ class Member(NodeBase):
     def _compaction_limit(self, index: int) -> int:
         progress = self._core.status().progress  # empty unless leader; only it sends snapshots
         self._member_retention.update({node: peer.match for node, peer in progress.items()})
-        return min(self._member_retention.compaction_limit(index), self._agent_retention.compaction_limit(index))
+        return min(
+            self._member_retention.compaction_limit(index),
+            self._agent_retention.compaction_limit(index),
+        )
 
     def _status_update(self) -> Update:
         status = self._core.basic_status()

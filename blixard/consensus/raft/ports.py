@@ -11,8 +11,8 @@ from typing import Protocol
 import msgspec
 
 from blixard.consensus.core.messages import Message
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 
 
 class LogPosition(msgspec.Struct, frozen=True, array_like=True):
@@ -33,8 +33,9 @@ class Network(Protocol):
         """Queue messages for one member and return immediately.
 
         Messages arrive in order, except that a heartbeat may overtake larger messages and replaces
-        a heartbeat that is still queued. Messages can be lost; `Inbox.report_unreachable` is then called
-        later, once per interruption. Each member's queue is bounded, and overflow is dropped too.
+        a heartbeat that is still queued. Messages can be lost; `Inbox.report_unreachable` is then
+        called later, once per interruption. Each member's queue is bounded, and overflow is dropped
+        too.
         """
         ...
 
@@ -57,7 +58,8 @@ class Network(Protocol):
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
         """Stream a member's updates to an agent that has applied up to ``after``.
 
-        See `Inbox.stream_updates`. Raises UNAVAILABLE if the node is unreachable or is not a Raft member.
+        See `Inbox.stream_updates`. Raises UNAVAILABLE if the node is unreachable or is not a Raft
+        member.
         """
         ...
 
@@ -79,7 +81,9 @@ class InboundSnapshot(Protocol):
         ...
 
     async def finish(self) -> None:
-        """Verify the snapshot and pass its message to the core. Raises like `SnapshotReceiver.finish`."""
+        """Verify the snapshot and pass its message to the core. Raises like
+        `SnapshotReceiver.finish`.
+        """
         ...
 
     async def close(self) -> None:
@@ -98,7 +102,9 @@ class Inbox(Protocol):
         """Report that the latest messages to a member may have been lost."""
         ...
 
-    async def open_snapshot(self, sender: int, message: Message, offer: SnapshotOffer) -> InboundSnapshot:
+    async def open_snapshot(
+        self, sender: int, message: Message, offer: SnapshotOffer
+    ) -> InboundSnapshot:
         """Start receiving a snapshot. Raises UNAVAILABLE while another is being received."""
         ...
 
@@ -110,7 +116,7 @@ class Inbox(Protocol):
         ...
 
     def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """Yield `blixard.consensus.agent.news` frames for an agent that follows this member.
+        """Yield `blixard.consensus.agent.updates` frames for an agent that follows this member.
 
         The frames carry the current leader and the committed entries after ``after``. If those
         entries have been compacted, a snapshot is sent separately.

@@ -235,7 +235,9 @@ class Proposals:
                 by_index.pop(index).fail(copy_error(error))
 
     def fail_all(self, error: BlixardError, unknown_outcome_message: str) -> None:
-        """Fail all proposals: with ``error`` if still queued, else with the message ``unknown_outcome_message``."""
+        """Fail all proposals: with ``error`` if still queued, else with the message
+        ``unknown_outcome_message``.
+        """
         while batch := self.take_batch():
             for proposal in batch:
                 proposal.fail(copy_error(error))
@@ -243,7 +245,9 @@ class Proposals:
         for by_index in placed.values():
             for proposal in by_index.values():
                 proposal.fail(
-                    OutcomeUnknown(unknown_outcome_message) if error.code is Code.UNAVAILABLE else copy_error(error)
+                    OutcomeUnknown(unknown_outcome_message)
+                    if error.code is Code.UNAVAILABLE
+                    else copy_error(error)
                 )
 
 
@@ -264,4 +268,6 @@ def copy_error(error: BlixardError) -> BlixardError:
 
 
 def _no_leader_error(reason: str) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"{reason}; nothing was changed, try again", retry_after=1.0)
+    return BlixardError(
+        Code.UNAVAILABLE, f"{reason}; nothing was changed, try again", retry_after=1.0
+    )

@@ -16,8 +16,8 @@ Waiters = list[tuple[float, asyncio.Future[int]]]
 class PendingReads:
     """The pending linearizable reads of one node.
 
-    :param first_round: the initial round number. Must be random, so that a response to a request from
-        before a restart is not mistaken for a current response.
+    :param first_round: the initial round number. Must be random, so that a response to a request
+        from before a restart is not mistaken for a current response.
     """
 
     def __init__(self, first_round: int) -> None:

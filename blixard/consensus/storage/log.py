@@ -22,6 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from blixard.consensus.storage.durable import make_directory, sync_directory_entries
 from blixard.consensus.storage.files import (
     StorageError,
     disk_full_error,
@@ -35,12 +36,11 @@ from blixard.consensus.storage.segment import (
     Segment,
     corruption_error,
     create_segment,
-    truncate_tail,
     first_index_of,
     offsets_of,
     read_segment,
+    truncate_tail,
 )
-from blixard.consensus.storage.syncing import make_directory, sync_directory_entries
 
 SEGMENT_BYTES = 16 * 1024 * 1024
 
@@ -109,7 +109,9 @@ class Log:
             if segments:
                 segment.check_follows(segments[-1])
             if opening is not None and not records:
-                raise corruption_error(path, segment.size, "the segment's opening record is missing")
+                raise corruption_error(
+                    path, segment.size, "the segment's opening record is missing"
+                )
             segments.append(segment)
             if visit is not None:
                 for record, offset in zip(records, offsets_of(records), strict=False):
@@ -247,7 +249,11 @@ class Log:
         """
         batch_bytes = size - self._segments[-1].size
         large = batch_bytes > min(self._preallocate_bytes // 2, ZEROED_BATCH_BYTES_MAX)
-        return 0 if size <= self._file_size or large or not self._can_preallocate else self._preallocate_bytes
+        return (
+            0
+            if size <= self._file_size or large or not self._can_preallocate
+            else self._preallocate_bytes
+        )
 
     def _mark_synced(self) -> None:
         """Record that everything in the last segment is durable."""

@@ -9,21 +9,21 @@ from pathlib import Path
 
 import structlog
 
+from blixard.consensus.storage.durable import atomic_write, sync_file
 from blixard.consensus.storage.files import disk_full_error, is_disk_full, write_all
 from blixard.consensus.storage.record import (
     RECORD_HEADER_BYTES,
     SEGMENT_HEADER_BYTES,
     Record,
     ScanResult,
-    SegmentHeader,
     ScanVerdict,
+    SegmentHeader,
     decode_record,
     decode_segment_header,
     encode_records,
     encode_segment_header,
     scan,
 )
-from blixard.consensus.storage.syncing import atomic_write, sync_file
 from blixard.model.errors import BlixardError, Code
 
 RECOVERY_ADVICE = (

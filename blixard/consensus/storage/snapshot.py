@@ -14,7 +14,7 @@ from pathlib import Path
 
 import structlog
 
-from blixard.consensus.storage.syncing import sync_directory_entries
+from blixard.consensus.storage.durable import sync_directory_entries
 
 MAGIC = b"BLXDSNP\n"
 VERSION = 1

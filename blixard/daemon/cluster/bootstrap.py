@@ -11,7 +11,7 @@ import structlog
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.log import Log
-from blixard.consensus.storage.raft.creating import create_for_bootstrap
+from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import (
     OLD_LOG,
@@ -47,7 +47,8 @@ def open_log(data_dir: Path) -> RaftStore:
             if (data_dir / "pki").exists():
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"{data_dir} has a cluster's certificates but its state is empty: mount the disk "
+                    f"{data_dir} has a cluster's certificates but its state is empty: mount the "
+                    "disk "
                     f"that holds {directory}. If the log is lost, do not put an older copy in its "
                     "place, because a voter that forgets what it acknowledged can lose committed "
                     'changes. See "A node has lost its Raft log" in '

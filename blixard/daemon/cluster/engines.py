@@ -54,7 +54,7 @@ def make_engine(
         )
     # Imported late: the etcd modules are slow to import and the Raft engine does not need them.
     from blixard.consensus.etcd import options as etcd_options  # noqa: PLC0415
-    from blixard.consensus.etcd.access import ClientConfig  # noqa: PLC0415
+    from blixard.consensus.etcd.client_config import ClientConfig  # noqa: PLC0415
     from blixard.consensus.etcd.engine import EtcdEngine  # noqa: PLC0415
 
     etcd = settings.consensus.etcd
@@ -80,8 +80,8 @@ def make_engine(
 
 
 class EtcdClusterSwitch:
-    """`blixard.services.base.ports.ClusterSwitch` for an etcd node, which cannot change cluster while
-    running.
+    """`blixard.services.base.ports.ClusterSwitch` for an etcd node, which cannot change cluster
+    while running.
     """
 
     async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:

@@ -1,7 +1,8 @@
 """Implements ``blixardd --recover`` and ``--restore``, which force a new single-node cluster.
 
-Both prepare first and replace the log only in `PreparedRecovery.replace_log`. The log continues in a new incarnation
-with this node as the only voter. The other nodes are no longer members and must join again.
+Both prepare first and replace the log only in `PreparedRecovery.replace_log`. The log continues in
+a new incarnation with this node as the only voter. The other nodes are no longer members and must
+join again.
 """
 
 from __future__ import annotations
@@ -17,9 +18,13 @@ import msgspec
 
 from blixard.config.settings import Settings
 from blixard.consensus.core.messages import EntryKind, SnapshotMeta
+from blixard.consensus.storage.raft.force_new_cluster import (
+    all_entries,
+    create_sole_voter,
+    replace_directory,
+)
 from blixard.consensus.storage.raft.identity import Identity, read_identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
-from blixard.consensus.storage.raft.recovering import all_entries, create_sole_voter, replace_directory
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.daemon.telemetry.audited_state import audited_state_machine, open_audit_log
 from blixard.model.audit import AuditEvent
@@ -40,7 +45,8 @@ MIB = 1024**2
 class PreparedRecovery:
     """The prepared state of the recovered cluster.
 
-    `dropped_members` lists the members that are dropped. `last_entry` is the entry from which the log continues.
+    `dropped_members` lists the members that are dropped. `last_entry` is the entry from which the
+    log continues.
     """
 
     data_dir: Path
@@ -58,7 +64,9 @@ class PreparedRecovery:
         :raises BlixardError: on failure; the old log is then still in place.
         """
         raft, fresh = self.data_dir / "raft", self.data_dir / "raft.new"
-        create_sole_voter(fresh, self.identity, after=self.last_entry, state=codec.encode_parts(self.state))
+        create_sole_voter(
+            fresh, self.identity, after=self.last_entry, state=codec.encode_parts(self.state)
+        )
         self.audit_log.record_change(
             self.last_entry.index + 1,
             AuditEvent(
@@ -148,7 +156,9 @@ def prepare_from_backup(settings: Settings, file: Path, now_ms: int) -> Prepared
         identity = Identity(cluster_id=state.cluster_id, node_id=number, incarnation=0)
     trail = _open_audit_log(settings)
     state = force_new_cluster.revoke_all_tokens(state)
-    return _prepare(settings, trail, "restore", identity, now_ms=now_ms, last_entry=after, state=state)
+    return _prepare(
+        settings, trail, "restore", identity, now_ms=now_ms, last_entry=after, state=state
+    )
 
 
 def backup_bytes_max() -> int:

@@ -64,7 +64,9 @@ class LeaderLoops:
             membership=ports.membership,
             age_ms=lambda: clocks.age_ms(ports.state().age_ms),
             random=os.urandom,
-            limits=ConcurrencyLimits(settings.migration.at_once, settings.migration.cluster_at_once),
+            limits=ConcurrencyLimits(
+                settings.migration.at_once, settings.migration.cluster_at_once
+            ),
             stop_timeout_seconds=settings.vm.stop_timeout_seconds,
         )
         self.members = MemberLoop(ports, on_failure=on_failure)

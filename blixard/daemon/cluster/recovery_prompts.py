@@ -8,7 +8,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from blixard.config.settings import Settings
-from blixard.daemon.cluster.force_new_cluster import PreparedRecovery, finish_interrupted_recovery, prepare_from_backup, prepare_from_log
+from blixard.daemon.cluster.force_new_cluster import (
+    PreparedRecovery,
+    finish_interrupted_recovery,
+    prepare_from_backup,
+    prepare_from_log,
+)
 from blixard.model.errors import BlixardError
 
 _WARNING = """\
@@ -18,7 +23,9 @@ Changes that only other nodes have are lost: recover the node with the highest t
 the one with the highest entry.
 {others}Nodes that are still there must be stopped now. They join anew, under their old names, and
 find their VMs: docs/operations/disaster-recovery.md."""
-_TOKENS_WARNING = "\nAll API tokens will be revoked, because the backup does not include later revocations."
+_TOKENS_WARNING = (
+    "\nAll API tokens will be revoked, because the backup does not include later revocations."
+)
 
 
 def run_recovery(settings: Settings, backup: Path | None, *, yes: bool) -> int:

@@ -23,7 +23,9 @@ _log = structlog.get_logger(__name__)
 
 
 class NodeRegistration:
-    """Node registration. Call `obtain_state` after the log opens and `register` after the hypervisor."""
+    """Node registration. Call `obtain_state` after the log opens and `register` after the
+    hypervisor.
+    """
 
     def __init__(
         self,
@@ -44,7 +46,9 @@ class NodeRegistration:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def obtain_state(self, on_status: Callable[[str], None]) -> None:
-        """Wait for the cluster state, or initialize it. :param on_status: receives status messages."""
+        """Wait for the cluster state, or initialize it. :param on_status: receives status
+        messages.
+        """
         identity = self._engine.identity
         if not self._state().cluster_id:
             on_status("waiting for the cluster to respond")

@@ -65,5 +65,7 @@ def make_clock_loop(
         assert isinstance(reply, HealthCheckReply)
         return reply.now_ms
 
-    ports = ClockPorts(node=name, clocks=clocks, state=state, read_clock=read_clock, membership=membership)
+    ports = ClockPorts(
+        node=name, clocks=clocks, state=state, read_clock=read_clock, membership=membership
+    )
     return ClockLoop(ports, on_failure=on_failure)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 
-from blixard.config.forms import is_unspecified, parse_bind_address
+from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.dataplane.channel.identity import Credentials, Peer
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord
@@ -21,7 +21,9 @@ def peer_identity(cluster_id: str, member: MemberRecord) -> Peer:
 
 def channel_credentials(credentials: NodeCredentials) -> Credentials:
     """Return this node's credentials for data channels."""
-    return Credentials(chain=credentials.chain_pem, key=credentials.key_pem, ca=credentials.ca_cert_pem)
+    return Credentials(
+        chain=credentials.chain_pem, key=credentials.key_pem, ca=credentials.ca_cert_pem
+    )
 
 
 def listen(address: str) -> socket.socket:
@@ -40,7 +42,8 @@ def advertised_host(address: str) -> str:
 
 
 async def resolve_host(advertised: str, member: MemberRecord) -> str:
-    """Resolve a host that a member advertised (`advertised_host`), for processes that do not use DNS.
+    """Resolve a host that a member advertised (`advertised_host`), for processes that do not use
+    DNS.
 
     :raises BlixardError: UNAVAILABLE if the host cannot be resolved.
     """

@@ -30,7 +30,9 @@ def create_directories(settings: Settings) -> None:
         try:
             make_traversable(directory)
         except OSError as error:
-            remedy = f"; {_READ_ONLY_REMEDY.format(directory)}" if error.errno == errno.EROFS else ""
+            remedy = (
+                f"; {_READ_ONLY_REMEDY.format(directory)}" if error.errno == errno.EROFS else ""
+            )
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"cannot create the directory {directory}: {error.strerror}{remedy}",

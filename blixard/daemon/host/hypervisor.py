@@ -24,7 +24,9 @@ async def make_backend(
     if settings.vm.backend == "fake":
         from blixard.hypervisor.fake import FakeBackend  # noqa: PLC0415 - not needed on real hosts
 
-        return FakeBackend(Path(settings.node.data_dir) / "fake", networks=configured_networks(settings))
+        return FakeBackend(
+            Path(settings.node.data_dir) / "fake", networks=configured_networks(settings)
+        )
     try:
         # libvirt's bindings belong to the host and are not needed for the other backend.
         from blixard.hypervisor.libvirt.backend import LibvirtBackend  # noqa: PLC0415

@@ -10,7 +10,7 @@ from zeroconf.asyncio import AsyncServiceInfo, AsyncZeroconf
 
 from blixard.aiokit.blocking import in_thread
 from blixard.client.discovery.mdns import CLUSTER, SERVICE
-from blixard.config.forms import is_unspecified, parse_bind_address
+from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.daemon.host import facts as host
 from blixard.security.node_identity import NodeIdentity
 
@@ -57,4 +57,8 @@ def _instance_name(identity: NodeIdentity) -> str:
 
 def _announced_address(name: str) -> str:
     """Return the listener's IPv4 address; for a wildcard, the default route's source address."""
-    return host.source_address_for(_DEFAULT_ROUTE_PROBE) if is_unspecified(name) else socket.gethostbyname(name)
+    return (
+        host.source_address_for(_DEFAULT_ROUTE_PROBE)
+        if is_unspecified(name)
+        else socket.gethostbyname(name)
+    )

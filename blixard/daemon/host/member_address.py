@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 
 from blixard.aiokit.blocking import in_thread
-from blixard.config.forms import is_unspecified, parse_bind_address
+from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.config.settings import Cluster
 from blixard.daemon.host import facts as host
 
@@ -50,7 +50,9 @@ async def watch_address_changes(
     while True:
         await asyncio.sleep(POLL_SECONDS)
         with suppress(OSError):
-            now = await in_thread(partial(host.source_address_for, peer_host() or _DEFAULT_ROUTE_PROBE))
+            now = await in_thread(
+                partial(host.source_address_for, peer_host() or _DEFAULT_ROUTE_PROBE)
+            )
             if _format_address(now, port) != address:
                 address = _format_address(now, port)
                 yield address

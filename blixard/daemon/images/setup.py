@@ -49,7 +49,9 @@ def make_fetcher(settings: Settings, store: ImageStore) -> Downloader:
 def make_scrubber(
     settings: Settings, store: ImageStore, metrics: Metrics, report: Callable[[], Awaitable[None]]
 ) -> ImageScrubber:
-    """Create the scrubber that periodically verifies images. `report` is passed to `ImageScrubber`."""
+    """Create the scrubber that periodically verifies images. `report` is passed to
+    `ImageScrubber`.
+    """
     return ImageScrubber(
         store,
         interval_seconds=settings.images.scrub_interval_hours * 3600,

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 import structlog
 
 from blixard.config.settings import Settings
-from blixard.daemon.host.channel_identity import channel_credentials, listen, advertised_host
+from blixard.daemon.host.channel_identity import advertised_host, channel_credentials, listen
 from blixard.daemon.images.transport import ImageRequestHandler, PeerImageTransport
 from blixard.images.mover import messages as m
 from blixard.images.mover.client import MoverClient
@@ -21,7 +21,7 @@ from blixard.observability.metrics import ImageTransferMetrics
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.state.cluster import ClusterState
-from blixard.transport.lines import PeerStreams
+from blixard.transport.peer_streams import PeerStreams
 
 _log = structlog.get_logger(__name__)
 
@@ -47,9 +47,10 @@ class DisabledMover:
 
 
 class ImageSharing:
-    """Image transfers between nodes: `transfers` fetches images, `serve_request` serves peers' requests.
+    """Image transfers between nodes: `transfers` fetches images, `serve_request` serves peers'
+    requests.
 
-    `serve_request` implements `blixard.transport.lines.StreamHandler`.
+    `serve_request` implements `blixard.transport.peer_streams.StreamHandler`.
 
     :param streams: the peer streams of each transport, in order of preference.
     :param state: returns the latest applied state.

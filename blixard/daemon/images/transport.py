@@ -1,8 +1,8 @@
 """Negotiates image transfers between two daemons over a peer stream.
 
 The fetching node sends a `_ImageRequest`. If that message requests a data channel, the reply is an
-`_ChannelOffer`. Otherwise the peer stream carries the transfer: both daemons relay the bytes of their
-transfer processes (movers).
+`_ChannelOffer`. Otherwise the peer stream carries the transfer: both daemons relay the bytes of
+their transfer processes (movers).
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ import msgspec
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.daemon.host.channel_identity import resolve_host, peer_identity
+from blixard.daemon.host.channel_identity import peer_identity, resolve_host
 from blixard.dataplane.channel.tickets import TICKET_BYTES
 from blixard.images.blobs.layout import check_sha256
-from blixard.images.mover.keeper import MoverSupervisor
 from blixard.images.mover.ports import ChannelOffer
+from blixard.images.mover.supervisor import MoverSupervisor
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.member import MemberRecord
 from blixard.model.transfer import Carrier
-from blixard.transport.lines import IMAGE, PeerStream, PeerStreams
+from blixard.transport.peer_streams import IMAGE, PeerStream, PeerStreams
 
 RESPONSE_TIMEOUT_SECONDS = 10.0
 """Time a peer has to respond on one transport before the next transport is tried."""
@@ -131,7 +131,7 @@ class PeerImageTransport:
 
 
 class ImageRequestHandler:
-    """The serving side: implements `blixard.transport.lines.StreamHandler` for images.
+    """The serving side: implements `blixard.transport.peer_streams.StreamHandler` for images.
 
     :param supervisor: manages this node's transfer process.
     :param host: the data channel host if it differs from this member's address, else ''.
@@ -174,7 +174,9 @@ class ImageRequestHandler:
         with daemon_end:
             with mover_end:
                 await self._supervisor.serve(member.name, wanted.sha256, wanted.carrier, mover_end)
-            inward = spawn(_write_all(frames, daemon_end), name="image stream", on_failure=_log_relay_failure)
+            inward = spawn(
+                _write_all(frames, daemon_end), name="image stream", on_failure=_log_relay_failure
+            )
             try:
                 while piece := await _read(daemon_end):
                     yield piece
@@ -200,7 +202,9 @@ async def _relay(stream: PeerStream, local_socket: socket.socket) -> None:
                 yield await stream.read()
 
     with local_socket:
-        inward = spawn(_write_all(frames(), local_socket), name="image stream", on_failure=_log_relay_failure)
+        inward = spawn(
+            _write_all(frames(), local_socket), name="image stream", on_failure=_log_relay_failure
+        )
         try:
             with suppress(BlixardError):
                 while piece := await _read(local_socket):

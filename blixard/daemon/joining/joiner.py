@@ -13,14 +13,14 @@ from blixard.aiokit.blocking import in_thread
 from blixard.client.caller import Caller
 from blixard.client.pinned import open_pinned
 from blixard.client.retry import RetryPolicy
-from blixard.config.forms import parse_bind_address
+from blixard.config.formats import parse_bind_address
 from blixard.config.settings import Settings
 from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.member_address import member_address
 from blixard.daemon.joining import attempt, staging
 from blixard.daemon.joining.attempt import JoinAttempt
-from blixard.daemon.joining.ways import ensure_peer_listener, members_reachability_error
+from blixard.daemon.joining.connectivity import ensure_peer_listener, members_reachability_error
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.requests import JoinClusterReply
 from blixard.schema.methods import method
@@ -79,7 +79,9 @@ class Joiner:
             Code.UNAVAILABLE, f"no node admitted this host: {'; '.join(failures)}", retry_after=2.0
         )
 
-    async def _join_via(self, address: str, token: str, presented: PresentedEnrolment) -> NodeIdentity:
+    async def _join_via(
+        self, address: str, token: str, presented: PresentedEnrolment
+    ) -> NodeIdentity:
         member_host, port = parse_bind_address(address)
         wire = await open_pinned(member_host, port, pins=presented.pins, token=token)
         caller = Caller(wire, RetryPolicy(attempts=3))
@@ -97,14 +99,23 @@ class Joiner:
                 "other hosts can connect to, open that port, and join again with the same token",
             )
         on_etcd = self._settings.consensus.engine == "etcd"
-        staged = partial(staging.stage, self._data_dir, made, reply, old_cluster_id=self._old_cluster_id, on_etcd=on_etcd)
+        staged = partial(
+            staging.stage,
+            self._data_dir,
+            made,
+            reply,
+            old_cluster_id=self._old_cluster_id,
+            on_etcd=on_etcd,
+        )
         identity = await in_thread(staged)
         _log.info(
             "admitted to the cluster", cluster=identity.cluster_id, id=identity.number, by=address
         )
         return identity
 
-    async def _request_admission(self, caller: Caller, join_attempt: JoinAttempt, certificate_sha256: str) -> JoinClusterReply:
+    async def _request_admission(
+        self, caller: Caller, join_attempt: JoinAttempt, certificate_sha256: str
+    ) -> JoinClusterReply:
         try:
             reply = await caller.unary(
                 method("ClusterService", "JoinCluster"),
@@ -113,8 +124,14 @@ class Joiner:
                 timeout_seconds=_JOIN_TIMEOUT_SECONDS,
             )
         except BlixardError as error:
-            if error.code is Code.INVALID_ARGUMENT and error.field == "shows" and certificate_sha256:
-                return await self._request_admission(caller, join_attempt, "")  # the member is older than 0.6.0
+            if (
+                error.code is Code.INVALID_ARGUMENT
+                and error.field == "shows"
+                and certificate_sha256
+            ):
+                return await self._request_admission(
+                    caller, join_attempt, ""
+                )  # the member is older than 0.6.0
             if error.code not in _INCONCLUSIVE_CODES:
                 await in_thread(partial(attempt.discard, self._data_dir))
             raise

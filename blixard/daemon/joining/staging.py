@@ -16,7 +16,7 @@ import msgspec
 from cryptography import x509
 
 from blixard.consensus.etcd.directory import create as create_on_etcd
-from blixard.consensus.storage.raft.creating import create_for_join
+from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.daemon.joining import attempt
 from blixard.daemon.joining.attempt import JoinAttempt
@@ -24,7 +24,7 @@ from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import JoinClusterReply, MemberAddress
 from blixard.security import authority, keyfiles
-from blixard.security.certificates import matches_key, is_signed_by
+from blixard.security.certificates import is_signed_by, matches_key
 from blixard.security.issuing import decrypt_secrets
 from blixard.security.node_identity import NodeIdentity, identity_of
 from blixard.security.peer_id import KEY_FILE as PEER_KEY
@@ -45,16 +45,24 @@ _CLUSTER_PATHS = ("pki", "raft", "etcd", _AUDIT_DIR, MEMBERS_FILE)
 
 
 def stage(
-    data_dir: Path, join_attempt: JoinAttempt, reply: JoinClusterReply, *, old_cluster_id: str, on_etcd: bool = False
+    data_dir: Path,
+    join_attempt: JoinAttempt,
+    reply: JoinClusterReply,
+    *,
+    old_cluster_id: str,
+    on_etcd: bool = False,
 ) -> NodeIdentity:
     """Write the new member's files next to the current files. Blocking.
 
     :param old_cluster_id: the ID of the cluster that the host leaves, or ''.
     :param on_etcd: whether the log is in etcd instead of on this host.
-    :raises BlixardError: INTERNAL if the reply does not match the request; else as `create_for_join`.
+    :raises BlixardError: INTERNAL if the reply does not match the request; else as
+        `create_for_join`.
     :raises OSError: if files cannot be written.
     """
-    identity = NodeIdentity(cluster_id=reply.cluster_id, name=join_attempt.request.name, number=reply.id)
+    identity = NodeIdentity(
+        cluster_id=reply.cluster_id, name=join_attempt.request.name, number=reply.id
+    )
     staged = data_dir / attempt.DIRECTORY / _STAGED_DIR
     if staged.exists():
         shutil.rmtree(staged)
@@ -102,7 +110,9 @@ def complete(data_dir: Path) -> bool:
     """
     entering = data_dir / _COMMITTED_DIR
     if (data_dir / attempt.DIRECTORY / _STAGED_DIR / _SINGLE_NODE_MARKER).exists():
-        commit(data_dir)  # the request to leave was acknowledged, and the daemon died while stopping
+        commit(
+            data_dir
+        )  # the request to leave was acknowledged, and the daemon died while stopping
     if not entering.exists():
         attempt.remove_leftovers(data_dir)
         return False
@@ -127,12 +137,16 @@ def complete(data_dir: Path) -> bool:
 def initial_members(data_dir: Path) -> tuple[MemberAddress, ...]:
     """Return the other members at join time; empty on the node that bootstrapped. Blocking."""
     try:
-        return msgspec.json.decode((data_dir / MEMBERS_FILE).read_bytes(), type=tuple[MemberAddress, ...])
+        return msgspec.json.decode(
+            (data_dir / MEMBERS_FILE).read_bytes(), type=tuple[MemberAddress, ...]
+        )
     except FileNotFoundError:
         return ()
 
 
-def _pki_files(join_attempt: JoinAttempt, reply: JoinClusterReply, identity: NodeIdentity) -> dict[str, bytes]:
+def _pki_files(
+    join_attempt: JoinAttempt, reply: JoinClusterReply, identity: NodeIdentity
+) -> dict[str, bytes]:
     key = join_attempt.key
     certificate = x509.load_pem_x509_certificate(reply.certificate.encode())
     ca = x509.load_pem_x509_certificate(reply.ca_certificate.encode())

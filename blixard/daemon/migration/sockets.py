@@ -8,7 +8,7 @@ import socket
 from contextlib import suppress
 from pathlib import Path
 
-from blixard.dataplane.tunnel.names import STREAMS
+from blixard.dataplane.tunnel.subjects import STREAMS
 from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.images.blobs.layout import make_traversable
 from blixard.model.errors import BlixardError, Code
@@ -23,7 +23,7 @@ _BACKLOG = 8
 
 def listen(sockets: MigrationSockets) -> list[socket.socket]:
     """Listen on all sockets, for root only, in the order of
-    `blixard.dataplane.tunnel.names.STREAMS`.
+    `blixard.dataplane.tunnel.subjects.STREAMS`.
 
     The hypervisor's user may traverse the directory: it receives a socket from root and connects.
 

@@ -7,15 +7,21 @@ from collections.abc import Callable
 from functools import partial
 
 from blixard.config.settings import Settings
-from blixard.daemon.host.channel_identity import channel_credentials, resolve_host, listen, peer_identity, advertised_host
+from blixard.daemon.host.channel_identity import (
+    advertised_host,
+    channel_credentials,
+    listen,
+    peer_identity,
+    resolve_host,
+)
 from blixard.daemon.migration import sockets as tunnel_sockets
 from blixard.dataplane.tunnel import messages as m
 from blixard.dataplane.tunnel.client import (
-    TunnelManager,
-    TunnelProcess,
     Observer,
     StreamConnector,
     TunnelEnd,
+    TunnelManager,
+    TunnelProcess,
     start,
 )
 from blixard.hypervisor.contract.migration import MigrationSockets
@@ -71,7 +77,9 @@ class MigrationTunnels:
 
         return await self.admit_with_connector(peer, operation, connect_stream)
 
-    async def admit_with_connector(self, peer: str, operation: str, connect_stream: StreamConnector) -> TunnelOffer:
+    async def admit_with_connector(
+        self, peer: str, operation: str, connect_stream: StreamConnector
+    ) -> TunnelOffer:
         """Like `admit`, but `connect_stream` connects each stream to its endpoint."""
         identity = peer_identity(self._identity.cluster_id, self._require_member(peer))
         port, ticket = await self.manager.admit(identity, operation, connect_stream)
@@ -113,7 +121,10 @@ class MigrationTunnels:
         """Like `open`, for a single existing connection. The caller closes its own socket."""
         offer.check()
         member = self._require_member(offer.node)
-        identity, host = peer_identity(self._identity.cluster_id, member), await resolve_host(offer.host, member)
+        identity, host = (
+            peer_identity(self._identity.cluster_id, member),
+            await resolve_host(offer.host, member),
+        )
         return await self.manager.open(identity, host, offer, [connected], on_end=lambda: None)
 
     async def update_credentials(self, credentials: NodeCredentials) -> None:
@@ -153,7 +164,8 @@ class MigrationTunnels:
         with listening:
             try:
                 return await start(
-                    m.Begin(credentials=self._credentials, silent_seconds=PEER_TIMEOUT_SECONDS), listening
+                    m.Begin(credentials=self._credentials, silent_seconds=PEER_TIMEOUT_SECONDS),
+                    listening,
                 )
             except OSError as error:
                 raise BlixardError(

@@ -19,7 +19,7 @@ from blixard.observability.metrics import TransportMetrics
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.transport.grpc.peer import PeerNetwork
-from blixard.transport.lines import PeerStreams
+from blixard.transport.peer_streams import PeerStreams
 from blixard.transport.strategy.peers import PeerRouter, PeerTransport
 from blixard.transport.strategy.raft import RaftStreams
 from blixard.transport.strategy.rules import Rules, transports_for
@@ -62,7 +62,11 @@ class PeerCalls:
             from blixard.transport.quic.members import QuicPeers  # noqa: PLC0415 - slow import
 
             self._quic = wires[TransportKind.IROH] = QuicPeers(
-                identity, credentials, incarnation=incarnation, address=address, find_address=address_of
+                identity,
+                credentials,
+                incarnation=incarnation,
+                address=address,
+                find_address=address_of,
             )
         self.peers = PeerRouter(rules, wires, name_of=name, metrics=metrics)
         if self._quic is not None and rules.raft_transport is not RaftTransport.ALWAYS_GRPC:

@@ -41,7 +41,8 @@ class CertificateRenewer:
 
     :param load_credentials: blocking.
     :param on_renewed: installs a new certificate for new connections.
-    :param request_from_voter: requests a certificate from another member if this node cannot issue it.
+    :param request_from_voter: requests a certificate from another member if this node cannot issue
+        it.
     :param is_voter: whether this node is a voter, which must have the CA key.
     :param now_ms: Unix time. A clock jump triggers a check, because a certificate issued while the
         clock was ahead is not valid yet.
@@ -75,7 +76,9 @@ class CertificateRenewer:
     def start(self) -> None:
         """Start the periodic checks."""
         self._task = spawn(
-            self._run(check_now=bool(self.current.renewal_reason)), name="renewal", on_failure=self._on_failure
+            self._run(check_now=bool(self.current.renewal_reason)),
+            name="renewal",
+            on_failure=self._on_failure,
         )
 
     def wake(self) -> None:
@@ -139,7 +142,9 @@ class CertificateRenewer:
 
     async def _refresh(self, *, force_new: bool = False) -> NodeCredentials:
         async with self._lock:
-            found = self._install(await in_thread(partial(self._load_credentials, force_new=force_new)))
+            found = self._install(
+                await in_thread(partial(self._load_credentials, force_new=force_new))
+            )
             if found.renewal_reason or (self._is_voter() and not found.has_ca_key):
                 found = self._install(await self._request_from_voter())
             return found

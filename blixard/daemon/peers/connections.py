@@ -11,10 +11,10 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
-from blixard.config.forms import parse_bind_address
+from blixard.config.formats import parse_bind_address
 from blixard.consensus.core.messages import Message
-from blixard.consensus.raft.alone import NoNetwork
-from blixard.consensus.raft.ports import Network, LogPosition
+from blixard.consensus.raft.no_network import NoNetwork
+from blixard.consensus.raft.ports import LogPosition, Network
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.daemon.host.member_address import member_address, watch_address_changes
 from blixard.daemon.images.sharing import DisabledMover, ImageSharing
@@ -90,8 +90,8 @@ class DeferredNetwork:
 class PeerConnections:
     """Accepts and locates peers. Implements `blixard.daemon.peers.ports.PeerPorts`.
 
-    The `on_removal` callbacks receive the ID of each removed member. The `on_address_change` callbacks
-    receive this node's new `address` when it changes.
+    The `on_removal` callbacks receive the ID of each removed member. The `on_address_change`
+    callbacks receive this node's new `address` when it changes.
 
     :param node: a node whose engine has started.
     :param first_members: the members that a newly joined node contacts until it has the state.
@@ -113,7 +113,9 @@ class PeerConnections:
         self.wire = PeerNetwork(
             self._identity,
             credentials,
-            PeerCallbacks(is_member=self._is_member, address=self._address_of, on_refusal=self._count_refusal),
+            PeerCallbacks(
+                is_member=self._is_member, address=self._address_of, on_refusal=self._count_refusal
+            ),
             incarnation=self._incarnation,
             address=self.address,
             on_failure=node.on_failure,
@@ -139,7 +141,9 @@ class PeerConnections:
         )
         self.tunnels: Tunnels = self._tunnels
         # Replication always uses the gRPC streams; Raft uses those that the strategy selects.
-        replication = TunnelReplicationTransport(self.wire.streams, self._tunnels, lambda: node.state)
+        replication = TunnelReplicationTransport(
+            self.wire.streams, self._tunnels, lambda: node.state
+        )
         self.wire.streams = self._calls.streams
         self.wire.serve_replication(replication.serve_request)
         self.replication_transport: ReplicationTransport = replication
@@ -257,7 +261,9 @@ class PeerConnections:
         self.wire.present(credentials)
         self._calls.update_credentials(credentials)
         if self._images is not None:
-            self._spawn(self._images.update_credentials(credentials), "certificate of data channels")
+            self._spawn(
+                self._images.update_credentials(credentials), "certificate of data channels"
+            )
         self._spawn(self._tunnels.update_credentials(credentials), "certificate of tunnels")
 
     async def close(self) -> None:
@@ -316,12 +322,16 @@ class PeerConnections:
                 if not (self._node.engine.status().leader and self.is_voter()):
                     members = self._node.state.members.values()
                     log = [member.id for member in members if member.role is not MemberRole.AGENT]
-                    self.wire.connect_to([number for number in log or self._initial_addresses if number != own])
+                    self.wire.connect_to(
+                        [number for number in log or self._initial_addresses if number != own]
+                    )
                 await asyncio.sleep(ANNOUNCE_SECONDS)
 
     async def _watch_own_address(self) -> None:
         """Notify the other members when this host's address changes."""
-        async for address in watch_address_changes(self._settings.cluster, self.address, self._any_peer_host):
+        async for address in watch_address_changes(
+            self._settings.cluster, self.address, self._any_peer_host
+        ):
             _log.info("this host's address changed", before=self.address, now=address)
             self.address = address
             self.wire.advertise(address)

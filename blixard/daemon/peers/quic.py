@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from blixard.config.forms import parse_bind_address
+from blixard.config.formats import parse_bind_address
 from blixard.config.settings import Settings
 from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials
@@ -13,13 +13,13 @@ from blixard.services.base.call import Dispatcher
 from blixard.transport.admission import Admission
 from blixard.transport.calls import Observer
 from blixard.transport.limits import Limits
-from blixard.transport.lines import ServeStream
-from blixard.transport.quic import lines
+from blixard.transport.peer_streams import ServeStream
+from blixard.transport.quic import peer_streams
+from blixard.transport.quic.alpn_protocols import served_alpns
+from blixard.transport.quic.auth import QuicAuthenticator
 from blixard.transport.quic.call_server import CallServer
-from blixard.transport.quic.families import served_alpns
-from blixard.transport.quic.lines import PeerStreamServer
+from blixard.transport.quic.peer_streams import PeerStreamServer
 from blixard.transport.quic.ports import Connection, Reader, Stream
-from blixard.transport.quic.visitors import QuicAuthenticator
 
 if TYPE_CHECKING:
     from blixard.transport.quic.engine import QuicEngine
@@ -59,7 +59,7 @@ class QuicListener:
 
         address = self._settings.cluster.bind_address
         host, port = parse_bind_address(address)
-        alpns = (*served_alpns(self._settings.transport.iroh.alpn_protocols), *lines.ALPNS)
+        alpns = (*served_alpns(self._settings.transport.iroh.alpn_protocols), *peer_streams.ALPNS)
         self._engine = QuicEngine(credentials, on_refusal=self._on_refusal)
         try:
             port = await self._engine.listen(host, port, alpns=alpns, accept=self._accept)
@@ -72,7 +72,7 @@ class QuicListener:
 
     def _accept(self, connection: Connection) -> Callable[[Stream], Reader]:
         """As ports.Accept."""
-        server = self._stream_server if connection.alpn in lines.ALPNS else self._server
+        server = self._stream_server if connection.alpn in peer_streams.ALPNS else self._server
         return server.accept(connection)
 
     def update_credentials(self, credentials: NodeCredentials) -> None:

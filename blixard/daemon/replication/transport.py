@@ -10,12 +10,12 @@ from contextlib import asynccontextmanager
 import msgspec
 
 from blixard.daemon.migration.tunnels import MigrationTunnels
-from blixard.dataplane.tunnel.names import REPLICATION_PREFIX
+from blixard.dataplane.tunnel.subjects import REPLICATION_PREFIX
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.tunnel import TunnelOffer
 from blixard.reconcile.replication.ports import AdmitCallback
 from blixard.state.cluster import ClusterState
-from blixard.transport.lines import REPLICATION, PeerStreams
+from blixard.transport.peer_streams import REPLICATION, PeerStreams
 from blixard.transport.unreachable import Unreachable
 
 RESPONSE_TIMEOUT_SECONDS = 10.0
@@ -42,7 +42,9 @@ class TunnelReplicationTransport:
         self._admit = admit
 
     @asynccontextmanager
-    async def connect(self, replica_node: str, uuid: str, epoch: int) -> AsyncIterator[socket.socket]:
+    async def connect(
+        self, replica_node: str, uuid: str, epoch: int
+    ) -> AsyncIterator[socket.socket]:
         """As ReplicationTransport.connect."""
         offer = await self._request_tunnel(replica_node, _ReplicationRequest(uuid, epoch))
         local_end, tunnel_end = _socket_pair()
@@ -57,7 +59,9 @@ class TunnelReplicationTransport:
     async def serve_request(
         self, number: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
-        """Reply to a peer's replication request; implements `blixard.transport.lines.StreamHandler`."""
+        """Reply to a peer's replication request; implements
+        `blixard.transport.peer_streams.StreamHandler`.
+        """
         first, member = await anext(frames, None), self._state().member_by_id(number)
         if first is None:
             return  # the peer disconnected
@@ -80,7 +84,9 @@ class TunnelReplicationTransport:
             serve(local_end)
             return tunnel_end
 
-        offer = await self._tunnels.admit_with_connector(member.name, REPLICATION_PREFIX + wanted.uuid, connect_stream)
+        offer = await self._tunnels.admit_with_connector(
+            member.name, REPLICATION_PREFIX + wanted.uuid, connect_stream
+        )
         yield msgspec.msgpack.encode(offer)
 
     async def _request_tunnel(self, replica_node: str, request: _ReplicationRequest) -> TunnelOffer:

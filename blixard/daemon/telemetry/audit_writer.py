@@ -18,7 +18,7 @@ FLUSH_INTERVAL_SECONDS = 0.2
 DISK_FULL_RETRY_SECONDS = 5.0
 """Delay before a retry when the disk is full."""
 DENIAL_SUMMARY_SECONDS = 3600.0
-"""Period in which denied reads are only counted; see `blixard.security.audit.attempts`."""
+"""Period in which denied reads are only counted; see `blixard.security.audit.denied_reads`."""
 
 _log = structlog.get_logger(__name__)
 
@@ -26,7 +26,9 @@ _log = structlog.get_logger(__name__)
 class AuditWriter:
     """Background flusher. Start it once, after the trail is open; `close` flushes the rest."""
 
-    def __init__(self, audit_log: AuditTrail, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, audit_log: AuditTrail, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
         """Create the writer without starting it.
 
         :param on_failure: called when a write fails for a reason other than a full disk. The file's

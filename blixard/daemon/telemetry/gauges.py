@@ -20,7 +20,7 @@ from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.scheduler.backup import due as due_backups
 from blixard.services.base.ports import Certificates
 from blixard.services.cluster.certificates import certificate_reply
-from blixard.services.views.replication import replication_lag_seconds, is_lagging
+from blixard.services.views.replication import is_lagging, replication_lag_seconds
 from blixard.state.cluster import ClusterState
 from blixard.state.replication import split_brains
 from blixard.state.replication.old_disks import disks_using_space
@@ -29,7 +29,9 @@ from blixard.state.vm.disk_damage import known_damage
 _DISK_TIMEOUT_SECONDS = 3.0
 
 
-def update_state_gauges(metrics: Metrics, state: ClusterState, *, applied_index: int, local_node: str) -> None:
+def update_state_gauges(
+    metrics: Metrics, state: ClusterState, *, applied_index: int, local_node: str
+) -> None:
     """Update the gauges of the cluster state. :param local_node: the name of this node."""
     metrics.applied_index.set(applied_index)
     metrics.set_vms(Counter(vm.state.value for vm in state.vms.values()))
@@ -54,7 +56,9 @@ def update_state_gauges(metrics: Metrics, state: ClusterState, *, applied_index:
     )
 
 
-def update_replication_gauges(metrics: Metrics, state: ClusterState, local_node: str, now_ms: int) -> None:
+def update_replication_gauges(
+    metrics: Metrics, state: ClusterState, local_node: str, now_ms: int
+) -> None:
     """Update the replication gauges. Every node reports all VMs, as a VM's node may be down."""
     protected = [vm for vm in state.vms.values() if vm.spec.protect.copies]
     metrics.replication.set_vms(
@@ -66,7 +70,10 @@ def update_replication_gauges(metrics: Metrics, state: ClusterState, local_node:
     metrics.replication.damaged.labels("replica").set(
         sum(any(replica.is_damaged for replica in vm.kept_standbys) for vm in protected)
     )
-    held = (state.vms[uuid].standby_on(local_node) for uuid in state.replicas_by_node.get(local_node, ()))
+    held = (
+        state.vms[uuid].standby_on(local_node)
+        for uuid in state.replicas_by_node.get(local_node, ())
+    )
     metrics.replication.stored_bytes.set(
         sum(replica.size_bytes for replica in held if replica and replica.is_whole)
     )
@@ -84,7 +91,9 @@ def update_leadership_gauges(
             metrics.node.clock_offset.labels(member.name).set(ahead_ms / 1000)
 
 
-async def update_host_gauges(metrics: Metrics, store: ImageStore, certificates: Certificates) -> None:
+async def update_host_gauges(
+    metrics: Metrics, store: ImageStore, certificates: Certificates
+) -> None:
     """Update certificate expiry and image store usage. A failing disk affects no other gauge."""
     with suppress(BlixardError):  # a node without listeners has no certificate
         held = certificate_reply(certificates.current)
@@ -104,13 +113,17 @@ async def update_schedule_gauges(metrics: Metrics, state: ClusterState, now_ms: 
     def collect_statuses() -> dict[str, list[ScheduledVm]]:
         return {
             name: list(
-                due_backups.schedule_statuses(state, schedule, now_ms, zone_or_utc(schedule.spec.time_zone))
+                due_backups.schedule_statuses(
+                    state, schedule, now_ms, zone_or_utc(schedule.spec.time_zone)
+                )
             )
             for name, schedule in state.schedules.items()
         }
 
     # Count in a thread, because each schedule may scan all VMs.
-    metrics.schedules.set(await asyncio.to_thread(collect_statuses) if state.schedules else {}, now_ms)
+    metrics.schedules.set(
+        await asyncio.to_thread(collect_statuses) if state.schedules else {}, now_ms
+    )
 
 
 def _final_node(operation: OperationRecord) -> str:

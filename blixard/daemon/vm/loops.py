@@ -158,8 +158,21 @@ class VmLoops:
         Guests keep running, except that replicated guests are shut down if the host is stopping.
         """
         async with AsyncExitStack() as stack:
-            vms = (self._vms, self._migrations, self._autostart, self._no_quorum_starter, self._old_disks)
-            for part in (self._volumes, self._disk_space, self._nat, *vms, self._replication_target, self._replication_source):
+            vms = (
+                self._vms,
+                self._migrations,
+                self._autostart,
+                self._no_quorum_starter,
+                self._old_disks,
+            )
+            for part in (
+                self._volumes,
+                self._disk_space,
+                self._nat,
+                *vms,
+                self._replication_target,
+                self._replication_source,
+            ):
                 stack.push_async_callback(part.close)
             has_guests = bool(self._replication_source.guests_to_shut_down())
             if has_guests and await asyncio.to_thread(host.is_shutting_down):

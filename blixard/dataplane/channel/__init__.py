@@ -9,7 +9,7 @@ these steps:
 1. The accepting node issues a one-time ticket (`blixard.dataplane.channel.tickets`). Its daemon
 returns the
    ticket to the requesting node in an RPC response.
-2. The requesting node calls `blixard.dataplane.channel.opening.dial`, which connects with mutual
+2. The requesting node calls `blixard.dataplane.channel.handshake.dial`, which connects with mutual
 TLS
    (`blixard.dataplane.channel.identity`) and sends the ticket.
 3. `blixard.dataplane.channel.listener.Listener` checks the ticket against the client's certificate.

@@ -16,7 +16,12 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from blixard.dataplane.channel.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, LinkBrokenError, SendStats
+from blixard.dataplane.channel.ports import (
+    MAX_BODY_BYTES,
+    MAX_HEADER_BYTES,
+    LinkBrokenError,
+    SendStats,
+)
 from blixard.model.transfer import Carrier
 
 _LENGTHS = struct.Struct(">II")

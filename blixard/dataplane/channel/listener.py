@@ -7,10 +7,10 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-from blixard.dataplane.channel import opening
+from blixard.dataplane.channel import handshake
 from blixard.dataplane.channel.identity import TlsContexts, peer_uri
 from blixard.dataplane.channel.link import SocketLink
-from blixard.dataplane.channel.tickets import TicketRefusedError, TicketIssuer
+from blixard.dataplane.channel.tickets import TicketIssuer, TicketRefusedError
 from blixard.model.transfer import Carrier
 
 REFUSED_UNAUTHENTICATED = "unproved"
@@ -83,17 +83,17 @@ class Listener:
 
     def _authenticate(self, tcp_socket: socket.socket) -> tuple[SocketLink, str] | None:
         try:
-            connection, ticket, about = opening.accept(tcp_socket, self.contexts.server)
+            connection, ticket, about = handshake.accept(tcp_socket, self.contexts.server)
         except OSError:
             tcp_socket.close()
             self._on_refused(REFUSED_UNAUTHENTICATED)
             return None
         try:
             name = self._tickets.redeem(ticket, peer_uri(connection), about)
-            opening.send_result(connection, "")
+            handshake.send_result(connection, "")
         except TicketRefusedError as error:
             with suppress(OSError):
-                opening.send_result(connection, error.reason.value)
+                handshake.send_result(connection, error.reason.value)
             connection.close()
             self._on_refused(error.reason.value)
             return None

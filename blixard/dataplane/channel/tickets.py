@@ -51,7 +51,10 @@ class TicketIssuer:
     """
 
     def __init__(
-        self, now: Callable[[], float] = time.monotonic, *, mismatch_reason: RefusalReason = RefusalReason.OTHER_IMAGE
+        self,
+        now: Callable[[], float] = time.monotonic,
+        *,
+        mismatch_reason: RefusalReason = RefusalReason.OTHER_IMAGE,
     ) -> None:
         self._mismatch_reason = mismatch_reason
         self._now = now

@@ -5,7 +5,7 @@ second. The image mover and the tunnel process are sidecars. The I/O process of 
 also a sidecar, because the store's mount may hang. For the reasons to use separate processes, see
 docs/development/decisions/040-image-transfer-process.md.
 
-Start reading at `blixard.dataplane.sidecar.keeper`. A request takes these steps:
+Start reading at `blixard.dataplane.sidecar.supervisor`. A request takes these steps:
 
 1. `Keeper.ensure_running` starts the process (`blixard.dataplane.sidecar.process.start`) if none is
 running. 2. The new process reads its first message and drops privileges

@@ -31,7 +31,9 @@ class Idle(Message, frozen=True):
 encode = msgspec.msgpack.Encoder().encode
 
 
-def receive_message(control: socket.socket, decode: Callable[[bytes], T]) -> tuple[T | None, list[int]]:
+def receive_message(
+    control: socket.socket, decode: Callable[[bytes], T]
+) -> tuple[T | None, list[int]]:
     """Block until the daemon's next message; return it and the attached file descriptors.
 
     The message is None if the daemon has closed the socket.

@@ -46,7 +46,8 @@ class SidecarKind(Generic[MessageT]):
 
 
 class Sidecar(Generic[MessageT]):
-    """A running sidecar, created by `start`. The process exits on `request_stop` or with the daemon.
+    """A running sidecar, created by `start`. The process exits on `request_stop` or with the
+    daemon.
 
     `port` is the port on which the sidecar accepts data channels, or 0 if it accepts none.
     """
@@ -118,7 +119,9 @@ class Sidecar(Generic[MessageT]):
         async with self._write_lock:  # let a blocked sender fail before the socket is closed
             self._control.close()
         try:
-            async with asyncio.timeout(ABANDON_SECONDS if self.kind.may_hang else EXIT_TIMEOUT_SECONDS):
+            async with asyncio.timeout(
+                ABANDON_SECONDS if self.kind.may_hang else EXIT_TIMEOUT_SECONDS
+            ):
                 return await self._process.wait()
         except TimeoutError:
             with suppress(ProcessLookupError):
@@ -135,8 +138,8 @@ async def start(
     """Start a sidecar.
 
     :param begin: the first message to send.
-    :param listen_socket: the socket on which the sidecar accepts data channels. The caller closes its
-        own descriptor.
+    :param listen_socket: the socket on which the sidecar accepts data channels. The caller closes
+        its own descriptor.
     :raises OSError: if the process cannot be started.
     """
     daemon_end, sidecar_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)

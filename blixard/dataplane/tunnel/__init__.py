@@ -13,5 +13,5 @@ steps:
 heartbeat
    channel and opens a data channel.
 4. `blixard.dataplane.tunnel.target` gets the destination socket from its daemon, and
-   `blixard.dataplane.tunnel.carrying` copies the bytes in both directions.
+   `blixard.dataplane.tunnel.forwarding` copies the bytes in both directions.
 """

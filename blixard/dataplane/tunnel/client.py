@@ -14,11 +14,11 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.dataplane.channel.identity import Peer
 from blixard.dataplane.sidecar import process
-from blixard.dataplane.sidecar.keeper import Supervisor
 from blixard.dataplane.sidecar.messages import Answer, Message
-from blixard.dataplane.sidecar.process import SidecarKind, Sidecar
+from blixard.dataplane.sidecar.process import Sidecar, SidecarKind
+from blixard.dataplane.sidecar.supervisor import Supervisor
 from blixard.dataplane.tunnel import messages as m
-from blixard.dataplane.tunnel import names
+from blixard.dataplane.tunnel import subjects
 from blixard.model.errors import BlixardError, Code
 from blixard.model.tunnel import TunnelOffer
 
@@ -64,8 +64,8 @@ class TunnelEnd:
 
     Implements `blixard.hypervisor.contract.tunnels.Tunnel`.
 
-    On the target, `connect_stream` connects to the destination of a stream. `on_end` is called when the
-    tunnel ends, before any caller of `wait_ended` resumes.
+    On the target, `connect_stream` connects to the destination of a stream. `on_end` is called when
+    the tunnel ends, before any caller of `wait_ended` resumes.
     """
 
     def __init__(self, process: TunnelProcess, number: int, peer: str, operation: str) -> None:
@@ -116,10 +116,16 @@ class TunnelManager:
         self._tunnel_ids = itertools.count()
         self._ends: dict[int, TunnelEnd] = {}
         self.supervisor = Supervisor(
-            TUNNEL_SIDECAR, start_process, on_message=self._on_message, on_exit=self._on_exit, on_failure=on_failure
+            TUNNEL_SIDECAR,
+            start_process,
+            on_message=self._on_message,
+            on_exit=self._on_exit,
+            on_failure=on_failure,
         )
 
-    async def admit(self, peer: Peer, operation: str, connect_stream: StreamConnector) -> tuple[int, bytes]:
+    async def admit(
+        self, peer: Peer, operation: str, connect_stream: StreamConnector
+    ) -> tuple[int, bytes]:
         """Allow a peer to open one tunnel; return the port and the ticket.
 
         :raises BlixardError: UNAVAILABLE if the process cannot be started or has exited.
@@ -203,7 +209,11 @@ class TunnelManager:
     def _on_message(self, process: TunnelProcess, message: m.ToDaemon) -> None:
         match message:
             case m.Reach():
-                spawn(self._connect_stream(process, message), name="tunnel", on_failure=self._on_failure)
+                spawn(
+                    self._connect_stream(process, message),
+                    name="tunnel",
+                    on_failure=self._on_failure,
+                )
             case m.Ended(tunnel=number, why=why):
                 if end := self._ends.get(number):
                     self._on_ended(end, why)
@@ -219,7 +229,7 @@ class TunnelManager:
 
     def _on_ended(self, end: TunnelEnd, reason: str) -> None:
         del self._ends[end.number]
-        log = _log.debug if end.operation.startswith(names.REPLICATION_PREFIX) else _log.info
+        log = _log.debug if end.operation.startswith(subjects.REPLICATION_PREFIX) else _log.info
         log("tunnel closed", operation=end.operation, node=end.peer, why=reason)
         end.mark_ended(reason)
 

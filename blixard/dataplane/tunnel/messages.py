@@ -118,5 +118,7 @@ class Refused(Message, frozen=True):
 ToTunnelProcess = Begin | Present | Forget | Admit | Open | Close | Reached
 ToDaemon = Admitted | Opened | Reach | Ended | Carried | Refused | Idle
 
-tunnel_process_decoder: msgspec.msgpack.Decoder[ToTunnelProcess] = msgspec.msgpack.Decoder(ToTunnelProcess)
+tunnel_process_decoder: msgspec.msgpack.Decoder[ToTunnelProcess] = msgspec.msgpack.Decoder(
+    ToTunnelProcess
+)
 daemon_decoder: msgspec.msgpack.Decoder[ToDaemon] = msgspec.msgpack.Decoder(ToDaemon)

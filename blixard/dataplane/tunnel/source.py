@@ -7,33 +7,39 @@ import socket
 import threading
 from collections.abc import Callable, Sequence
 
+from blixard.dataplane.channel.handshake import HANDSHAKE_SECONDS, PeerUnreachableError
 from blixard.dataplane.channel.link import SocketLink
-from blixard.dataplane.channel.opening import HANDSHAKE_SECONDS, PeerUnreachableError
 from blixard.dataplane.channel.ports import LinkBrokenError
-from blixard.dataplane.tunnel import names
-from blixard.dataplane.tunnel.carrying import ByteCounter, forward
+from blixard.dataplane.tunnel import subjects
+from blixard.dataplane.tunnel.forwarding import ByteCounter, forward
 from blixard.dataplane.tunnel.tunnel import Tunnel, start_thread
 
 Dial = Callable[[str, bytes], SocketLink]
-"""Opens a data channel to the target, given the subject and ticket. Raises PeerUnreachableError or LinkBrokenError."""
+"""Opens a data channel to the target, given the subject and ticket. Raises PeerUnreachableError or
+LinkBrokenError.
+"""
 
 
 class TunnelSource:
     """Accepts local connections and forwards each over its own data channel.
 
-    :param listen_sockets: one listening socket for each of `names.STREAMS`, in that order, or a single
-        connected socket, which is forwarded as the first stream.
+    :param listen_sockets: one listening socket for each of `names.STREAMS`, in that order, or a
+        single connected socket, which is forwarded as the first stream.
     """
 
     def __init__(
-        self, tunnel: Tunnel, listen_sockets: Sequence[socket.socket], dial: Dial, counter: ByteCounter
+        self,
+        tunnel: Tunnel,
+        listen_sockets: Sequence[socket.socket],
+        dial: Dial,
+        counter: ByteCounter,
     ) -> None:
         self._tunnel = tunnel
         self._listen_sockets = listen_sockets
         self._dial = dial
         self._counter = counter
         self._tunnel_ticket = b""
-        self._tickets = {stream: queue.SimpleQueue[bytes]() for stream in names.STREAMS}
+        self._tickets = {stream: queue.SimpleQueue[bytes]() for stream in subjects.STREAMS}
 
     def open(self, operation: str, ticket: bytes) -> None:
         """Open the heartbeat channel to the target and start forwarding.
@@ -42,13 +48,13 @@ class TunnelSource:
         :raises LinkBrokenError: if the target refuses the tunnel.
         """
         self._tunnel_ticket = ticket
-        pulse = self._dial(names.tunnel_subject(operation), ticket)
+        pulse = self._dial(subjects.tunnel_subject(operation), ticket)
         start_thread("tunnel", self._tunnel.run, pulse, self._on_message)
         self._tunnel.wait_for_peer()
         if len(self._listen_sockets) == 1:
-            start_thread("connected", self._forward, names.STREAMS[0], self._listen_sockets[0])
+            start_thread("connected", self._forward, subjects.STREAMS[0], self._listen_sockets[0])
             return
-        for stream, listening in zip(names.STREAMS, self._listen_sockets, strict=True):
+        for stream, listening in zip(subjects.STREAMS, self._listen_sockets, strict=True):
             start_thread(stream, self._accept, stream, listening)
 
     def _on_message(self, stream: str, payload: bytes) -> None:
@@ -72,7 +78,7 @@ class TunnelSource:
             self._tunnel.send(stream)
             try:
                 ticket = self._tickets[stream].get(timeout=HANDSHAKE_SECONDS)
-                lane = self._dial(names.stream_subject(self._tunnel_ticket, stream), ticket)
+                lane = self._dial(subjects.stream_subject(self._tunnel_ticket, stream), ticket)
             except queue.Empty:
                 self._tunnel.end(
                     f"{self._tunnel.peer} did not admit a connection for the {stream} stream"

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from blixard.dataplane.channel.identity import Peer
 from blixard.dataplane.channel.link import SocketLink
 from blixard.dataplane.channel.tickets import TICKET_SECONDS, TicketIssuer
-from blixard.dataplane.tunnel import names
-from blixard.dataplane.tunnel.carrying import ByteCounter, forward
+from blixard.dataplane.tunnel import subjects
+from blixard.dataplane.tunnel.forwarding import ByteCounter, forward
 from blixard.dataplane.tunnel.tunnel import Tunnel
 
 StreamConnector = Callable[[str], socket.socket]
@@ -35,9 +35,11 @@ class TunnelTarget:
         self._tickets = tickets
         self._connect_stream = connect_stream
         self._counter = counter
-        self._subject = names.tunnel_subject(operation)
+        self._subject = subjects.tunnel_subject(operation)
         self.ticket = tickets.issue(peer, self._subject)
-        self._streams = {names.stream_subject(self.ticket, stream): stream for stream in names.STREAMS}
+        self._streams = {
+            subjects.stream_subject(self.ticket, stream): stream for stream in subjects.STREAMS
+        }
         self._open_timer = threading.Timer(
             TICKET_SECONDS, tunnel.end, ["the tunnel was not opened in time"]
         )
@@ -56,8 +58,8 @@ class TunnelTarget:
         return True
 
     def _on_message(self, stream: str, _: bytes) -> None:
-        if stream in names.STREAMS:
-            ticket = self._tickets.issue(self._peer, names.stream_subject(self.ticket, stream))
+        if stream in subjects.STREAMS:
+            ticket = self._tickets.issue(self._peer, subjects.stream_subject(self.ticket, stream))
             self.tunnel.send(stream, ticket)
 
     def _forward(self, link: SocketLink, stream: str) -> None:

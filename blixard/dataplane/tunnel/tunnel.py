@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 
 from blixard.dataplane.channel.link import SocketLink
 from blixard.dataplane.channel.ports import LinkBrokenError
-from blixard.dataplane.tunnel.carrying import shut_down
+from blixard.dataplane.tunnel.forwarding import shut_down
 
 _MISSED_HEARTBEATS_MAX = 6
 """The number of missed heartbeats after which a peer is considered dead."""

@@ -10,15 +10,15 @@ from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
 
+from blixard.dataplane.channel.handshake import PeerUnreachableError, dial
 from blixard.dataplane.channel.identity import TUNNEL_ALPN, TlsContexts
 from blixard.dataplane.channel.link import SocketLink
 from blixard.dataplane.channel.listener import Listener
-from blixard.dataplane.channel.opening import PeerUnreachableError, dial
 from blixard.dataplane.channel.ports import LinkBrokenError
 from blixard.dataplane.channel.tickets import RefusalReason, TicketIssuer
 from blixard.dataplane.sidecar.messages import Idle, Message, encode, receive_message
 from blixard.dataplane.tunnel import messages as m
-from blixard.dataplane.tunnel.carrying import ByteCounter
+from blixard.dataplane.tunnel.forwarding import ByteCounter
 from blixard.dataplane.tunnel.source import TunnelSource
 from blixard.dataplane.tunnel.target import TunnelTarget
 from blixard.dataplane.tunnel.tunnel import Tunnel, start_thread
@@ -34,7 +34,9 @@ class Worker:
     :param listen_socket: the listening socket for data channels.
     """
 
-    def __init__(self, control: socket.socket, begin: m.Begin, listen_socket: socket.socket) -> None:
+    def __init__(
+        self, control: socket.socket, begin: m.Begin, listen_socket: socket.socket
+    ) -> None:
         self._control = control
         self._idle_seconds = begin.idle_seconds
         self._timeout_seconds = begin.silent_seconds
@@ -105,7 +107,9 @@ class Worker:
             self._send(m.Ended(tunnel=request.tunnel, why=reason))
             self._tunnels.pop(request.tunnel, None)
 
-        tunnel = self._tunnels[request.tunnel] = Tunnel(request.peer.name, self._timeout_seconds, on_end)
+        tunnel = self._tunnels[request.tunnel] = Tunnel(
+            request.peer.name, self._timeout_seconds, on_end
+        )
         return tunnel
 
     def _admit(self, request: m.Admit) -> None:
@@ -123,12 +127,19 @@ class Worker:
         def dial_to(subject: str, ticket: bytes) -> SocketLink:
             context = self._contexts.client
             return dial(
-                request.host, request.port, request.peer, subject=subject, ticket=ticket, context=context
+                request.host,
+                request.port,
+                request.peer,
+                subject=subject,
+                ticket=ticket,
+                context=context,
             )
 
         problem, no_way = "", False
         try:
-            TunnelSource(tunnel, listen_sockets, dial_to, self._counter).open(request.operation, request.ticket)
+            TunnelSource(tunnel, listen_sockets, dial_to, self._counter).open(
+                request.operation, request.ticket
+            )
         except (PeerUnreachableError, LinkBrokenError) as error:
             problem, no_way = str(error), isinstance(error, PeerUnreachableError)
         except Exception as error:

@@ -28,7 +28,9 @@ def never_orphaned(uuid: str, directory: str) -> bool:
 class AdoptionBackend(Protocol):
     """The adoption part of `Backend`, whose rules on errors apply here too."""
 
-    async def list_foreign(self, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, ...]:
+    async def list_foreign(
+        self, is_orphaned: OrphanPredicate = never_orphaned
+    ) -> tuple[ForeignDomain, ...]:
         """Return the host's foreign domains, sorted by name, with any obstacle to adoption."""
         ...
 
@@ -40,7 +42,9 @@ class AdoptionBackend(Protocol):
         """
         ...
 
-    async def describe_foreign(self, name: str, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, Machine]:
+    async def describe_foreign(
+        self, name: str, is_orphaned: OrphanPredicate = never_orphaned
+    ) -> tuple[ForeignDomain, Machine]:
         """Describe a foreign domain that can be adopted now, including its disk sizes.
 
         Raises NOT_FOUND and FAILED_PRECONDITION as export_foreign.

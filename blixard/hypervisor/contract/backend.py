@@ -1,7 +1,7 @@
 """Defines the interface between a node and the hypervisor that runs its guests.
 
 The value types are immutable and contain everything a backend needs, so a backend never queries
-another layer. Every backend passes ``tests/hypervisor/test_backend_contract.py``. Guarantees that
+another layer. Every backend passes ``tests/hypervisor/contract/test_backend.py``. Guarantees that
 apply to all methods are documented on :class:`Backend`.
 """
 
@@ -187,7 +187,14 @@ class ConsoleStream(Protocol):
 
 
 class Backend(
-    GuestAgentBackend, DisplayBackend, SnapshotBackend, VolumeBackend, AdoptionBackend, MigrationBackend, CheckpointBackend, Protocol
+    GuestAgentBackend,
+    DisplayBackend,
+    SnapshotBackend,
+    VolumeBackend,
+    AdoptionBackend,
+    MigrationBackend,
+    CheckpointBackend,
+    Protocol,
 ):
     """Runs guests on one host.
 
@@ -314,8 +321,9 @@ class Backend(
         `source` is the uuid of a stopped domain with the same base image. The source cannot start
         and its disk cannot grow during the copy. An existing copy counts as success.
 
-        `on_progress` is called several times a second. If it returns False, the partial copy is removed
-        and this method returns False. A cancelled caller must make `on_progress` return False.
+        `on_progress` is called several times a second. If it returns False, the partial copy is
+        removed and this method returns False. A cancelled caller must make `on_progress` return
+        False.
 
         Raises FAILED_PRECONDITION if the source is missing, active or saved, or has another base or
         a larger disk; CONFLICT if the source disk changed during the copy; RESOURCE_EXHAUSTED if
@@ -323,7 +331,9 @@ class Backend(
         """
         ...
 
-    async def clone_disks(self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback) -> bool:
+    async def clone_disks(
+        self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback
+    ) -> bool:
         """Copy the root disk and volumes of a domain in any state, or of one of its snapshots.
 
         Works like copy_disk. The copies are from one point in time and contain no snapshots, and
@@ -336,7 +346,9 @@ class Backend(
         """
         ...
 
-    async def export_disk(self, uuid: str, fd: int, on_progress: ProgressCallback) -> ImageFormat | None:
+    async def export_disk(
+        self, uuid: str, fd: int, on_progress: ProgressCallback
+    ) -> ImageFormat | None:
         """Write the root disk of a stopped domain, including its base image, to an empty file.
 
         Returns the format of the written image, or None if `on_progress` returned False. The domain

@@ -1,10 +1,10 @@
 """Defines the backend calls that read a domain's disks at one point in time.
 
 Each consumer (backup or replication) has a *chain* of checkpoints, and requests the changes since
-the last checkpoint that it stored safely. A domain has one read session (`CheckpointExport`) at a time, and
-a session can be preempted. The unread extents then remain pending: at the next checkpoint the
-consumer reads those extents and the new changes. The consumer's data is complete as of the first
-checkpoint that leaves nothing pending.
+the last checkpoint that it stored safely. A domain has one read session (`CheckpointExport`) at a
+time, and a session can be preempted. The unread extents then remain pending: at the next checkpoint
+the consumer reads those extents and the new changes. The consumer's data is complete as of the
+first checkpoint that leaves nothing pending.
 """
 
 from __future__ import annotations

@@ -135,8 +135,8 @@ class MigrationBackend(Protocol):
         Returns True when the guest is gone from this host and complete on the target: either
         paused, or off with its snapshots and saved memory.
 
-        Returns False if `abort_migration` aborted the migration. Cancelling the caller also aborts it.
-        After an abort or any error, use `reclaim_guest` to find out where the guest is.
+        Returns False if `abort_migration` aborted the migration. Cancelling the caller also aborts
+        it. After an abort or any error, use `reclaim_guest` to find out where the guest is.
 
         :raises BlixardError: FAILED_PRECONDITION if the guest cannot be live-migrated, UNAVAILABLE
             for retryable failures.
@@ -158,8 +158,8 @@ class MigrationBackend(Protocol):
         paused. A stopped domain also counts as here. False means that only the target has the
         guest.
 
-        The tunnel to the target must already be closed. Raises `unresponsive_error` for a paused guest
-        whose process hangs, because the hypervisor may still be about to give that guest up.
+        The tunnel to the target must already be closed. Raises `unresponsive_error` for a paused
+        guest whose process hangs, because the hypervisor may still be about to give that guest up.
         """
         ...
 
@@ -174,7 +174,8 @@ class MigrationBackend(Protocol):
     async def live_migration_blocker(self, uuid: str) -> str:
         """Return why an active guest cannot be live-migrated; '' if it can.
 
-        Raises `unresponsive_error` if the guest's process hangs, because it cannot shut down either.
+        Raises `unresponsive_error` if the guest's process hangs, because it cannot shut down
+        either.
         """
         ...
 

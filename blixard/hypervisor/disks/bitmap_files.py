@@ -70,7 +70,9 @@ async def add(path: Path, name: str) -> None:
 
 
 async def drop(path: Path, selector: BitmapSelector) -> None:
-    """Durably remove the selected bitmaps. Raises as blixard.hypervisor.disks.qemu_img.run_on_file."""
+    """Durably remove the selected bitmaps. Raises as
+    blixard.hypervisor.disks.qemu_img.run_on_file.
+    """
     for name, consistent in (await asyncio.to_thread(list_bitmaps, path)).items():
         if selector(name, consistent):
             await _run_bitmap_command(path, name, "--remove")

@@ -14,10 +14,15 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.qcow2 import HEADER_READ_BYTES, parse_header
-from blixard.hypervisor.disks.qemu_img import QEMU_IMG, exit_error, lend_to_sandbox, qcow2_without_backing
+from blixard.hypervisor.disks.qemu_img import (
+    QEMU_IMG,
+    exit_error,
+    lend_to_sandbox,
+    qcow2_without_backing,
+)
 from blixard.hypervisor.host.files import MEDIA_ERRORS, translate_os_error
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import RunResult, Limits, fd_path, image_sandbox
+from blixard.security.sandbox import Limits, RunResult, fd_path, image_sandbox
 
 TIMEOUT_SECONDS = 3600
 QUICK_CHECK_BYTES = 128 << 30

@@ -40,7 +40,9 @@ def check_chain(chain: str) -> str:
     return chain
 
 
-def check_range(offset: int, length: int, size_bytes: int, max_length: int = READ_BYTES_MAX) -> None:
+def check_range(
+    offset: int, length: int, size_bytes: int, max_length: int = READ_BYTES_MAX
+) -> None:
     """Raise INVALID_ARGUMENT for a range that is too long or lies outside the disk."""
     if offset < 0 or not 0 <= length <= max_length or offset + length > size_bytes:
         message = (

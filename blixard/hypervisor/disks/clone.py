@@ -47,7 +47,9 @@ def missing_snapshot_error(clone_source: CloneSource) -> BlixardError:
     )
 
 
-def check_files(root: Path, domain: Domain, clone_source: CloneSource, inspect: OverlayInspector) -> None:
+def check_files(
+    root: Path, domain: Domain, clone_source: CloneSource, inspect: OverlayInspector
+) -> None:
     """Raise FAILED_PRECONDITION for a missing source file, or as `inspect` does. Blocks."""
     root_exists = inspect(replace(domain.overlay, path=str(root)))
     missing = [path for path in clone_source.volumes if not Path(path).exists()]
@@ -62,7 +64,8 @@ def allocated_bytes(path: Path) -> int:
 
 
 def check_free_space(directory: Path, needed_bytes: int, reserve_bytes: int) -> None:
-    """Raise RESOURCE_EXHAUSTED if using `needed_bytes` bytes would leave less than `reserve_bytes`. Blocks.
+    """Raise RESOURCE_EXHAUSTED if using `needed_bytes` bytes would leave less than `reserve_bytes`.
+    Blocks.
 
     This is checked before copying, because guests pause when a copy fills their file system.
     """
@@ -71,8 +74,10 @@ def check_free_space(directory: Path, needed_bytes: int, reserve_bytes: int) -> 
     if free < needed_bytes + reserve_bytes:
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
-            f"not enough free space to copy the disks: {-(-needed_bytes // _MIB)} MiB more are needed, "
-            f"{free // _MIB} MiB are free in {directory}, and {reserve_bytes // _MIB} MiB must remain free",
+            f"not enough free space to copy the disks: {-(-needed_bytes // _MIB)} MiB more are "
+            "needed, "
+            f"{free // _MIB} MiB are free in {directory}, and {reserve_bytes // _MIB} MiB must "
+            "remain free",
         )
 
 
@@ -98,7 +103,9 @@ async def create_atomically(
         await in_thread(prepare)
         complete = await work()
     except OSError as error:
-        raise translate_os_error(error, f"copying the disks of domain {clone_source.uuid}") from error
+        raise translate_os_error(
+            error, f"copying the disks of domain {clone_source.uuid}"
+        ) from error
     finally:
         if not complete:
             await in_thread(clear)
@@ -110,7 +117,9 @@ async def run_steps(steps: Sequence[tuple[int, CloneStep]], on_progress: Progres
     total, before = sum(size for size, _ in steps), 0
     for size, step in steps:
 
-        async def report_progress(done: int, of: int, size: int = size, before: int = before) -> bool:
+        async def report_progress(
+            done: int, of: int, size: int = size, before: int = before
+        ) -> bool:
             return await on_progress(before + size * min(done, of) // max(of, 1), total)
 
         if not await report_progress(0, 1) or not await step(report_progress):

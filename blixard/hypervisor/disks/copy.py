@@ -74,9 +74,14 @@ async def copy_root_disk(
     return complete
 
 
-async def copy_file(source: Path, target: Path, on_progress: ProgressCallback, *, expect_unchanged: bool = True) -> bool:
+async def copy_file(
+    source: Path, target: Path, on_progress: ProgressCallback, *, expect_unchanged: bool = True
+) -> bool:
     """Copy a file with FileCopier. If `on_progress` cancels, remove the copy and return False."""
-    copy = await in_thread(lambda: FileCopier(source, target, expect_unchanged=expect_unchanged), undo=FileCopier.discard)
+    copy = await in_thread(
+        lambda: FileCopier(source, target, expect_unchanged=expect_unchanged),
+        undo=FileCopier.discard,
+    )
     try:
         while await in_thread(copy.step):
             if not await on_progress(copy.done_bytes, copy.total_bytes):
@@ -93,8 +98,8 @@ class FileCopier:
     Uses a reflink, which takes no time or space, if the file system supports it. Otherwise the data
     is copied and holes are preserved. Progress counts allocated bytes.
 
-    :param expect_unchanged: require that the source is not written. If False, only the parts of the source
-        that do not change are valid in the copy.
+    :param expect_unchanged: require that the source is not written. If False, only the parts of the
+        source that do not change are valid in the copy.
     :raises BlixardError: RESOURCE_EXHAUSTED if the file system has too little free space.
     """
 

@@ -68,7 +68,9 @@ def extents_to_read(pending: Iterable[Extent], disk: DiskReader) -> list[Extent]
     return align_to_blocks(union(pending, disk.extents), disk.size_bytes)
 
 
-def split_for_reading(extents: Iterable[Extent], max_bytes: int = READ_BYTES_MAX) -> Iterator[Extent]:
+def split_for_reading(
+    extents: Iterable[Extent], max_bytes: int = READ_BYTES_MAX
+) -> Iterator[Extent]:
     """Split data extents at multiples of `max_bytes`. Zero extents need no read or split."""
     for extent in extents:
         if extent.zero:

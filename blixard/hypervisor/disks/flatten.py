@@ -18,7 +18,7 @@ from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.qemu_img import lend_to_sandbox
 from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import RunResult, Limits, Sandbox, fd_path, image_sandbox
+from blixard.security.sandbox import Limits, RunResult, Sandbox, fd_path, image_sandbox
 
 QEMU_IMG = "qemu-img"
 POLL_SECONDS = 0.25
@@ -47,8 +47,8 @@ async def flatten(
 
     :param source: a disk that is not being written.
     :param size_bytes: the upper bound of the work, reported to `on_progress` as the total.
-    :param is_own_disk: the disk belongs to this node, so the sandbox user temporarily owns it. A foreign
-        domain's disk keeps its owner, because a crash would leave the wrong owner; only the
+    :param is_own_disk: the disk belongs to this node, so the sandbox user temporarily owns it. A
+        foreign domain's disk keeps its owner, because a crash would leave the wrong owner; only the
         resource limits then apply.
     :param target_format: the output format.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
@@ -90,7 +90,9 @@ async def flatten_into(path: Path, source: Path, format_: str, size_bytes: int) 
     with file_errors(f"creating {path}"):
         fd = await in_thread(lambda: os.open(path, flags, 0o600), undo=os.close)
     try:
-        await flatten(source, size_bytes, fd, on_progress=ignore_progress, format_=format_, is_own_disk=True)
+        await flatten(
+            source, size_bytes, fd, on_progress=ignore_progress, format_=format_, is_own_disk=True
+        )
     finally:
         await in_thread(lambda: os.close(fd))
 

@@ -1,8 +1,8 @@
 """Transfers the files of a stopped VM to another host over one connected socket.
 
-The source sends a manifest (`TransferManifest`), then each file without its holes. The target replies once it
-has accepted the files. The tunnel that carries the socket provides encryption and detects dead
-peers. Every function blocks; shut the socket down to abort a transfer.
+The source sends a manifest (`TransferManifest`), then each file without its holes. The target
+replies once it has accepted the files. The tunnel that carries the socket provides encryption and
+detects dead peers. Every function blocks; shut the socket down to abort a transfer.
 """
 
 from __future__ import annotations

@@ -100,7 +100,9 @@ def check_base(overlay: Overlay) -> None:
         if header is None:
             raise _unusable_base_error(overlay, "is missing")
         if header.backing_path:
-            raise _unusable_base_error(overlay, f"has a backing file of its own, {header.backing_path!r}")
+            raise _unusable_base_error(
+                overlay, f"has a backing file of its own, {header.backing_path!r}"
+            )
         size = header.size_bytes
     if size > overlay.size_bytes:
         raise BlixardError(

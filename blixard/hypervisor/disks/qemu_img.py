@@ -138,7 +138,9 @@ def qcow2_without_backing(fd: int) -> str:
     return "json:" + json.dumps({"driver": "qcow2", "backing": None, "file": file})
 
 
-async def run_on_file(path: Path, fd: int, arguments: tuple[str, ...], *, program: str = "") -> None:
+async def run_on_file(
+    path: Path, fd: int, arguments: tuple[str, ...], *, program: str = ""
+) -> None:
     """Run qemu-img, or another `program` of QEMU, in the sandbox with one descriptor.
 
     Raises FAILED_PRECONDITION when it fails or is not installed, RESOURCE_EXHAUSTED when the disk

@@ -16,7 +16,9 @@ GRACE_SECONDS = 10.0
 
 
 class ReaderHold:
-    """One reader's hold on the lock. `cleanup` is unwound at its end, before the next reader runs."""
+    """One reader's hold on the lock. `cleanup` is unwound at its end, before the next reader
+    runs.
+    """
 
     def __init__(self) -> None:
         self.stop_requested = asyncio.Event()
@@ -28,7 +30,9 @@ class ReaderHold:
     def check(self) -> None:
         """Raise CONFLICT if the session has been ended."""
         if self._end_reason:
-            raise BlixardError(Code.CONFLICT, f"reading the disks was interrupted: {self._end_reason}")
+            raise BlixardError(
+                Code.CONFLICT, f"reading the disks was interrupted: {self._end_reason}"
+            )
 
     async def end(self, reason: str) -> None:
         """End the session and wait for its cleanup. Idempotent."""
@@ -109,7 +113,9 @@ class ReaderLock:
         await hold.started.wait()
         _, since = self._current.get(uuid, (hold, None))
         with suppress(TimeoutError):
-            async with asyncio.timeout_at(None if since is None else since + self.time_slice_seconds):
+            async with asyncio.timeout_at(
+                None if since is None else since + self.time_slice_seconds
+            ):
                 await hold.ended.wait()
         hold.stop_requested.set()
         with suppress(TimeoutError):

@@ -36,7 +36,12 @@ _BlockNode = dict[str, object]
 
 
 async def extract(
-    copy: Path, target: Path, on_progress: ProgressCallback, *, snapshot: str, base_path: Overlay | None
+    copy: Path,
+    target: Path,
+    on_progress: ProgressCallback,
+    *,
+    snapshot: str,
+    base_path: Overlay | None,
 ) -> bool:
     """Write the content of a snapshot in `copy` ('' for the current state) to `target`.
 
@@ -63,7 +68,9 @@ async def extract(
     return True
 
 
-async def create_thin_overlay(copy: Path, base_path: Overlay, on_progress: ProgressCallback) -> bool:
+async def create_thin_overlay(
+    copy: Path, base_path: Overlay, on_progress: ProgressCallback
+) -> bool:
     """Create a root disk that stores the differences between standalone `copy` and the base.
 
     The result and errors are as for `extract`.
@@ -89,7 +96,9 @@ async def _open_files(
     header = await asyncio.to_thread(read_header, copy)
     if header is None:
         raise BlixardError(Code.CONFLICT, f"{copy} was removed while a disk was being copied")
-    base = () if base_path is None else ("-u", "-F", base_path.base_format, "-b", base_path.base_path)
+    base = (
+        () if base_path is None else ("-u", "-F", base_path.base_format, "-b", base_path.base_path)
+    )
     await create_qcow2(partial_path(target), header.size_bytes, *base)
     old = await stack.enter_async_context(lend_to_sandbox(copy, image_sandbox()))
     new = await stack.enter_async_context(lend_to_sandbox(partial_path(target), image_sandbox()))
@@ -120,10 +129,14 @@ def _json_filename(node: _BlockNode) -> str:
     return f"json:{json.dumps(node)}"
 
 
-async def _run(arguments: list[str], fds: list[int], size: int, on_progress: ProgressCallback) -> bool:
+async def _run(
+    arguments: list[str], fds: list[int], size: int, on_progress: ProgressCallback
+) -> bool:
     """Run qemu-img and report progress. `fds` holds the input, the output, then other files."""
     limits = Limits(
-        wall_seconds=_TIMEOUT_SECONDS, cpu_seconds=_TIMEOUT_SECONDS, file_bytes=size + size // 64 + METADATA_BYTES
+        wall_seconds=_TIMEOUT_SECONDS,
+        cpu_seconds=_TIMEOUT_SECONDS,
+        file_bytes=size + size // 64 + METADATA_BYTES,
     )
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
     run = image_sandbox().run(QEMU_IMG, arguments, fds=fds, limits=limits)

@@ -22,7 +22,7 @@ from blixard.hypervisor.contract.agent import (
     GuestOutput,
     not_a_directory_error,
 )
-from blixard.hypervisor.qga.link import not_connected_error, not_running_error
+from blixard.hypervisor.qga.session import not_connected_error, not_running_error
 from blixard.model.errors import BlixardError, Code
 
 ENVIRONMENT = {"PATH": "/usr/bin:/bin", "HOME": "/root"}
@@ -133,13 +133,17 @@ class FakeAgents:
         if path in _SPECIAL or (path in files and not self._is_directory(uuid, path)):
             raise not_a_directory_error(path, name)
         if not self._is_directory(uuid, posixpath.dirname(path)):
-            raise _path_error(path, name, "is in a directory that does not exist", field="directory")
+            raise _path_error(
+                path, name, "is in a directory that does not exist", field="directory"
+            )
         archive = b"".join([data async for data in body])
         self._check(uuid)
         try:
             new = _unpack_archive(archive, path)
         except tarfile.TarError as error:
-            raise _path_error(path, name, f"cannot be copied: {error}", field="directory") from error
+            raise _path_error(
+                path, name, f"cannot be copied: {error}", field="directory"
+            ) from error
         for at, file in new.items():
             exists = at in files or at in _DIRECTORIES
             if exists and self._is_directory(uuid, at) != (file.kind == tarfile.DIRTYPE):

@@ -23,12 +23,16 @@ from blixard.hypervisor.fake.overlay import make_placeholder, placeholder_bytes
 from blixard.hypervisor.fake.power import FakePower
 from blixard.hypervisor.fake.snapshots import FakeSnapshots
 from blixard.hypervisor.fake.store import DomainRecord
-from blixard.hypervisor.fake.update import apply_live_changes, apply_without_detach, not_released_error
+from blixard.hypervisor.fake.update import (
+    apply_live_changes,
+    apply_without_detach,
+    not_released_error,
+)
 from blixard.hypervisor.host.check import (
     check_directory,
+    check_dns_names,
     check_domain,
     check_name,
-    check_dns_names,
     check_uuid,
 )
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState, Overlay
-from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent, CheckpointExport, StoredDisk
+from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskWriter, Extent, StoredDisk
 from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.disks.check import damaged_disk_error
@@ -40,7 +40,9 @@ from blixard.model.boot_state import BootState
 
 
 class _Reader:
-    def __init__(self, disk: DiskContent, since: LogPosition | None, check: Callable[[], None]) -> None:
+    def __init__(
+        self, disk: DiskContent, since: LogPosition | None, check: Callable[[], None]
+    ) -> None:
         self._disk = disk
         self._check = check
         self.size_bytes = disk.size_bytes
@@ -88,7 +90,9 @@ class FakeCheckpoints(FakeDomains):
         check_chain(chain)
         self._begin_call("checkpoint", check_uuid(uuid))
         async with self.reader_lock.acquire(uuid) as turn:
-            yield await self._serial.run(uuid, self._take_checkpoint(uuid, chain, since, quiesce, turn))
+            yield await self._serial.run(
+                uuid, self._take_checkpoint(uuid, chain, since, quiesce, turn)
+            )
 
     async def chains(self, uuid: str) -> frozenset[str]:
         self._begin_call("chains", check_uuid(uuid))
@@ -133,7 +137,9 @@ class FakeCheckpoints(FakeDomains):
         self._begin_call("check_disk", uuid or path)
         return await asyncio.to_thread(content.find_damage, path, base_path)
 
-    async def _take_checkpoint(self, uuid: str, chain: str, since: str, quiesce: bool, hold: ReaderHold) -> CheckpointExport:
+    async def _take_checkpoint(
+        self, uuid: str, chain: str, since: str, quiesce: bool, hold: ReaderHold
+    ) -> CheckpointExport:
         record = self._require_record(uuid)
         domain = (record.state in ACTIVE_STATES and record.booted) or record.domain
         paths = [domain.overlay.path, *(disk.path for disk in domain.disks)]

@@ -19,14 +19,18 @@ from blixard.hypervisor.host.files import write_private
 class FakeClones(FakeDomains):
     """The cloning method of `FakeBackend`."""
 
-    async def clone_disks(self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback) -> bool:
+    async def clone_disks(
+        self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback
+    ) -> bool:
         check_domain(domain, self._networks.names)
         disk_clone.check_clone_source(clone_source)
         self._begin_call("clone_disks", clone_source.uuid)
         if await disk_clone.clone_exists(domain, is_placeholder):
             return True
         async with self.reader_lock.acquire(clone_source.uuid):
-            contents = await self._serial.run(clone_source.uuid, self._contents(domain, clone_source))
+            contents = await self._serial.run(
+                clone_source.uuid, self._contents(domain, clone_source)
+            )
 
         async def write(path: str, _: ProgressCallback) -> bool:
             self._inject_fault("clone_disks:write", clone_source.uuid)
@@ -35,11 +39,15 @@ class FakeClones(FakeDomains):
 
         async def work() -> bool:
             needed, directory = sum(map(len, contents.values())), Path(domain.directory)
-            await asyncio.to_thread(disk_clone.check_free_space, directory, needed, clone_source.spare_bytes)
+            await asyncio.to_thread(
+                disk_clone.check_free_space, directory, needed, clone_source.spare_bytes
+            )
             steps = [(len(text), partial(write, path)) for path, text in contents.items()]
             return await disk_clone.run_steps(steps, on_progress)
 
-        return await self._serial.run(domain.uuid, disk_clone.create_atomically(domain, clone_source, work))
+        return await self._serial.run(
+            domain.uuid, disk_clone.create_atomically(domain, clone_source, work)
+        )
 
     async def _contents(self, domain: Domain, clone_source: CloneSource) -> dict[str, bytes]:
         """Return the content of each cloned disk by target path, with the root disk last."""
@@ -47,7 +55,9 @@ class FakeClones(FakeDomains):
         if record is None:
             raise cannot_copy_error(clone_source.uuid, "does not exist")
         root = record.domain.overlay.path
-        await asyncio.to_thread(disk_clone.check_files, Path(root), domain, clone_source, is_placeholder)
+        await asyncio.to_thread(
+            disk_clone.check_files, Path(root), domain, clone_source, is_placeholder
+        )
         held: dict[str, bytes] = {}
         if clone_source.snapshot:
             snapshots = await asyncio.to_thread(self._snapshot_files.load, clone_source.uuid)

@@ -99,7 +99,9 @@ class DiskContent:
         written = self.written_extents()
         looked_at = [
             *(extent for extent in written if not extent.zero),
-            *extents.intersect(written, extents.align_to_blocks([Extent(0, image_bytes)], self.size_bytes)),
+            *extents.intersect(
+                written, extents.align_to_blocks([Extent(0, image_bytes)], self.size_bytes)
+            ),
         ]
         found = {}
         candidates = extents.merge(Extent(extent.offset, extent.length) for extent in looked_at)

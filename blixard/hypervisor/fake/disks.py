@@ -8,9 +8,9 @@ from pathlib import Path
 import msgspec
 
 from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile
-from blixard.hypervisor.contract.adoption import OrphanPredicate, require_adoptable, never_orphaned
+from blixard.hypervisor.contract.adoption import OrphanPredicate, never_orphaned, require_adoptable
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, ProgressCallback
-from blixard.hypervisor.disks.copy import PROBLEM_RUNNING, copy_root_disk, cannot_copy_error
+from blixard.hypervisor.disks.copy import PROBLEM_RUNNING, cannot_copy_error, copy_root_disk
 from blixard.hypervisor.disks.volume_files import remove_volume
 from blixard.hypervisor.fake import volumes as fake_volumes
 from blixard.hypervisor.fake.domains import FakeDomains
@@ -73,20 +73,28 @@ class FakeDisks(FakeDomains):
         self._begin_call("copy_disk", check_uuid(source))
         return await self._serial.run(source, self._copy_disk(domain, source, on_progress))
 
-    async def export_disk(self, uuid: str, fd: int, on_progress: ProgressCallback) -> ImageFormat | None:
+    async def export_disk(
+        self, uuid: str, fd: int, on_progress: ProgressCallback
+    ) -> ImageFormat | None:
         self._begin_call("export_disk", check_uuid(uuid))
         return await self._serial.run(uuid, self._export_disk(uuid, fd, on_progress))
 
-    async def list_foreign(self, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, ...]:
+    async def list_foreign(
+        self, is_orphaned: OrphanPredicate = never_orphaned
+    ) -> tuple[ForeignDomain, ...]:
         self._begin_call("foreign")
         found = [*self.foreign_domains, *map(_as_orphan, self._orphaned_records(is_orphaned))]
         return tuple(sorted(found, key=lambda domain: domain.name))
 
     def _orphaned_records(self, is_orphaned: OrphanPredicate) -> list[DomainRecord]:
         records = self._records.values()
-        return [record for record in records if is_orphaned(record.domain.uuid, record.domain.directory)]
+        return [
+            record for record in records if is_orphaned(record.domain.uuid, record.domain.directory)
+        ]
 
-    async def describe_foreign(self, name: str, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, Machine]:
+    async def describe_foreign(
+        self, name: str, is_orphaned: OrphanPredicate = never_orphaned
+    ) -> tuple[ForeignDomain, Machine]:
         domain = require_adoptable(await self.list_foreign(is_orphaned), name)
         paths = domain.disk_paths or (domain.disk_path,)
         return domain, Machine(
@@ -104,7 +112,13 @@ class FakeDisks(FakeDomains):
         return await asyncio.to_thread(nvram_tpm.read, file)
 
     async def export_foreign(
-        self, name: str, fd: int, on_progress: ProgressCallback, is_orphaned: OrphanPredicate = never_orphaned, *, disk: int = 0
+        self,
+        name: str,
+        fd: int,
+        on_progress: ProgressCallback,
+        is_orphaned: OrphanPredicate = never_orphaned,
+        *,
+        disk: int = 0,
     ) -> ImageFormat | None:
         self._begin_call("export_foreign")
         _, machine = await self.describe_foreign(name, is_orphaned)
@@ -129,7 +143,9 @@ class FakeDisks(FakeDomains):
         path = Path(record.domain.overlay.path)
         return await copy_root_disk(path, domain, inspect=is_placeholder, on_progress=on_progress)
 
-    async def _export_disk(self, uuid: str, fd: int, on_progress: ProgressCallback) -> ImageFormat | None:
+    async def _export_disk(
+        self, uuid: str, fd: int, on_progress: ProgressCallback
+    ) -> ImageFormat | None:
         record = self._records.get(uuid)
         if record is None or record.state in ACTIVE_STATES:
             raise cannot_copy_error(uuid, "does not exist" if record is None else PROBLEM_RUNNING)

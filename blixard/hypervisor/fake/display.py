@@ -30,7 +30,9 @@ def _serve(name: str) -> Generator[tuple[bytes, int], bytes, bytes]:
         return b"\0" + _encode_reason(f"this display supports only {VERSION.decode().strip()}")
     chosen = yield b"\x01" + _SECURITY_NONE, 1
     if chosen != _SECURITY_NONE:
-        return struct.pack(">I", 1) + _encode_reason("this display does not support the security type")
+        return struct.pack(">I", 1) + _encode_reason(
+            "this display does not support the security type"
+        )
     yield _OK, 1
     size = struct.pack(">HH", WIDTH, HEIGHT)
     answer = size + _PIXEL_FORMAT + struct.pack(">I", len(name)) + name.encode("ascii")
@@ -73,7 +75,10 @@ class RfbServer:
         self._received += data
         answers = b""
         while not self.ended and len(self._received) >= self._bytes_needed:
-            part, self._received = self._received[: self._bytes_needed], self._received[self._bytes_needed :]
+            part, self._received = (
+                self._received[: self._bytes_needed],
+                self._received[self._bytes_needed :],
+            )
             try:
                 answer, self._bytes_needed = self._protocol.send(part)
             except StopIteration as last:

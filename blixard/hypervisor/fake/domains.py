@@ -26,7 +26,7 @@ from blixard.hypervisor.fake.display import FakeDisplay
 from blixard.hypervisor.fake.faults import Faults
 from blixard.hypervisor.fake.networks import guest_addresses, leases, mtus
 from blixard.hypervisor.fake.snapshot_files import SnapshotFiles
-from blixard.hypervisor.fake.store import FakeStore, DomainRecord
+from blixard.hypervisor.fake.store import DomainRecord, FakeStore
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
@@ -88,7 +88,9 @@ class FakeDomains:
         self._aborted_migrations: set[str] = set()  # outgoing migrations that were cancelled
         self._opened = False
         self.dns_names: dict[str, str] = {}  # the DNS names on the nat network, by address
-        self.foreign_domains: list[ForeignDomain] = []  # simulated foreign domains with raw disk files
+        self.foreign_domains: list[
+            ForeignDomain
+        ] = []  # simulated foreign domains with raw disk files
 
     @property
     def name(self) -> str:

@@ -40,9 +40,9 @@ class Faults(msgspec.Struct, kw_only=True):
         lacks the bridge.
     :param ignores_balloon: True lets the guest keep its maximum memory.
     :param keeps_disks: True makes the running guest ignore requests to unplug a disk.
-    :param state_after_failed_migration: returns the guest's state on the source after a failed migration. RUNNING: the
-        guest continues, as with libvirt. PAUSED: the guest stays paused, as if libvirtd had been
-        killed. FAILED: the guest's process was killed.
+    :param state_after_failed_migration: returns the guest's state on the source after a failed
+        migration. RUNNING: the guest continues, as with libvirt. PAUSED: the guest stays paused, as
+        if libvirtd had been killed. FAILED: the guest's process was killed.
     :param loses_checkpoints: called at each checkpoint. True discards the earlier checkpoints.
     """
 

@@ -3,7 +3,8 @@
 The target backend registers itself under the path of the migration's control socket, and the source
 looks it up there. No socket is connected. Each stage is a fault injection point, such as
 ``send:disks``. At ``send:answered``, the target has the complete guest but the source does not know
-that yet. After a failure, ``Faults.state_after_failed_migration`` decides the guest's state on the source.
+that yet. After a failure, ``Faults.state_after_failed_migration`` decides the guest's state on the
+source.
 """
 
 from __future__ import annotations
@@ -15,7 +16,14 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState
-from blixard.hypervisor.contract.migration import TargetLayout, MigrationLimits, MigrationProgress, MigrationSockets, MigrationStage, already_running_error
+from blixard.hypervisor.contract.migration import (
+    MigrationLimits,
+    MigrationProgress,
+    MigrationSockets,
+    MigrationStage,
+    TargetLayout,
+    already_running_error,
+)
 from blixard.hypervisor.fake import volumes as fake_volumes
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.overlay import make_placeholder
@@ -125,7 +133,9 @@ class FakeMigration(FakeDomains):
                 await asyncio.to_thread(path.unlink, missing_ok=True)
                 await asyncio.to_thread(fake_volumes.create_volume, path, volume_bytes[disk.name])
 
-    async def _send_live(self, uuid: str, target: FakeMigration, on_progress: Callable[[MigrationProgress], None]) -> bool:
+    async def _send_live(
+        self, uuid: str, target: FakeMigration, on_progress: Callable[[MigrationProgress], None]
+    ) -> bool:
         record = self._require_record(uuid)
         if record.state not in ACTIVE_STATES:
             del self._migration_limits[uuid]
@@ -134,7 +144,13 @@ class FakeMigration(FakeDomains):
         try:
             await self.reader_lock.end(uuid, "the guest is migrating to another host")
             for stage in (MigrationStage.STARTING, MigrationStage.DISKS, MigrationStage.MEMORY):
-                on_progress(MigrationProgress(stage=stage, bytes_total=record.disk_bytes, bytes_per_second=BYTES_PER_SECOND))
+                on_progress(
+                    MigrationProgress(
+                        stage=stage,
+                        bytes_total=record.disk_bytes,
+                        bytes_per_second=BYTES_PER_SECOND,
+                    )
+                )
                 await asyncio.sleep(self._stage_seconds)
                 self._inject_fault(f"send:{stage.value}", uuid)
                 if uuid in self._aborted_migrations:
@@ -162,7 +178,9 @@ class FakeMigration(FakeDomains):
         standing = replace(record, state=DomainState.PAUSED, reason=REASON_MIGRATING)
         if record.state is DomainState.RUNNING:
             await self._save(standing)
-        on_progress(MigrationProgress(stage=MigrationStage.SWITCHING, bytes_done=total, bytes_total=total))
+        on_progress(
+            MigrationProgress(stage=MigrationStage.SWITCHING, bytes_done=total, bytes_total=total)
+        )
         await asyncio.sleep(self._stage_seconds)
         self._inject_fault("send:switching", uuid)
         await target._serial.run(uuid, target._accept_live(record, expected))
@@ -210,7 +228,9 @@ class FakeMigration(FakeDomains):
                 raise BlixardError(Code.FAILED_PRECONDITION, f"{record.domain.name} is running")
             await self.reader_lock.end(uuid, "the domain is migrating to another host")
             total = record.disk_bytes
-            on_progress(MigrationProgress(stage=MigrationStage.DISKS, bytes_done=0, bytes_total=total))
+            on_progress(
+                MigrationProgress(stage=MigrationStage.DISKS, bytes_done=0, bytes_total=total)
+            )
             await asyncio.sleep(0)
             self._inject_fault("send:disks", uuid)
             if uuid in self._aborted_migrations:
@@ -218,7 +238,9 @@ class FakeMigration(FakeDomains):
             kept = await asyncio.to_thread(self._snapshot_files.load, uuid)
             await target._accept_offline(record, kept)
             self._inject_fault("send:answered", uuid)
-            on_progress(MigrationProgress(stage=MigrationStage.DISKS, bytes_done=total, bytes_total=total))
+            on_progress(
+                MigrationProgress(stage=MigrationStage.DISKS, bytes_done=total, bytes_total=total)
+            )
         finally:
             del self._migration_limits[uuid]
         await asyncio.to_thread(self._snapshot_files.remove_all, uuid)
@@ -226,7 +248,9 @@ class FakeMigration(FakeDomains):
         del self._records[uuid]
         return True
 
-    async def _accept_offline(self, record: DomainRecord, snapshots: Mapping[str, StoredSnapshot]) -> None:
+    async def _accept_offline(
+        self, record: DomainRecord, snapshots: Mapping[str, StoredSnapshot]
+    ) -> None:
         domain = self._incoming.pop(record.domain.uuid)
         await asyncio.to_thread(_copy_disks, record.domain, domain)
         for kept in snapshots.values():

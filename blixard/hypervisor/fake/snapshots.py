@@ -9,7 +9,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.contract.snapshots import ObservedSnapshot, check_request_number, check_snapshot_name
+from blixard.hypervisor.contract.snapshots import (
+    ObservedSnapshot,
+    check_request_number,
+    check_snapshot_name,
+)
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.snapshot_files import POWER_BY_STATE, StoredSnapshot
 from blixard.hypervisor.fake.store import DomainRecord

@@ -20,7 +20,9 @@ PARTIAL_SUFFIX = ".partial"
 
 MEDIA_ERRORS = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG})
 """How disks and file systems report that stored data is damaged."""
-_EXHAUSTION_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM})
+_EXHAUSTION_ERRORS = frozenset(
+    {errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
+)
 
 
 def partial_path(path: Path) -> Path:
@@ -103,7 +105,9 @@ def supports_direct_io(*paths: Path) -> bool:
 
 def translate_os_error(error: OSError, action: str) -> BlixardError:
     """Return the BlixardError for a failed file operation. The caller chains the cause."""
-    code = Code.RESOURCE_EXHAUSTED if error.errno in _EXHAUSTION_ERRORS else Code.FAILED_PRECONDITION
+    code = (
+        Code.RESOURCE_EXHAUSTED if error.errno in _EXHAUSTION_ERRORS else Code.FAILED_PRECONDITION
+    )
     where = f" {error.filename}" if error.filename else ""
     return BlixardError(code, f"{action}: {error.strerror or error}{where}")
 

@@ -23,8 +23,8 @@ class KeyedQueue:
         its cleanup finish before the cancellation is raised. Only the work's own timeouts bound
         that delay.
 
-        :param cancellable: cancel the work together with its caller. Use this for long-running work that
-            another component finishes or cleans up.
+        :param cancellable: cancel the work together with its caller. Use this for long-running work
+            that another component finishes or cleans up.
         """
         lock = self._locks.setdefault(key, asyncio.Lock())
         self._users[key] = self._users.get(key, 0) + 1

@@ -80,7 +80,9 @@ def blank_timestamps(image: bytes) -> bytes:
         root = descriptor + _ROOT_RECORD
         _blank_record(blank, root)
         extent = _read_little_endian(image, root, _RECORD_EXTENT) * SECTOR_BYTES
-        for record in _records(image, extent, extent + _read_little_endian(image, root, _RECORD_SIZE)):
+        for record in _records(
+            image, extent, extent + _read_little_endian(image, root, _RECORD_SIZE)
+        ):
             _blank_record(blank, record)
     return bytes(blank)
 

@@ -31,12 +31,18 @@ class AdoptionCalls:
 
     client: LibvirtClient
 
-    async def list_foreign(self, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, ...]:
+    async def list_foreign(
+        self, is_orphaned: OrphanPredicate = never_orphaned
+    ) -> tuple[ForeignDomain, ...]:
         query = partial(foreign.list_foreign, owner=self.client.owner, is_orphaned=is_orphaned)
         return await self.client.guests.call("list foreign domains", query)
 
-    async def describe_foreign(self, name: str, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, Machine]:
-        query = partial(foreign.describe, name=name, owner=self.client.owner, is_orphaned=is_orphaned)
+    async def describe_foreign(
+        self, name: str, is_orphaned: OrphanPredicate = never_orphaned
+    ) -> tuple[ForeignDomain, Machine]:
+        query = partial(
+            foreign.describe, name=name, owner=self.client.owner, is_orphaned=is_orphaned
+        )
         return await self.client.guests.call(f"inspect domain {name}", query)
 
     async def read_tpm_state(self, uuid: str) -> bytes:
@@ -44,7 +50,13 @@ class AdoptionCalls:
         return await asyncio.to_thread(nvram_tpm.read, file)
 
     async def export_foreign(
-        self, name: str, fd: int, on_progress: ProgressCallback, is_orphaned: OrphanPredicate = never_orphaned, *, disk: int = 0
+        self,
+        name: str,
+        fd: int,
+        on_progress: ProgressCallback,
+        is_orphaned: OrphanPredicate = never_orphaned,
+        *,
+        disk: int = 0,
     ) -> ImageFormat | None:
         _, machine = await self.describe_foreign(name, is_orphaned)
         if disk >= len(machine.disks):
@@ -55,13 +67,19 @@ class AdoptionCalls:
         part = machine.disks[disk]
         path = Path(part.file)
         before = await asyncio.to_thread(path.stat)
-        complete = await flatten(path, part.size_bytes, fd, on_progress=on_progress, format_=part.format)
+        complete = await flatten(
+            path, part.size_bytes, fd, on_progress=on_progress, format_=part.format
+        )
         if complete:
             await asyncio.to_thread(foreign.check_unchanged, path, before)
         return ImageFormat.QCOW2 if complete else None
 
     async def discard_foreign(self, name: str, is_orphaned: OrphanPredicate) -> None:
-        remove = partial(foreign.discard, name=name, owner=self.client.owner, is_orphaned=is_orphaned)
+        remove = partial(
+            foreign.discard, name=name, owner=self.client.owner, is_orphaned=is_orphaned
+        )
         directory = await self.client.guests.call(f"remove domain {name}", remove)
-        await asyncio.to_thread(tpm_state.remove, Path(directory).name, self.client.tpm_state_directory)
+        await asyncio.to_thread(
+            tpm_state.remove, Path(directory).name, self.client.tpm_state_directory
+        )
         await remove_storage(directory)

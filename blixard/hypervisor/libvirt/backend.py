@@ -83,7 +83,9 @@ class LibvirtBackend:
         self.jobs = BackupJobs(connection, client.guests, client.serial, owner, directory)
         self.reader_lock = self.jobs.reader_lock
         shared = (self.jobs, client.guests, client.serial, owner)
-        readings = CheckpointExports(*shared, lambda uuid: tpm_state.state_path(uuid, client.tpm_state_directory))
+        readings = CheckpointExports(
+            *shared, lambda uuid: tpm_state.state_path(uuid, client.tpm_state_directory)
+        )
         domain = DomainCalls(
             client, self._monitor, self.jobs, readings, self._listeners, accelerator, networks
         )
@@ -91,7 +93,9 @@ class LibvirtBackend:
         self._bind_domains(domain, PowerCalls(client, self._monitor, readings, networks))
         self._bind_host(HostCalls(client, accelerator, networks), AdoptionCalls(client))
         self._bind_guest_access(ConsoleCalls(client), self._agents)
-        self._bind_disks(DiskCalls(client, readings), CopyCalls(client, DiskCloner(*shared), networks))
+        self._bind_disks(
+            DiskCalls(client, readings), CopyCalls(client, DiskCloner(*shared), networks)
+        )
         self._bind_snapshots(SnapshotCalls(client, self.jobs, readings, networks))
         self._bind_checkpoints(CheckpointCalls(readings))
         self._bind_migration(

@@ -28,8 +28,9 @@ class LibvirtClient:
     """Gives the parts of the backend access to libvirtd.
 
     `connection` serves the calls that never wait for a guest. The pools `guests`, `ends` and
-    `memories` serve the calls that can wait. `serial` has one lock per domain UUID. `save_directory` and
-    `tpm_state_directory` are libvirt's directories for managed save files and for TPM states.
+    `memories` serve the calls that can wait. `serial` has one lock per domain UUID.
+    `save_directory` and `tpm_state_directory` are libvirt's directories for managed save files and
+    for TPM states.
 
     :param directory: libvirtd's ``/var/lib/libvirt``, as this process sees it.
     """

@@ -42,19 +42,25 @@ class CopyCalls:
         check_uuid(source)
         return await self.client.serial.run(source, self._copy_disk(domain, source, on_progress))
 
-    async def clone_disks(self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback) -> bool:
+    async def clone_disks(
+        self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback
+    ) -> bool:
         check_domain(domain, self.networks.names)
         check_clone_source(clone_source)
         return await self.clones.clone(domain, clone_source, on_progress)
 
-    async def export_disk(self, uuid: str, fd: int, on_progress: ProgressCallback) -> ImageFormat | None:
+    async def export_disk(
+        self, uuid: str, fd: int, on_progress: ProgressCallback
+    ) -> ImageFormat | None:
         check_uuid(uuid)
         complete = await self.client.serial.run(uuid, self._export_disk(uuid, fd, on_progress))
         return ImageFormat.QCOW2 if complete else None
 
     async def _copy_disk(self, domain: Domain, source: str, on_progress: ProgressCallback) -> bool:
         path = await self._root_disk(source)
-        if complete := await copy_root_disk(path, domain, inspect=inspect_overlay, on_progress=on_progress):
+        if complete := await copy_root_disk(
+            path, domain, inspect=inspect_overlay, on_progress=on_progress
+        ):
             await bitmap_files.drop(Path(domain.overlay.path), bitmap_files.is_checkpoint_bitmap)
         return complete
 

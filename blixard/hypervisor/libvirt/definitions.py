@@ -30,8 +30,8 @@ from blixard.hypervisor.libvirt.xml.metadata import (
     NAMESPACE,
     REVERT_NAMESPACE,
     DomainMark,
-    parse_number,
     parse_mark,
+    parse_number,
 )
 from blixard.model.errors import BlixardError, Code
 

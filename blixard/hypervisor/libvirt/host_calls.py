@@ -33,7 +33,9 @@ class HostCalls:
         found = await self.client.connection.call("describe the host", observing.host_info)
         describe_cpu = partial(host_cpu.query_offer, accelerator=self.accelerator)
         offer = await self.client.connection.call("describe the host's CPU", describe_cpu)
-        describe_networks = partial(describe_host_networks, table=self.networks, owner=self.client.owner)
+        describe_networks = partial(
+            describe_host_networks, table=self.networks, owner=self.client.owner
+        )
         subnet, mtus = await self.client.connection.call("describe the networks", describe_networks)
         return HostFacts(
             cpus=found.cpus,

@@ -89,7 +89,11 @@ def assign_root_port(nic: Element, domain: Element) -> bool:
     are not preserved, and could not hot-plug the NIC into a guest without a bridge. No I/O.
     """
     model = nic.find("model")
-    if model is None or model.get("type") not in _CONVENTIONAL_PCI_MODELS or _address(nic) is not None:
+    if (
+        model is None
+        or model.get("type") not in _CONVENTIONAL_PCI_MODELS
+        or _address(nic) is not None
+    ):
         return False
     taken = {
         int(address["bus"], 16)

@@ -97,7 +97,9 @@ class PortForwarder:
         if port is None or len(port.connections) >= CONNECTIONS_MAX or total >= ALL_CONNECTIONS_MAX:
             writer.transport.abort()
             return
-        task = spawn(self._proxy(route, reader, writer), name="forward", on_failure=_log_unexpected_error)
+        task = spawn(
+            self._proxy(route, reader, writer), name="forward", on_failure=_log_unexpected_error
+        )
         port.connections.add(task)
         task.add_done_callback(port.connections.discard)
         task.add_done_callback(lambda _: writer.transport.abort())

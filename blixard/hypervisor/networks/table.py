@@ -46,7 +46,9 @@ def colliding_route(subnet: str, own_interface: str, routes: str) -> str:
         interface, destination, *rest = line.split()
         if interface == own_interface:
             continue
-        network = ipaddress.IPv4Network((_parse_hex_address(destination), _parse_hex_address(rest[5])))
+        network = ipaddress.IPv4Network(
+            (_parse_hex_address(destination), _parse_hex_address(rest[5]))
+        )
         if network.prefixlen and network.overlaps(guest_network):
             return f"{network} dev {interface}"
     return ""

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Any
 
 from blixard.hypervisor.qga import shell
-from blixard.hypervisor.qga.link import AgentSession, AgentRefusedError
 from blixard.hypervisor.qga.scripts import SET_CLOCK
+from blixard.hypervisor.qga.session import AgentRefusedError, AgentSession
 
 SECOND_NS = 1_000_000_000
 LAG_SECONDS_MIN = 1.0
@@ -31,5 +31,7 @@ async def sync_clock(session: AgentSession, now_ns: Callable[[], int] = time.tim
         # guest-set-time needs the hwclock program, which many Linux guests lack.
         result = await shell.run(session, SET_CLOCK, str(now_ns() // SECOND_NS))
         if result.status:
-            raise AgentRefusedError(session.name, "guest-set-time", shell.describe_failure(result)) from None
+            raise AgentRefusedError(
+                session.name, "guest-set-time", shell.describe_failure(result)
+            ) from None
     return behind

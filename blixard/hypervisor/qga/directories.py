@@ -11,9 +11,9 @@ from contextlib import aclosing
 
 from blixard.hypervisor.contract.agent import GuestFile, not_a_directory_error
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
-from blixard.hypervisor.qga import copying, shell
-from blixard.hypervisor.qga.link import AgentSession, malformed_reply_error, sanitize
+from blixard.hypervisor.qga import file_copy, shell
 from blixard.hypervisor.qga.scripts import PACK, PREPARE_PACK, PREPARE_UNPACK, UNPACK
+from blixard.hypervisor.qga.session import AgentSession, malformed_reply_error, sanitize
 from blixard.model.errors import BlixardError, Code
 
 TAR_SECONDS = 3600.0
@@ -21,21 +21,29 @@ TAR_SECONDS = 3600.0
 _TEMPORARY_DIRECTORIES = ("/var/tmp", "/tmp", "/root")  # noqa: S108 - guest paths, used with a random name
 
 
-async def write(session: AgentSession, path: str, body: AsyncIterator[bytes], token: str) -> GuestFile:
+async def write(
+    session: AgentSession, path: str, body: AsyncIterator[bytes], token: str
+) -> GuestFile:
     """Implement GuestAgentBackend.write_directory. `token` makes the temporary name unique."""
     name, parent = f".blixard-{token}", posixpath.dirname(path)
     result = await shell.run(session, PREPARE_UNPACK, path, parent, name)
     _check_result(session, path, result)
     place = posixpath.join(path if result.first_word == "inside" else parent, name)
     try:
-        archive = await copying.write(session, f"{place}/archive", 0o600, body, token)
-        _check_result(session, path, await shell.run(session, UNPACK, place, path, timeout_seconds=TAR_SECONDS))
+        archive = await file_copy.write(session, f"{place}/archive", 0o600, body, token)
+        _check_result(
+            session,
+            path,
+            await shell.run(session, UNPACK, place, path, timeout_seconds=TAR_SECONDS),
+        )
     finally:
-        await run_uninterrupted(copying.remove(session, place))
+        await run_uninterrupted(file_copy.remove(session, place))
     return archive
 
 
-async def read(session: AgentSession, path: str, token: str) -> AsyncGenerator[GuestFile | bytes, None]:
+async def read(
+    session: AgentSession, path: str, token: str
+) -> AsyncGenerator[GuestFile | bytes, None]:
     """Implement GuestAgentBackend.read_directory."""
     name = f".blixard-{token}"
     result = await shell.run(session, PREPARE_PACK, path, name, *_TEMPORARY_DIRECTORIES)
@@ -44,12 +52,14 @@ async def read(session: AgentSession, path: str, token: str) -> AsyncGenerator[G
         raise malformed_reply_error(session.name, "guest-exec")
     place = f"{result.first_word}/{name}"
     try:
-        _check_result(session, path, await shell.run(session, PACK, place, path, timeout_seconds=TAR_SECONDS))
-        async with aclosing(copying.read(session, f"{place}/archive")) as parts:
+        _check_result(
+            session, path, await shell.run(session, PACK, place, path, timeout_seconds=TAR_SECONDS)
+        )
+        async with aclosing(file_copy.read(session, f"{place}/archive")) as parts:
             async for part in parts:
                 yield part
     finally:
-        await run_uninterrupted(copying.remove(session, place))
+        await run_uninterrupted(file_copy.remove(session, place))
 
 
 _SCRIPT_ERRORS = {
@@ -67,7 +77,8 @@ def _check_result(session: AgentSession, path: str, result: shell.ScriptResult) 
     if result.first_word == "file":
         raise not_a_directory_error(path, session.name)
     code, problem = _SCRIPT_ERRORS.get(
-        result.first_word, (Code.FAILED_PRECONDITION, f"cannot be copied: {shell.describe_failure(result)}")
+        result.first_word,
+        (Code.FAILED_PRECONDITION, f"cannot be copied: {shell.describe_failure(result)}"),
     )
     if result.first_word == "clash":
         clashing_path = sanitize(result.output.removeprefix("clash"))

@@ -6,14 +6,14 @@ import asyncio
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from blixard.hypervisor.qga.link import (
+from blixard.hypervisor.qga.session import (
     AgentSession,
     ExecReply,
     ExecStatusReply,
     decode_base64,
     malformed_reply_error,
-    timeout_error,
     sanitize,
+    timeout_error,
 )
 
 POLL_SECONDS = (0.02, 0.05, 0.1, 0.2)
@@ -64,14 +64,20 @@ async def poll(session: AgentSession, pid: int) -> ExecStatusReply:
 def decode_result(session: AgentSession, status: ExecStatusReply) -> ScriptResult:
     """Decode the exit status and output of a finished script."""
     out, err = (
-        decode_base64(session, "guest-exec-status", text, _SCRIPT_OUTPUT_MAX).decode(errors="replace")
+        decode_base64(session, "guest-exec-status", text, _SCRIPT_OUTPUT_MAX).decode(
+            errors="replace"
+        )
         for text in (status.out_data, status.err_data)
     )
     word = next(iter(out.split()), "")
-    return ScriptResult(status.exitcode or (128 + status.signal if status.signal else 0), word, out, err)
+    return ScriptResult(
+        status.exitcode or (128 + status.signal if status.signal else 0), word, out, err
+    )
 
 
-async def run(session: AgentSession, script: str, *arguments: str, timeout_seconds: float = SCRIPT_SECONDS) -> ScriptResult:
+async def run(
+    session: AgentSession, script: str, *arguments: str, timeout_seconds: float = SCRIPT_SECONDS
+) -> ScriptResult:
     """Run a script to completion. Raises UNAVAILABLE if it takes longer than `timeout_seconds`."""
     loop = asyncio.get_running_loop()
     until = loop.time() + timeout_seconds

@@ -17,7 +17,13 @@ from blixard.fileio.sync import sync_directory
 from blixard.images.blobs.layout import Layout
 from blixard.images.blobs.verify import READ_BYTES
 from blixard.images.formats.chunking import Chunker
-from blixard.images.formats.manifest import DIGEST_BYTES, HashKind, Manifest, digest_bytes, decompress
+from blixard.images.formats.manifest import (
+    DIGEST_BYTES,
+    HashKind,
+    Manifest,
+    decompress,
+    digest_bytes,
+)
 from blixard.model.errors import BlixardError, Code
 
 

@@ -30,7 +30,10 @@ def next_due(
     :param postponed: the retry time of each image that could not be read.
     """
     due = [
-        DueImage(sha256=sha256, due_at=max(_due_time(at, now, interval_seconds), postponed.get(sha256, 0.0)))
+        DueImage(
+            sha256=sha256,
+            due_at=max(_due_time(at, now, interval_seconds), postponed.get(sha256, 0.0)),
+        )
         for sha256, at in verified.items()
     ]
     return min(due, key=lambda candidate: (candidate.due_at, candidate.sha256), default=None)

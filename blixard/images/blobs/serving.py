@@ -42,7 +42,9 @@ class ServedImage:
         os.close(self._fd)
 
 
-def open_stored(root: Path, sha256: str, kinds: Sequence[HashKind] = tuple(HashKind)) -> ServedImage:
+def open_stored(
+    root: Path, sha256: str, kinds: Sequence[HashKind] = tuple(HashKind)
+) -> ServedImage:
     """Open an image for serving. The image is not locked and may be deleted while it is open.
 
     If the image has no manifest of any of `kinds`, a manifest of the first kind is computed, which

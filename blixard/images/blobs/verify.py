@@ -58,7 +58,9 @@ async def unthrottled_step(hasher: FileHasher) -> bool:
     return await in_thread(hasher.step)
 
 
-async def verify_file(fd: int, sha256: str, progress: ProgressListener | None, step: HashStep) -> str:
+async def verify_file(
+    fd: int, sha256: str, progress: ProgressListener | None, step: HashStep
+) -> str:
     """Verify an open file against `sha256`; return the problem, or ''. :raises OSError:"""
     work = FileHasher(fd)
     try:

@@ -26,9 +26,9 @@ class Writeback:
     """Starts writeback in a background thread while other threads write a file.
 
     :param fd: remains owned by the caller, and must stay open until `close`.
-    :param evictable_bytes: returns the length of the prefix that will not be read soon. That prefix is
-        dropped from the page cache once it is on disk. It would otherwise evict useful pages, and
-        recently used memory is cheaper to fill than fresh memory.
+    :param evictable_bytes: returns the length of the prefix that will not be read soon. That prefix
+        is dropped from the page cache once it is on disk. It would otherwise evict useful pages,
+        and recently used memory is cheaper to fill than fresh memory.
     """
 
     def __init__(self, fd: int, evictable_bytes: Callable[[], int] = lambda: 0) -> None:

@@ -63,7 +63,8 @@ def reuse_local_chunks(
 def _match_by_rehashing(
     chunks: ChunkIndex, source: Manifest, fd: int, progress: Callable[[], None]
 ) -> Iterator[tuple[int, int]]:
-    """Like `ChunkIndex.find_in_image`, but read and rehash an image whose manifest uses another algorithm.
+    """Like `ChunkIndex.find_in_image`, but read and rehash an image whose manifest uses another
+    algorithm.
 
     The entire image is read only if a sample contains a match.
     """
@@ -108,7 +109,9 @@ class ChunkIndex:
         return self.find_in_digests(enumerate(map(source.digest_at, range(source.count))))
 
     def find_in_digests(self, digests: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, int]]:
-        """Like `find_in_image`, given ``(source_index, digest)`` pairs for some of the source chunks."""
+        """Like `find_in_image`, given ``(source_index, digest)`` pairs for some of the source
+        chunks.
+        """
         repeated = set[int]()
         for source_index, digest in digests:
             key = _key(digest)

@@ -20,7 +20,9 @@ REFERENCES_MAX = 8
 WORKERS_MAX = 4
 _ZSTD_LEVEL = 3
 _SAMPLES_MAX = 300_000  # about 100 bytes of memory each
-_SAMPLES_PER_CHUNK = 16  # approximately, for a 64 KiB chunk when one in `_SAMPLING_INTERVAL_MIN` samples is kept
+_SAMPLES_PER_CHUNK = (
+    16  # approximately, for a 64 KiB chunk when one in `_SAMPLING_INTERVAL_MIN` samples is kept
+)
 _SAMPLING_INTERVAL_MIN = 32
 
 # A sample starts at one of four byte values common in code and text: about one position in 64.
@@ -33,7 +35,9 @@ class BadPatchError(Exception):
 
 def make_patch(chunk: bytes | memoryview, reference: bytes = b"") -> bytes:
     """Return the patch from `reference` to `chunk`. Without a reference, this only compresses."""
-    return zstandard.ZstdCompressor(level=_ZSTD_LEVEL, dict_data=_dictionary(reference)).compress(chunk)
+    return zstandard.ZstdCompressor(level=_ZSTD_LEVEL, dict_data=_dictionary(reference)).compress(
+        chunk
+    )
 
 
 def apply_patch(patch: bytes | memoryview, reference: bytes, length: int) -> bytes:
@@ -72,7 +76,10 @@ class SimilarityIndex:
 
     def __init__(self, chunks: int) -> None:
         self._sampling_interval = _SAMPLING_INTERVAL_MIN
-        while chunks * _SAMPLES_PER_CHUNK * _SAMPLING_INTERVAL_MIN > _SAMPLES_MAX * self._sampling_interval:
+        while (
+            chunks * _SAMPLES_PER_CHUNK * _SAMPLING_INTERVAL_MIN
+            > _SAMPLES_MAX * self._sampling_interval
+        ):
             self._sampling_interval *= 2
         self._chunk_by_sample: dict[int, int] = {}
 

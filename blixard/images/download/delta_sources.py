@@ -9,7 +9,11 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, Protocol
 
-from blixard.images.download.qcow2_clusters import CLUSTER_BYTES_MAX, CompressedClusters, find_clusters
+from blixard.images.download.qcow2_clusters import (
+    CLUSTER_BYTES_MAX,
+    CompressedClusters,
+    find_clusters,
+)
 from blixard.images.formats.manifest import Manifest
 
 _COMPRESSED_BYTES_MIN = 2048
@@ -101,7 +105,9 @@ class Slice(NamedTuple):
     start: int = 0
 
 
-def split_at_clusters(clusters: CompressedClusters, offset: int, data: memoryview) -> Iterator[Slice]:
+def split_at_clusters(
+    clusters: CompressedClusters, offset: int, data: memoryview
+) -> Iterator[Slice]:
     """Split `data`, read at `offset` of a compressed image, at the cluster boundaries.
 
     No slice represents more than `CLUSTER_BYTES_MAX` of content.

@@ -1,8 +1,8 @@
 """Writes an image that is being fetched from other nodes, and tracks the missing chunks.
 
-The next `open_incoming` resumes an interrupted transfer. After a clean `close`, a map file lists the
-received chunks; the map is written only after their bytes are durable. After a crash there is no
-map, and the file's content is hashed again. So no received data is lost when the process is
+The next `open_incoming` resumes an interrupted transfer. After a clean `close`, a map file lists
+the received chunks; the map is written only after their bytes are durable. After a crash there is
+no map, and the file's content is hashed again. So no received data is lost when the process is
 killed, and no data is trusted unchecked after a power loss.
 
 The SHA-256 of the complete file is verified too, unless the manifest is confirmed and this process
@@ -38,11 +38,11 @@ class ChunkMismatchError(Exception):
 class IncomingImage:
     """An incoming image whose chunks may arrive in any order. Blocking and thread-safe.
 
-    Created by `open_incoming`. All-zero chunks are present from the start, as holes. The owner must call
-    `close` or `discard`.
+    Created by `open_incoming`. All-zero chunks are present from the start, as holes. The owner must
+    call `close` or `discard`.
 
-    `reused_bytes` counts the bytes copied from other images on this node. `will_be_read_soon` returns
-    whether the received data should stay in the page cache.
+    `reused_bytes` counts the bytes copied from other images on this node. `will_be_read_soon`
+    returns whether the received data should stay in the page cache.
 
     :param verify_sha256: False if matching the manifest is sufficient proof of the image's content.
     """
@@ -92,7 +92,9 @@ class IncomingImage:
         """
         manifest, view = self.manifest, memoryview(data)
         if (wrong := manifest.first_mismatch(first, view)) is not None:
-            raise ChunkMismatchError(f"chunk {wrong} of image {manifest.sha256} does not match its digest")
+            raise ChunkMismatchError(
+                f"chunk {wrong} of image {manifest.sha256} does not match its digest"
+            )
         chunks, new_bytes = range(first, first + -(-len(view) // manifest.chunk_bytes)), len(view)
         if self._done.mask(chunks):
             new_bytes -= sum(map(manifest.length, filter(self.has, chunks)))

@@ -30,7 +30,9 @@ _WINDOW_BITS = -12  # without zlib's header
 
 
 def compress_cluster(content: bytes) -> bytes:
-    """Compress a cluster as QEMU does, provided that both use an equivalent zlib; see `zlib_fingerprint`."""
+    """Compress a cluster as QEMU does, provided that both use an equivalent zlib; see
+    `zlib_fingerprint`.
+    """
     packing = zlib.compressobj(zlib.Z_DEFAULT_COMPRESSION, zlib.DEFLATED, _WINDOW_BITS, 9)
     return packing.compress(content) + packing.flush()
 
@@ -80,10 +82,14 @@ class CompressedClusters:
         return sum(map(self._max_length, range(len(self.offsets))))
 
     def can_recompress(self) -> bool:
-        """Return whether `compress_cluster` reproduces a sample of the clusters exactly. :raises OSError:"""
+        """Return whether `compress_cluster` reproduces a sample of the clusters exactly. :raises
+        OSError:
+        """
         for number in range(0, len(self.offsets), len(self.offsets) // _SAMPLE_CLUSTERS + 1):
             content, length = self.read(number)
-            if not length or compress_cluster(content) != os.pread(self._fd, length, self.offsets[number]):
+            if not length or compress_cluster(content) != os.pread(
+                self._fd, length, self.offsets[number]
+            ):
                 return False
         return True
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Self
 
-from blixard.images.formats.packing import deflate_metadata, inflate_metadata
+from blixard.images.formats.compression import deflate_metadata, inflate_metadata
 from blixard.model.errors import invalid
 
 _ONES = re.compile("1+")

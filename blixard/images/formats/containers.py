@@ -53,7 +53,10 @@ _MAGIC = (
     (SourceFormat.VHDX, rb"vhdxfile"),
     (SourceFormat.XZ, rb"\xfd7zXZ\x00"),
     (SourceFormat.GZIP, rb"\x1f\x8b\x08"),
-    (SourceFormat.ZSTD, rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18\x04\0\0\0"),  # or pzstd's skippable frame
+    (
+        SourceFormat.ZSTD,
+        rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18\x04\0\0\0",
+    ),  # or pzstd's skippable frame
     (SourceFormat.BZIP2, rb"BZh[1-9]"),
     (SourceFormat.TAR, rb".{257}ustar(\x0000|  \0)"),
     (SourceFormat.ZIP, rb"PK(\x03\x04|\x05\x06)"),
@@ -65,7 +68,7 @@ _DECRYPT_COMMAND = (
 )
 _IMPORT_RAW_HINT = "if the guest unlocks the volume itself, import it with --format raw"
 _REJECTED_FILES = (
-    (rb"LUKS\xba\xbe\0\x01", f"an encrypted LUKS volume: {_IMPORT_RAW_HINT}, or decrypt it: {_DECRYPT_COMMAND}"),
+    (rb"LUKS\xba\xbe\0\x01", (f"an encrypted LUKS volume: {_IMPORT_RAW_HINT}, or decrypt it: " f"{_DECRYPT_COMMAND}")),
     (rb"LUKS\xba\xbe", f"an encrypted LUKS2 volume: {_IMPORT_RAW_HINT}"),
     (VMDK_DESCRIPTOR, f"a VMDK descriptor, which only names the disk's files; {FLATTEN_HINT}"),
     (rb"COWD", f"a snapshot delta VMDK, not a complete disk; {FLATTEN_HINT}"),

@@ -65,7 +65,9 @@ _UNSUPPORTED_FORMATS = (
     _UnsupportedFormat(0, b"WithouFreSpacExt", "Parallels", _convert_hint("parallels")),
     _UnsupportedFormat(0, b"\x1f\x8b\x08", "gzip-compressed", _decompress_hint("gunzip SOURCE")),
     _UnsupportedFormat(0, b"\xfd7zXZ\x00", "xz-compressed", _decompress_hint("unxz SOURCE")),
-    _UnsupportedFormat(0, b"\x28\xb5\x2f\xfd", "zstd-compressed", _decompress_hint("unzstd SOURCE")),
+    _UnsupportedFormat(
+        0, b"\x28\xb5\x2f\xfd", "zstd-compressed", _decompress_hint("unzstd SOURCE")
+    ),
     _UnsupportedFormat(0, b"\x04\x22\x4d\x18", "LZ4-compressed", _decompress_hint("unlz4 SOURCE")),
     _UnsupportedFormat(0, b"BZh", "bzip2-compressed", _decompress_hint("bunzip2 SOURCE")),
 )
@@ -144,7 +146,9 @@ def _qcow2_size(header: bytes, size: int) -> int:
 
 def apparent_format(header: bytes) -> str:
     """Return the name of the format that `probe` detects in `header`, or '' for raw."""
-    known = (form.name for form in _UNSUPPORTED_FORMATS if header.startswith(form.magic, form.offset))
+    known = (
+        form.name for form in _UNSUPPORTED_FORMATS if header.startswith(form.magic, form.offset)
+    )
     return next(known, ImageFormat.QCOW2.value if header.startswith(QCOW2_MAGIC) else "")
 
 

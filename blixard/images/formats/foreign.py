@@ -83,7 +83,9 @@ def _check_vmdk(header: bytes, read: ReadFunction, size: int) -> None:
     # Without a capacity, QEMU opens whatever files the descriptor names.
     whole = re.search(rb'createType\s*=\s*"(monolithicSparse|streamOptimized)"', descriptor)
     if not capacity or not whole:
-        raise invalid("source", f"the VMDK is only one of the files of a split disk; {FLATTEN_HINT}")
+        raise invalid(
+            "source", f"the VMDK is only one of the files of a split disk; {FLATTEN_HINT}"
+        )
     # A stream written by VMware ends with its tables, followed by an end marker of zeros.
     if header[_TABLES_OFFSET] == _TABLES_AT_END and any(read(size - SECTOR_BYTES, 16)):
         raise truncated_error(SourceFormat.VMDK)

@@ -20,7 +20,7 @@ import msgspec
 from blake3 import blake3
 
 from blixard.dataplane.channel.ports import MAX_BODY_BYTES
-from blixard.images.formats.packing import deflate_metadata, inflate_metadata
+from blixard.images.formats.compression import deflate_metadata, inflate_metadata
 from blixard.model.command import WITNESSES_LEVEL
 from blixard.model.errors import invalid
 
@@ -59,7 +59,10 @@ class Hash(Protocol):
         """Return the digest of the data so far, `DIGEST_BYTES` long."""
 
 
-HASHES: dict[HashKind, Callable[..., Hash]] = {HashKind.SHA256: hashlib.sha256, HashKind.BLAKE3: blake3}
+HASHES: dict[HashKind, Callable[..., Hash]] = {
+    HashKind.SHA256: hashlib.sha256,
+    HashKind.BLAKE3: blake3,
+}
 
 
 def chunk_digest(data: bytes | bytearray | memoryview, kind: HashKind = HashKind.SHA256) -> bytes:
@@ -78,7 +81,11 @@ def digest_at_level(digest: str, level: int) -> str:
 
     A joining host may bring an image store from a cluster with a higher feature level.
     """
-    return digest if HashKind.from_digest(digest) in {HashKind.SHA256, HashKind.for_level(level)} else ""
+    return (
+        digest
+        if HashKind.from_digest(digest) in {HashKind.SHA256, HashKind.for_level(level)}
+        else ""
+    )
 
 
 def digest_bytes(digest: str) -> bytes:

@@ -56,17 +56,22 @@ def validate_header(header: bytes) -> Qcow2Header:
         raise _damaged_error(f"the magic is {magic.hex()!r}, not {MAGIC.hex()!r}")
     if version not in (2, 3):
         raise invalid(
-            "source", f"qcow2 version {version} is not supported (only 2 and 3 are): {_FLATTEN_HINT}"
+            "source",
+            f"qcow2 version {version} is not supported (only 2 and 3 are): {_FLATTEN_HINT}",
         )
     if fields.backing_offset:
         raise invalid("source", f"the qcow2 image has a backing file; {_FLATTEN_HINT}")
     if crypt_method:
-        raise invalid("source", f"the qcow2 image is encrypted (method {crypt_method}); {_DECRYPT_HINT}")
+        raise invalid(
+            "source", f"the qcow2 image is encrypted (method {crypt_method}); {_DECRYPT_HINT}"
+        )
     if not _CLUSTER_BITS_MIN <= cluster_bits <= _CLUSTER_BITS_MAX:
         raise _damaged_error(f"the cluster bits value {cluster_bits} is outside the range 9 to 21")
     if version == 3:
         if len(header) < V3_HEADER_BYTES:
-            raise _damaged_error(f"the file ends after {len(header)} bytes, within the version 3 header")
+            raise _damaged_error(
+                f"the file ends after {len(header)} bytes, within the version 3 header"
+            )
         _check_version_3(fields)
     return fields
 
@@ -109,7 +114,9 @@ def _check_version_3(header: Qcow2Header) -> None:
     length, cluster_bits = header.header_length, header.cluster_bits
     if unknown := features & ~_KNOWN_FEATURES:
         bits = ", ".join(str(bit) for bit in range(64) if unknown >> bit & 1)
-        raise invalid("source", f"the qcow2 image uses unknown features (bits {bits}); {_FLATTEN_HINT}")
+        raise invalid(
+            "source", f"the qcow2 image uses unknown features (bits {bits}); {_FLATTEN_HINT}"
+        )
     if features & EXTERNAL_DATA:
         raise invalid("source", f"the qcow2 image uses an external data file; {_FLATTEN_HINT}")
     if features & (DIRTY | CORRUPT):
@@ -126,7 +133,9 @@ def _check_version_3(header: Qcow2Header) -> None:
             f"header length {length} is not a multiple of 8 between 104 and the cluster size"
         )
     if features & EXTENDED_L2 and cluster_bits < _CLUSTER_BITS_MIN_EXTENDED_L2:
-        raise _damaged_error(f"extended L2 entries require at least 14 cluster bits, not {cluster_bits}")
+        raise _damaged_error(
+            f"extended L2 entries require at least 14 cluster bits, not {cluster_bits}"
+        )
     compression = header.compression_type
     if bool(features & COMPRESSION_TYPE) != bool(compression):
         raise _damaged_error(f"compression type {compression} contradicts its feature bit")

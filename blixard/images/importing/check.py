@@ -59,7 +59,8 @@ class Qcow2Checker:
             seconds = f"{self._limits.wall_seconds:g} s"
             raise invalid(
                 "source",
-                f"the tables of the qcow2 image could not be checked within {seconds}; {_REWRITE_HINT}",
+                f"the tables of the qcow2 image could not be checked within {seconds}; "
+                f"{_REWRITE_HINT}",
             ) from error
         if ended.status not in {0, _EXIT_LEAKED_CLUSTERS}:
             output = (ended.stdout + ended.stderr).decode("utf-8", "replace")

@@ -51,7 +51,8 @@ class VerifyOnlyUpload:
             self._is_open = False
             raise invalid(
                 "size",
-                f"the declared size is {self._size} bytes, but at least {self._received_bytes} bytes "
+                f"the declared size is {self._size} bytes, but at least {self._received_bytes} "
+                "bytes "
                 "were sent",
             )
         await in_thread(lambda: self._sha256.update(data))
@@ -74,12 +75,14 @@ class VerifyOnlyUpload:
         if self._size is not None and self._received_bytes < self._size:
             raise invalid(
                 "size",
-                f"the declared size is {self._size} bytes, but only {self._received_bytes} bytes were "
+                f"the declared size is {self._size} bytes, but only {self._received_bytes} bytes "
+                "were "
                 "received",
             )
         if (found := self._hexdigest()) != self._expected_sha256:
             raise invalid(
-                "sha256", f"checksum mismatch: expected {self._expected_sha256}, the content has {found}"
+                "sha256",
+                f"checksum mismatch: expected {self._expected_sha256}, the content has {found}",
             )
         image = await self._get_image(self._expected_sha256)
         if image is None:

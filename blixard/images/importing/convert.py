@@ -16,7 +16,7 @@ from blixard.images.formats import foreign
 from blixard.images.formats.containers import SourceFormat
 from blixard.images.formats.detect import check_virtual_size
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.security.sandbox import RunResult, Limits, Sandbox, fd_path
+from blixard.security.sandbox import Limits, RunResult, Sandbox, fd_path
 
 _DRIVERS = {SourceFormat.VHD: "vpc"}
 _PERCENT = re.compile(rb"\((\d+\.\d+)/100%\)")
@@ -28,8 +28,8 @@ _log = structlog.get_logger(__name__)
 class SourceDisk:
     """A disk inside an open file that the sandbox user can read.
 
-    A disk in a tar archive is read in place. `is_raw_content` means that the bytes are raw disk content,
-    such as the part of a fixed VHD before the footer.
+    A disk in a tar archive is read in place. `is_raw_content` means that the bytes are raw disk
+    content, such as the part of a fixed VHD before the footer.
     """
 
     fd: int
@@ -86,7 +86,9 @@ async def convert(
 
     info = msgspec.json.decode(await run("info", "--output=json", source), type=_Info)
     check_virtual_size(info.virtual_size, max_virtual_size_bytes)
-    if disk.form is SourceFormat.VMDK:  # the only way to detect tables that point past the end of the file
+    if (
+        disk.form is SourceFormat.VMDK
+    ):  # the only way to detect tables that point past the end of the file
         await run("check", "-q", source)
     await run("convert", "-p", "-O", "qcow2", source, fd_path(target), fds=(target,))
 
@@ -100,7 +102,9 @@ def _source_spec(disk: SourceDisk) -> str:
         file = {"driver": "raw", "offset": disk.offset, "size": size, "file": file}
     driver = "raw" if disk.is_raw_content else _DRIVERS.get(disk.form, disk.form.value)
     image = {"driver": driver, "file": file}
-    return "json:" + json.dumps({**image, "backing": None} if disk.form is SourceFormat.VMDK else image)
+    return "json:" + json.dumps(
+        {**image, "backing": None} if disk.form is SourceFormat.VMDK else image
+    )
 
 
 def _conversion_error(form: SourceFormat, ended: RunResult) -> Exception:

@@ -33,7 +33,9 @@ T = TypeVar("T")
 CONCURRENCY = 2
 EXPANSION_RATIO_MAX = 1000
 OUTPUT_LIMIT_BYTES_MIN = 8 << 30
-"""Output is limited to `EXPANSION_RATIO_MAX` times the source size or this size, whichever is larger."""
+"""Output is limited to `EXPANSION_RATIO_MAX` times the source size or this size, whichever is
+larger.
+"""
 
 _POLL_SECONDS = 0.1
 
@@ -49,7 +51,9 @@ class Target(Protocol):
 
 
 def detect_source_format(fd: int, declared_format: str) -> SourceFormat:
-    """Return an open file's format. Blocking. :raises BlixardError: as `containers.recognise` does."""
+    """Return an open file's format. Blocking. :raises BlixardError: as `containers.recognise`
+    does.
+    """
     declared_raw = declared_format == SourceFormat.RAW
     form = containers.recognise(os.pread(fd, HEADER_BYTES, 0), declared_raw=declared_raw)
     if form is SourceFormat.RAW and not declared_raw and _is_fixed_vhd(fd):
@@ -91,15 +95,18 @@ class Preparer:
     ) -> tuple[StoredImage, str]:
         """Store the disk contained in an open file.
 
-        :param release_source: awaited when the source is no longer needed, before the image is stored.
-            The callback may delete the source, or raise to reject it.
+        :param release_source: awaited when the source is no longer needed, before the image is
+            stored. The callback may delete the source, or raise to reject it.
         :returns: the image, and a description of the source's formats, such as "qcow2 in xz".
         :raises BlixardError: INVALID_ARGUMENT, field ``source`` or ``format``; as `Upload.commit`.
         """
         size = os.fstat(fd).st_size
         limits = _sandbox_limits(size)
         async with self._slots, AsyncExitStack() as files:
-            with storage_errors(self._root, "unpack an image"), _translate_limit_errors(limits, size):
+            with (
+                storage_errors(self._root, "unpack an image"),
+                _translate_limit_errors(limits, size),
+            ):
                 form = await in_thread(lambda: detect_source_format(fd, declared_format))
                 target = await files.enter_async_context(await self._new_upload(declared_format))
                 unpacked, disk_fd = UnpackResult(), fd
@@ -108,10 +115,14 @@ class Preparer:
                     if unpacked.place is None:
                         await release_source()
                         disk_fd, release_source = target.lend_to_sandbox(), target.abort
-                disk = await in_thread(lambda: _describe_disk(disk_fd, unpacked.place, declared_format))
+                disk = await in_thread(
+                    lambda: _describe_disk(disk_fd, unpacked.place, declared_format)
+                )
                 if disk.form in containers.CONVERTED:
                     if disk_fd != fd:
-                        target = await files.enter_async_context(await self._new_upload(declared_format))
+                        target = await files.enter_async_context(
+                            await self._new_upload(declared_format)
+                        )
                     await self._convert(disk, target, limits, progress)
                     await release_source()
             await target.hash_written(lambda done, total: progress("hashing", done, total or 0))
@@ -166,7 +177,9 @@ async def _unpack(
 
     await on_poll()
     is_raw = declared_format == SourceFormat.RAW
-    work = unpack(image_sandbox(), fd, form, target.lend_to_sandbox(), declared_raw=is_raw, limits=limits)
+    work = unpack(
+        image_sandbox(), fd, form, target.lend_to_sandbox(), declared_raw=is_raw, limits=limits
+    )
     return await _run_with_polling(work, on_poll)
 
 
@@ -183,7 +196,9 @@ def _describe_disk(fd: int, extent: tuple[int, int] | None, declared_format: str
     if extent is not None and form not in containers.CONVERTED:
         raise invalid("source", "the archive changed while it was being read")
     if form is SourceFormat.RAW and declared_format != SourceFormat.RAW and _is_fixed_vhd(fd):
-        return SourceDisk(fd=fd, form=SourceFormat.VHD, size=size - foreign.SECTOR_BYTES, is_raw_content=True)
+        return SourceDisk(
+            fd=fd, form=SourceFormat.VHD, size=size - foreign.SECTOR_BYTES, is_raw_content=True
+        )
     return SourceDisk(fd=fd, form=form, size=size, offset=offset)
 
 
@@ -218,8 +233,12 @@ def _translate_limit_errors(
         ) from error
 
 
-async def _run_with_polling(work: Coroutine[Any, Any, T], on_poll: Callable[[], Awaitable[None]]) -> T:
-    """Run `work` and return its result. Await `on_poll` periodically; cancel `work` if it raises."""
+async def _run_with_polling(
+    work: Coroutine[Any, Any, T], on_poll: Callable[[], Awaitable[None]]
+) -> T:
+    """Run `work` and return its result. Await `on_poll` periodically; cancel `work` if it
+    raises.
+    """
     task = spawn(work, name="prepare an image", on_failure=lambda _: None)  # raised below
     try:
         while not (await asyncio.wait({task}, timeout=_POLL_SECONDS))[0]:

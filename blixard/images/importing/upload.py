@@ -126,10 +126,13 @@ class Upload:
             with storage_errors(self._space.root, "write an image", needed_bytes=self._size):
                 await in_thread(self._save_prefix)
 
-    async def resume_upload(self, saved_prefix: resume.SavedPrefix, progress: ProgressListener) -> None:
+    async def resume_upload(
+        self, saved_prefix: resume.SavedPrefix, progress: ProgressListener
+    ) -> None:
         """Resume an earlier upload by hashing the prefix that is already in the file.
 
-        :raises BlixardError: see `no_saved_prefix_error`, if the prefix no longer matches `saved_prefix`.
+        :raises BlixardError: see `no_saved_prefix_error`, if the prefix no longer matches
+            `saved_prefix`.
         """
         importer = self._partial.importer
         importer.present_bytes = self._saved_bytes = saved_prefix.size_bytes
@@ -277,7 +280,9 @@ class Upload:
             source = SourceFile(sha256=sha256, sha512=partial.importer.sha512)
             published, form = self._options, containers.SourceFormat.RAW
             if published is not None:
-                form = await in_thread(lambda: detect_source_format(partial.fd, self._declared_format))
+                form = await in_thread(
+                    lambda: detect_source_format(partial.fd, self._declared_format)
+                )
             check_hashes(source, self._expected_sha256, published.sha512 if published else "")
             if published is not None and form not in containers.STORED:
                 image, layers = await self._preparer.prepare(

@@ -43,7 +43,9 @@ class ImageWriter:
     :param kind: the hash algorithm of the manifest.
     """
 
-    def __init__(self, fd: int, *, with_sha512: bool = False, kind: HashKind = HashKind.SHA256) -> None:
+    def __init__(
+        self, fd: int, *, with_sha512: bool = False, kind: HashKind = HashKind.SHA256
+    ) -> None:
         self._fd = fd
         self._sha256 = hashlib.sha256()
         self._file_hashes = [self._sha256, *([hashlib.sha512()] if with_sha512 else [])]

@@ -12,10 +12,10 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.images.mover import messages as m
-from blixard.images.mover.keeper import MoverSupervisor
 from blixard.images.mover.order import TrackedFetch
 from blixard.images.mover.ports import ImageTransport
 from blixard.images.mover.process import MoverProcess
+from blixard.images.mover.supervisor import MoverSupervisor
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
@@ -67,13 +67,17 @@ class MoverClient:
         self._on_failure = on_failure
         self._orders: dict[str, TrackedFetch] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self.supervisor = MoverSupervisor(start, on_message=self._on_message, on_exit=self._on_exit, on_failure=on_failure)
+        self.supervisor = MoverSupervisor(
+            start, on_message=self._on_message, on_exit=self._on_exit, on_failure=on_failure
+        )
 
     async def fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
         """Fetch an image; see `ImageMover.fetch`."""
         known = self._orders.get(order.sha256)
         if known is None or known.result is not None:
-            known = self._orders[order.sha256] = TrackedFetch(order, self._node, time.time_ns() // 10**6)
+            known = self._orders[order.sha256] = TrackedFetch(
+                order, self._node, time.time_ns() // 10**6
+            )
             self._spawn(self._submit(known))
         elif order.priority.goes_before(known.order.priority):
             await self._restart_with_priority(known, order)
@@ -165,7 +169,9 @@ class MoverClient:
             if order.is_cancelled:
                 self._finish(order, Code.CONFLICT, "the transfer was cancelled")
             elif order.crashes > CRASHES_MAX:
-                why = f"the image transfer process exited {order.crashes} times during this transfer"
+                why = (
+                    f"the image transfer process exited {order.crashes} times during this transfer"
+                )
                 self._finish(order, Code.INTERNAL, f"{why}: see the daemon's log for details")
             else:
                 self._spawn(self._submit(order))
@@ -175,7 +181,9 @@ class MoverClient:
         call, peer, sha256 = request.call, request.peer, request.sha256
         try:
             with suppress(ConnectionError):  # the mover has ended
-                offer = None if request.no_way else await self._transport.request_channel(peer, sha256)
+                offer = (
+                    None if request.no_way else await self._transport.request_channel(peer, sha256)
+                )
                 if offer is not None:
                     await process.send(m.Lane(call=call, offer=offer))
                     return

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 from blixard.dataplane.sidecar import process
-from blixard.dataplane.sidecar.process import SidecarKind, Sidecar
+from blixard.dataplane.sidecar.process import Sidecar, SidecarKind
 from blixard.images.mover import messages as m
 
 MOVER = SidecarKind("blixard.images.mover", "the image transfer process", m.daemon_decoder)

@@ -16,10 +16,10 @@ from pathlib import Path
 from queue import SimpleQueue
 from weakref import WeakSet
 
+from blixard.dataplane.channel.handshake import PeerUnreachableError, dial
 from blixard.dataplane.channel.identity import TlsContexts
 from blixard.dataplane.channel.link import SocketLink
 from blixard.dataplane.channel.listener import Listener
-from blixard.dataplane.channel.opening import PeerUnreachableError, dial
 from blixard.dataplane.channel.ports import LinkBrokenError
 from blixard.dataplane.channel.tickets import TicketIssuer
 from blixard.dataplane.sidecar.messages import Idle, encode, receive_message
@@ -138,7 +138,9 @@ class Worker:
     def _dial(self, peer: str, sha256: str) -> SocketLink:
         """Connect directly or by relay. Implements `blixard.images.swarm.fetching.Dial`."""
         until, no_way = self._direct_failures.get(peer, (0.0, ""))
-        answer, files = self._request_connection(peer, sha256, no_way if time.monotonic() < until else "")
+        answer, files = self._request_connection(
+            peer, sha256, no_way if time.monotonic() < until else ""
+        )
         if isinstance(answer, m.Lane):
             try:
                 lane = dial(

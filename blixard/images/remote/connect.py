@@ -89,7 +89,9 @@ class Connector:
             ) from error
         except aiohttp.InvalidURL as error:  # a numeric host that getaddrinfo accepts as an address
             raise BlixardError(
-                Code.INVALID_ARGUMENT, f"{redact_url(url.origin())} has no valid host name", field="url"
+                Code.INVALID_ARGUMENT,
+                f"{redact_url(url.origin())} has no valid host name",
+                field="url",
             ) from error
         except TimeoutError as error:
             raise DownloadInterruptedError("the server stopped responding") from error

@@ -21,10 +21,10 @@ from blixard.images.importing.resume import SavedPrefix
 from blixard.images.importing.upload import Upload
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.connect import Connector
-from blixard.images.remote.replies import Retry, Body, Redirect, Position, classify_response
+from blixard.images.remote.replies import Body, Position, Redirect, Retry, classify_response
 from blixard.images.remote.resolving import DownloadInterruptedError, Resolver, resolve_with_system
 from blixard.images.remote.ssh import SftpClient, SftpCredentials
-from blixard.images.remote.urls import parse_url, redirect_target, have_same_origin, redact_url
+from blixard.images.remote.urls import have_same_origin, parse_url, redact_url, redirect_target
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code, invalid
 
@@ -126,7 +126,9 @@ class Downloader:
                 async for piece in reply:
                     data += piece
                     if len(data) > max_bytes:
-                        raise invalid("url", f"{redact_url(start)} is longer than {max_bytes} bytes")
+                        raise invalid(
+                            "url", f"{redact_url(start)} is longer than {max_bytes} bytes"
+                        )
         except (DownloadInterruptedError, TimeoutError) as error:
             message = f"{redact_url(start)}: {str(error) or 'the server is too slow'}"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="url") from error
@@ -151,7 +153,10 @@ class Downloader:
         while True:
             before = transfer.position.offset
             try:
-                async with self._open_response(start, headers, transfer.position) as (reply, answer):
+                async with self._open_response(start, headers, transfer.position) as (
+                    reply,
+                    answer,
+                ):
                     if isinstance(answer, Body):
                         await transfer.write_body(answer.position, reply)
                         return
@@ -166,7 +171,8 @@ class Downloader:
             if failures > self._limits.failures or restarts > self._limits.restarts:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"{redact_url(start)}: {problem.reason}; gave up after {transfer.position.offset} "
+                    f"{redact_url(start)}: {problem.reason}; gave up after "
+                    f"{transfer.position.offset} "
                     "bytes",
                     field="url",
                 )

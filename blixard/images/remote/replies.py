@@ -39,7 +39,9 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
         return self.offset > 0 and (bool(self.etag) or self.verified)
 
     def request_headers(self) -> dict[str, str]:
-        """Return the headers that request the remainder if `is_resumable`, or else the entire file."""
+        """Return the headers that request the remainder if `is_resumable`, or else the entire
+        file.
+        """
         headers = {"Accept-Encoding": "identity"}
         if self.is_resumable:
             headers["Range"] = f"bytes={self.offset}-"
@@ -70,7 +72,9 @@ class Retry(msgspec.Struct, frozen=True, kw_only=True):
     restart: bool = False
 
 
-def classify_response(status: int, headers: Mapping[str, str], position: Position) -> Body | Redirect | Retry:
+def classify_response(
+    status: int, headers: Mapping[str, str], position: Position
+) -> Body | Redirect | Retry:
     """Classify the response to a request made with ``position.request_headers()``.
 
     :param headers: a case-insensitive mapping.
@@ -96,8 +100,12 @@ def classify_response(status: int, headers: Mapping[str, str], position: Positio
     if status not in {200, 206} or (status == 206 and not position.is_resumable):
         raise _download_error(f"the server responded with status {status} instead of 200")
     if headers.get("Content-Encoding", "identity").lower() != "identity":
-        raise _download_error("the server applied a content encoding, although identity was requested")
-    return _partial_response(headers, position) if status == 206 else _full_response(headers, position)
+        raise _download_error(
+            "the server applied a content encoding, although identity was requested"
+        )
+    return (
+        _partial_response(headers, position) if status == 206 else _full_response(headers, position)
+    )
 
 
 def _full_response(headers: Mapping[str, str], position: Position) -> Body:

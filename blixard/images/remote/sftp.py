@@ -132,7 +132,11 @@ class ReadAhead:
                 read.id = self._new_id()
                 yield read.id, read.offset, read.length
         while len(self._reads) < READ_AHEAD_REQUESTS and not self.ended:
-            length = READ_BYTES if self._stop is None else min(READ_BYTES, self._stop - self._next_offset)
+            length = (
+                READ_BYTES
+                if self._stop is None
+                else min(READ_BYTES, self._stop - self._next_offset)
+            )
             if length <= 0:
                 return
             read = _Read(self._next_offset, length, self._new_id())

@@ -170,7 +170,9 @@ def translate_io_errors(call: Callable[[], T]) -> T:
         why = os.strerror(error.errno) if error.errno else "the connection broke"
         raise DownloadInterruptedError(why) from error
     except (paramiko.SSHException, EOFError) as error:
-        raise DownloadInterruptedError("the connection broke, or the response was not SSH") from error
+        raise DownloadInterruptedError(
+            "the connection broke, or the response was not SSH"
+        ) from error
 
 
 def sftp_error(message: str) -> BlixardError:

@@ -19,10 +19,10 @@ import msgspec
 from yarl import URL
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.own_thread import DedicatedThread
+from blixard.aiokit.dedicated_thread import DedicatedThread
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.known_hosts import SSH_PORT, KnownKeys, known_keys
-from blixard.images.remote.replies import Retry, Body, Position
+from blixard.images.remote.replies import Body, Position, Retry
 from blixard.images.remote.resolving import DownloadInterruptedError, Resolver, permitted_addresses
 from blixard.images.remote.urls import sftp_path
 from blixard.model.errors import BlixardError, Code
@@ -187,7 +187,9 @@ def _shut_down(sock: socket.socket) -> None:
 def _read_known_hosts(path: Path) -> str:
     try:
         if not path.is_file():
-            raise _credentials_error(f"images.sftp_known_hosts_file {path} does not exist or is not a file")
+            raise _credentials_error(
+                f"images.sftp_known_hosts_file {path} does not exist or is not a file"
+            )
         with path.open("rb") as file:
             return file.read(KNOWN_HOSTS_BYTES_MAX).decode("utf-8", "replace")
     except OSError as error:

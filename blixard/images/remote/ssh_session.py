@@ -157,4 +157,6 @@ def _log_in(transport: paramiko.Transport, url: URL, key: Key) -> None:
             f"images.sftp_key_file ({key.get_name()} {fingerprint(key.asbytes())})"
         ) from error
     if more:
-        raise sftp_error(f"{redact_url(url.origin())} requires more than key authentication for {user}")
+        raise sftp_error(
+            f"{redact_url(url.origin())} requires more than key authentication for {user}"
+        )

@@ -71,7 +71,8 @@ def redirect_target(url: URL, location: str) -> URL:
     if url.scheme == "https" and target.scheme == "http":
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{redact_url(url)} redirects from https to {redact_url(target)}, which is not protected by TLS",
+            f"{redact_url(url)} redirects from https to {redact_url(target)}, which is not "
+            "protected by TLS",
             field="url",
         )
     return target

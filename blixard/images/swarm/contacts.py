@@ -42,7 +42,10 @@ class Contacts:
         self._others = [(0.0, next(self._sequence), node) for node in others]
         self._is_holder = {node: True for _, _, node in self._holders}
         self._is_holder |= {node: False for _, _, node in self._others}
-        self._link_counts = {True: 0, False: 0}  # active connections to holders (True) and other nodes
+        self._link_counts = {
+            True: 0,
+            False: 0,
+        }  # active connections to holders (True) and other nodes
 
     def add(self, node: str) -> None:
         """Add a node that is also fetching the image. A known node's retry becomes due at once."""

@@ -14,11 +14,11 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.images.formats.manifest import HashKind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m
-from blixard.images.swarm.beginning import send_manifest
 from blixard.images.swarm.fetching import Dial, ImageFetch
-from blixard.images.swarm.older import PatchBaseCache
-from blixard.images.swarm.patches import PatchEncoder
-from blixard.images.swarm.precedence import PriorityGate
+from blixard.images.swarm.manifest_exchange import send_manifest
+from blixard.images.swarm.patch_base import PatchBaseCache
+from blixard.images.swarm.patch_encoder import PatchEncoder
+from blixard.images.swarm.priority_gate import PriorityGate
 from blixard.images.swarm.serving import ReaderSession, send_refusal
 from blixard.images.swarm.shared import SharedImage
 from blixard.model.errors import BlixardError, Code
@@ -118,7 +118,9 @@ class Swarm:
         # Two nodes that start at the same time must not wait for each other's manifest.
         wait_seconds = 0.0 if begin.manifest else MANIFEST_WAIT_SECONDS
         kinds = begin.kinds if begin.manifest else tuple(HashKind)
-        shared = self._acquire_incoming(link.peer, sha256, wait_seconds) or self._acquire_stored(sha256, kinds)
+        shared = self._acquire_incoming(link.peer, sha256, wait_seconds) or self._acquire_stored(
+            sha256, kinds
+        )
         patcher = PatchEncoder(shared, self._base_cache.get)
         try:
             if begin.manifest:
@@ -131,7 +133,9 @@ class Swarm:
             shared.release()
             self._forget_closed()
 
-    def _acquire_incoming(self, reader: str, sha256: str, wait_seconds: float) -> SharedImage | None:
+    def _acquire_incoming(
+        self, reader: str, sha256: str, wait_seconds: float
+    ) -> SharedImage | None:
         """Return an incoming image with a reference held, or None if none is available."""
         with self._lock:
             fetching = self._fetches.get(sha256)
@@ -159,7 +163,9 @@ class Swarm:
         with self._lock:
             return self._open_locks.setdefault(sha256, threading.Lock())
 
-    def _acquire_stored(self, sha256: str, kinds: Sequence[HashKind] = tuple(HashKind)) -> SharedImage:
+    def _acquire_stored(
+        self, sha256: str, kinds: Sequence[HashKind] = tuple(HashKind)
+    ) -> SharedImage:
         """Return a stored image with a reference held. Raises BlixardError like `open_stored`."""
         with self._open_lock(sha256):
             with self._lock:

@@ -15,15 +15,15 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.images.formats.manifest import HashKind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m
-from blixard.images.swarm.allowance import TokenBucket
-from blixard.images.swarm.beginning import InvalidPeerDataError, receive_manifest
 from blixard.images.swarm.contacts import Contacts
 from blixard.images.swarm.intake import PieceReceiver
+from blixard.images.swarm.manifest_exchange import InvalidPeerDataError, receive_manifest
 from blixard.images.swarm.neighbour import NeighbourLink
 from blixard.images.swarm.pieces import own_share, piece_set
 from blixard.images.swarm.planner import RequestPlanner
 from blixard.images.swarm.progress import ProgressTracker
 from blixard.images.swarm.shared import SharedImage
+from blixard.images.swarm.token_bucket import TokenBucket
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Priority, Transfer, TransferPhase
 
@@ -74,7 +74,9 @@ class ImageFetch:
         self._manifest_request: tuple[str, float] | None = None  # node and time of the request
         self._is_opening = False
         self._has_other_fetchers = any(peer != node for peer in order.others)
-        self._disconnect_reasons: dict[str, str] = {}  # by node, the reason why this side closed the link
+        self._disconnect_reasons: dict[
+            str, str
+        ] = {}  # by node, the reason why this side closed the link
         self._peer_threads: list[threading.Thread] = []  # excludes threads that are still dialling
         self._manifest_lock = threading.Lock()  # held by the thread that receives the manifest
 
@@ -287,13 +289,17 @@ class ImageFetch:
         self._is_opening = True  # opening is slow if much of the data is already on this node
         try:
             is_confirmed = self.order.is_confirmed and manifest.digest == self.order.manifest_digest
-            intake = PieceReceiver(self._root, manifest, self._on_chunks_reused, is_confirmed=is_confirmed)
+            intake = PieceReceiver(
+                self._root, manifest, self._on_chunks_reused, is_confirmed=is_confirmed
+            )
         finally:
             self._is_opening = False
         if self.order.priority is not Priority.BOOT:  # for BOOT, a guest reads the image next
             intake.incoming.will_be_read_soon = lambda: self._has_other_fetchers
         cap, now = self.order.max_bytes_per_second, time.monotonic()
-        allowance = TokenBucket(None if cap is None else cap / intake.shared.pieces.piece_bytes, now)
+        allowance = TokenBucket(
+            None if cap is None else cap / intake.shared.pieces.piece_bytes, now
+        )
         planner = RequestPlanner(
             intake.missing(),
             salt=zlib.crc32(self._node.encode()),
@@ -336,10 +342,14 @@ class ImageFetch:
                     raise InvalidPeerDataError("the peer sent an unrequested manifest")
             if news:
                 with self._changed:
-                    state.planner.record_offer(node, piece_set(news, state.intake.shared.pieces.count))
+                    state.planner.record_offer(
+                        node, piece_set(news, state.intake.shared.pieces.count)
+                    )
             self._request_more(state, node, neighbour)
 
-    def _store_chunks(self, state: _FetchState, node: str, message: m.PieceData | m.Patches, body: memoryview) -> None:
+    def _store_chunks(
+        self, state: _FetchState, node: str, message: m.PieceData | m.Patches, body: memoryview
+    ) -> None:
         """Store received chunks. If a piece is complete, cancel the duplicate requests for it."""
         new_bytes = state.intake.store(message, body)
         piece = message.piece
@@ -360,17 +370,30 @@ class ImageFetch:
         for neighbour in unasked:
             neighbour.cancel(piece)
 
-    def _request_more(self, state: _FetchState, node: str, neighbour: NeighbourLink, *, retry_overdue: bool = False) -> None:
-        """Request more pieces from a neighbour, or disconnect a stalled one; see `RequestPlanner.next_requests`."""
+    def _request_more(
+        self,
+        state: _FetchState,
+        node: str,
+        neighbour: NeighbourLink,
+        *,
+        retry_overdue: bool = False,
+    ) -> None:
+        """Request more pieces from a neighbour, or disconnect a stalled one; see
+        `RequestPlanner.next_requests`.
+        """
         with self._changed:
             planner, now = state.planner, time.monotonic()
-            if node not in planner.neighbours or (not retry_overdue and planner.has_enough_requests(node)):
+            if node not in planner.neighbours or (
+                not retry_overdue and planner.has_enough_requests(node)
+            ):
                 return
             silent_since = planner.stalled_since(node)
             is_stalled = silent_since is not None and now - silent_since > STALL_SECONDS
             if is_stalled:
                 self._disconnect_reasons[node] = _STALLED_MESSAGE
-            asked = [] if is_stalled else planner.next_requests(node, now, retry_overdue=retry_overdue)
+            asked = (
+                [] if is_stalled else planner.next_requests(node, now, retry_overdue=retry_overdue)
+            )
             wanted = tuple((piece, state.intake.missing_chunks(piece)) for piece in asked)
         if is_stalled:
             neighbour.link.close()

@@ -7,11 +7,11 @@ from pathlib import Path
 
 from blixard.images.download.dedup import reuse_local_chunks
 from blixard.images.download.delta import BadPatchError
-from blixard.images.download.incoming import IncomingImage, ChunkMismatchError, open_incoming
+from blixard.images.download.incoming import ChunkMismatchError, IncomingImage, open_incoming
 from blixard.images.formats.manifest import Manifest
 from blixard.images.swarm import messages as m
-from blixard.images.swarm.beginning import InvalidPeerDataError
-from blixard.images.swarm.patched import PatchDecoder
+from blixard.images.swarm.manifest_exchange import InvalidPeerDataError
+from blixard.images.swarm.patch_decoder import PatchDecoder
 from blixard.images.swarm.shared import SharedImage
 from blixard.model.errors import BlixardError, Code
 
@@ -30,12 +30,19 @@ class PieceReceiver:
     """
 
     def __init__(
-        self, root: Path, manifest: Manifest, on_reused: Callable[[int], None], *, is_confirmed: bool
+        self,
+        root: Path,
+        manifest: Manifest,
+        on_reused: Callable[[int], None],
+        *,
+        is_confirmed: bool,
     ) -> None:
         self.manifest = manifest
         self.incoming = arriving = open_incoming(root, manifest, is_confirmed=is_confirmed)
         try:
-            alike = reuse_local_chunks(root, arriving, lambda: on_reused(arriving.reused_bytes))[:PATCH_BASES_MAX]
+            alike = reuse_local_chunks(root, arriving, lambda: on_reused(arriving.reused_bytes))[
+                :PATCH_BASES_MAX
+            ]
             arriving.check_free_space()
             self.patch_decoder = PatchDecoder(root, manifest, alike)
             self.shared = SharedImage(manifest, arriving.fileno(), is_complete=False)

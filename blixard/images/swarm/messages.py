@@ -1,8 +1,8 @@
 """Defines the image transfer protocol. Each message is a MessagePack frame header. No I/O.
 
 The fetching side starts with `Begin`. If `Begin` requests the manifest, the serving side first
-sends `ManifestPart` messages. The fetching side may then send `PatchBases`, followed by `RequestPieces` and
-`CancelPieces`, and receives `PieceData` or `Patches`, and `HavePieces`.
+sends `ManifestPart` messages. The fetching side may then send `PatchBases`, followed by
+`RequestPieces` and `CancelPieces`, and receives `PieceData` or `Patches`, and `HavePieces`.
 """
 
 from __future__ import annotations
@@ -102,8 +102,8 @@ class PatchBases(Message, tag=7, frozen=True):
 
     :param images: the SHA-256 hashes of images that the fetching side has, most similar first.
     :param sparing: whether to send patches even on a fast link.
-    :param packer: the zlib fingerprint (`blixard.images.download.qcow2_clusters.zlib_fingerprint`), or 0 if
-        the fetching side must not be asked to recompress clusters.
+    :param packer: the zlib fingerprint (`blixard.images.download.qcow2_clusters.zlib_fingerprint`),
+        or 0 if the fetching side must not be asked to recompress clusters.
     """
 
     images: tuple[str, ...]
@@ -180,7 +180,9 @@ def encode(message: FetcherMessage | ServerMessage) -> bytes:
 
 
 def decode_from_fetcher(header: bytes) -> FetcherMessage:
-    """Decode a message from the fetching side. :raises LinkBrokenError: if the message is invalid."""
+    """Decode a message from the fetching side. :raises LinkBrokenError: if the message is
+    invalid.
+    """
     try:
         return _fetcher_decoder.decode(header)
     except msgspec.MsgspecError as error:
@@ -188,7 +190,9 @@ def decode_from_fetcher(header: bytes) -> FetcherMessage:
 
 
 def decode_from_server(header: bytes) -> ServerMessage:
-    """Decode a message from the serving side. :raises LinkBrokenError: if the message is invalid."""
+    """Decode a message from the serving side. :raises LinkBrokenError: if the message is
+    invalid.
+    """
     try:
         return _server_decoder.decode(header)
     except msgspec.MsgspecError as error:

@@ -30,20 +30,21 @@ class ReaderState:
     """The super-seeding state of one fetching node.
 
     `allowance` is the number of unrelayed pieces that the reader may have. It grows while the
-    reader relays in time and is halved otherwise. `has_relayed` is true once it has relayed any piece.
+    reader relays in time and is halved otherwise. `has_relayed` is true once it has relayed any
+    piece.
     """
 
     __slots__ = (
         "allowance",
-        "received_count",
-        "rate_updated_at",
+        "has_relayed",
         "in_slow_start",
-        "owned_pieces",
         "last_message_at",
+        "offered_pieces",
+        "owned_pieces",
         "preferred_pieces",
         "rate",
-        "has_relayed",
-        "offered_pieces",
+        "rate_updated_at",
+        "received_count",
     )
 
     def __init__(self, preferred: int, now: float) -> None:
@@ -60,7 +61,10 @@ class ReaderState:
 
     def is_unresponsive(self, now: float) -> bool:
         """Return whether the reader has outstanding offers and has been silent for too long."""
-        return now - self.last_message_at > UNRESPONSIVE_SECONDS and self.offered_pieces & ~self.owned_pieces != 0
+        return (
+            now - self.last_message_at > UNRESPONSIVE_SECONDS
+            and self.offered_pieces & ~self.owned_pieces != 0
+        )
 
     def update_rate(self, pieces: int, now: float) -> None:
         """Count received offered pieces and update the rate, averaged over about half a second."""
@@ -98,7 +102,9 @@ class SuperSeeder:
         self._relay_seconds = INITIAL_RELAY_SECONDS
 
     def join(self, node: str, now: float, *, holder_index: int = 0, holder_count: int = 1) -> None:
-        """Add a reader, which regards this node as holder number `holder_index` of `holder_count`."""
+        """Add a reader, which regards this node as holder number `holder_index` of
+        `holder_count`.
+        """
         preferred = sum(1 << piece for piece in range(holder_index, self._count, holder_count))
         self._readers[node] = ReaderState(preferred if holder_count > 1 else self._all_pieces, now)
         self._unrelayed[node] = {}
@@ -142,7 +148,9 @@ class SuperSeeder:
             self._start_new_round(node, now)
         shown: list[int] = []
         while len(shown) < room and (fresh := lacked & ~self._offered):
-            fresh = fresh & ~(self._late & self._late_at_relayers) or fresh  # those may still be relayed
+            fresh = (
+                fresh & ~(self._late & self._late_at_relayers) or fresh
+            )  # those may still be relayed
             piece = first_piece(fresh & reader.preferred_pieces or fresh)
             self._offered |= 1 << piece
             shown.append(piece)
@@ -158,14 +166,17 @@ class SuperSeeder:
     def _can_relay(self, node: str, now: float) -> bool:
         """Return whether `node` has another responsive reader to relay pieces to."""
         return any(
-            name != node and not reader.is_unresponsive(now) for name, reader in self._readers.items()
+            name != node and not reader.is_unresponsive(now)
+            for name, reader in self._readers.items()
         )
 
     def _start_new_round(self, node: str, now: float) -> None:
         """Make pieces available again after every piece that `node` lacks has been offered."""
         for name, reader in self._readers.items():
             if name != node and reader.allowance < INITIAL_ALLOWANCE:
-                self._release_offers(name, len(self._unrelayed[name]))  # do not wait for a slow reader
+                self._release_offers(
+                    name, len(self._unrelayed[name])
+                )  # do not wait for a slow reader
         if now - self._round_at > self._timeout_seconds:
             self._offered = 0
             for reader in self._readers.values():
@@ -180,7 +191,11 @@ class SuperSeeder:
         """Make the pieces that were not relayed in time available to other readers."""
         usual = self._timeout_seconds
         for node, unrelayed in self._unrelayed.items():
-            patience = min(usual, UNRESPONSIVE_SECONDS) if self._readers[node].is_unresponsive(now) else usual
+            patience = (
+                min(usual, UNRESPONSIVE_SECONDS)
+                if self._readers[node].is_unresponsive(now)
+                else usual
+            )
             late = 0
             for shown_at in unrelayed.values():  # oldest first
                 if now - shown_at <= patience:
@@ -198,4 +213,6 @@ class SuperSeeder:
             del unrelayed[piece]
             self._offered &= ~(1 << piece)
             self._late |= 1 << piece
-            self._late_at_relayers = self._late_at_relayers & ~(1 << piece) | self._readers[node].has_relayed << piece
+            self._late_at_relayers = (
+                self._late_at_relayers & ~(1 << piece) | self._readers[node].has_relayed << piece
+            )

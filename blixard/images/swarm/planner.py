@@ -8,9 +8,9 @@ and the first answer is used.
 
 from __future__ import annotations
 
-from blixard.images.swarm.allowance import TokenBucket
 from blixard.images.swarm.pieces import first_piece
 from blixard.images.swarm.rarity import RarityCounter
+from blixard.images.swarm.token_bucket import TokenBucket
 
 AHEAD_SECONDS = 0.5
 """The amount of work, in seconds, to keep outstanding at each neighbour."""
@@ -41,7 +41,15 @@ pieces to exchange. A super-seeding neighbour is asked for its pieces in order."
 class NeighbourState:
     """The planner's state for one neighbour."""
 
-    __slots__ = ("requested_at", "is_super_seeding", "available_pieces", "last_delivery_at", "is_distant", "is_unresponsive", "rate")
+    __slots__ = (
+        "available_pieces",
+        "is_distant",
+        "is_super_seeding",
+        "is_unresponsive",
+        "last_delivery_at",
+        "rate",
+        "requested_at",
+    )
 
     def __init__(self, now: float, *, is_distant: bool) -> None:
         self.is_distant = is_distant
@@ -49,13 +57,19 @@ class NeighbourState:
         self.available_pieces = 0
         self.requested_at: dict[int, float] = {}  # piece -> time of the request
         self.rate = 0.0  # pieces per second
-        self.last_delivery_at = now  # the last delivery, or the last request made while none was pending
+        self.last_delivery_at = (
+            now  # the last delivery, or the last request made while none was pending
+        )
         self.is_unresponsive = False
 
     @property
     def timeout_seconds(self) -> float:
         """The seconds without a delivery after which the neighbour is considered silent."""
-        return max(UNRESPONSIVE_SECONDS, UNRESPONSIVE_PIECES / self.rate) if self.rate else FIRST_PIECE_SECONDS
+        return (
+            max(UNRESPONSIVE_SECONDS, UNRESPONSIVE_PIECES / self.rate)
+            if self.rate
+            else FIRST_PIECE_SECONDS
+        )
 
 
 class RequestPlanner:
@@ -64,8 +78,8 @@ class RequestPlanner:
     :param missing: the set of pieces to fetch.
     :param salt: a random seed that differs by node, so that nodes request different pieces.
     :param rate_limit: the rate limit over all neighbours.
-    :param own_share: the pieces that this node fetches from distant nodes while nearby nodes fetch the
-        rest.
+    :param own_share: the pieces that this node fetches from distant nodes while nearby nodes fetch
+        the rest.
     :param probe_first: request only one piece from a neighbour at first. The neighbour measures the
         link with that piece before it decides whether to send the others as patches.
     """
@@ -117,7 +131,8 @@ class RequestPlanner:
     def next_requests(self, node: str, now: float, *, retry_overdue: bool = False) -> list[int]:
         """Return the pieces to request from a neighbour now, and record them as requested.
 
-        :param retry_overdue: also detect silent neighbours and request pieces that are overdue elsewhere.
+        :param retry_overdue: also detect silent neighbours and request pieces that are overdue
+            elsewhere.
         """
         neighbour = self.neighbours[node]
         if retry_overdue:
@@ -193,7 +208,9 @@ class RequestPlanner:
     @property
     def has_source(self) -> bool:
         """Whether any neighbour offers a missing piece."""
-        return any(self.missing & neighbour.available_pieces for neighbour in self.neighbours.values())
+        return any(
+            self.missing & neighbour.available_pieces for neighbour in self.neighbours.values()
+        )
 
     def stalled_since(self, node: str) -> float | None:
         """Return since when a neighbour has delivered nothing, or None if nothing is requested."""
@@ -227,7 +244,9 @@ class RequestPlanner:
             for other in self.neighbours.values()
             if other is not neighbour
             for piece, asked_at in other.requested_at.items()
-            if wanted >> piece & 1 and now - asked_at > patience and piece not in neighbour.requested_at
+            if wanted >> piece & 1
+            and now - asked_at > patience
+            and piece not in neighbour.requested_at
         ]
         return [min(late)[1]] if late else []
 

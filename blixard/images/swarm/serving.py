@@ -9,9 +9,9 @@ from contextlib import suppress
 
 from blixard.dataplane.channel.ports import Link, LinkBrokenError
 from blixard.images.swarm import messages as m
-from blixard.images.swarm.patches import PatchEncoder
+from blixard.images.swarm.patch_encoder import PatchEncoder
 from blixard.images.swarm.pieces import piece_set
-from blixard.images.swarm.precedence import URGENT, PriorityGate, priority_rank
+from blixard.images.swarm.priority_gate import URGENT, PriorityGate, priority_rank
 from blixard.images.swarm.shared import SharedImage
 
 QUEUED_REQUESTS_MAX = 10_000
@@ -27,7 +27,12 @@ class ReaderSession:
     """
 
     def __init__(
-        self, link: Link, shared: SharedImage, reader: str, patch_encoder: PatchEncoder, priority_gate: PriorityGate
+        self,
+        link: Link,
+        shared: SharedImage,
+        reader: str,
+        patch_encoder: PatchEncoder,
+        priority_gate: PriorityGate,
     ) -> None:
         self._priority_gate = priority_gate
         self._rank = URGENT
@@ -49,7 +54,9 @@ class ReaderSession:
             self._reader, self._link.peer, begin.place, begin.places, self._wake
         ):
             self._announce_readers()
-            return send_refusal(self._link, "the peer is already serving its maximum number of nodes")
+            return send_refusal(
+                self._link, "the peer is already serving its maximum number of nodes"
+            )
         answering = threading.Thread(target=self._send_loop, name=f"serve-{self._link.peer}")
         answering.start()
         try:
@@ -71,7 +78,9 @@ class ReaderSession:
                 with self._changed:
                     if len(self._requests) + len(self._urgent_requests) > QUEUED_REQUESTS_MAX:
                         raise LinkBrokenError("the peer exceeded the limit of queued requests")
-                    (self._urgent_requests if message.urgent else self._requests).extend(message.pieces)
+                    (self._urgent_requests if message.urgent else self._requests).extend(
+                        message.pieces
+                    )
                     self._changed.notify()
             case m.CancelPieces():
                 with self._changed:
@@ -91,7 +100,11 @@ class ReaderSession:
     def _send_loop(self) -> None:
         buffer = memoryview(bytearray(self._shared.pieces.piece_bytes))
         try:
-            self._link.send(m.encode(m.HavePieces(self._take_announcements(), partly=self._shared.is_super_seeded)))
+            self._link.send(
+                m.encode(
+                    m.HavePieces(self._take_announcements(), partly=self._shared.is_super_seeded)
+                )
+            )
             while not self._ended:
                 self._announce_readers()
                 wanted, news = self._next_request(), self._take_announcements()
@@ -129,14 +142,23 @@ class ReaderSession:
                 if not pause:
                     break
                 self._changed.wait(pause)
-            rank, queue = (URGENT, self._urgent_requests) if self._urgent_requests else (self._rank, self._requests)
+            rank, queue = (
+                (URGENT, self._urgent_requests)
+                if self._urgent_requests
+                else (self._rank, self._requests)
+            )
             if not queue:
                 return None
             self._priority_gate.record_send(rank, time.monotonic())
             return queue.popleft()
 
-    def _send_piece(self, piece: int, chunks: int, announced: tuple[int, ...], buffer: memoryview) -> None:
-        if not self._shared.has(piece) or not 0 < chunks < 1 << self._shared.pieces.chunks_per_piece:
+    def _send_piece(
+        self, piece: int, chunks: int, announced: tuple[int, ...], buffer: memoryview
+    ) -> None:
+        if (
+            not self._shared.has(piece)
+            or not 0 < chunks < 1 << self._shared.pieces.chunks_per_piece
+        ):
             send_refusal(self._link, f"the peer does not have piece {piece}")
             raise LinkBrokenError(f"the peer requested piece {piece}, which was not announced")
         length = self._shared.read(piece, chunks, buffer)

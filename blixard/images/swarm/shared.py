@@ -24,8 +24,8 @@ class SharedImage:
     The descriptor is duplicated, so received data stays readable after the local fetch has ended.
 
     :param fd: the image file; remains owned by the caller.
-    :param is_complete: whether the image is complete. A complete image is super-seeded: each reader is
-        first offered only some pieces, so that the readers have pieces to exchange.
+    :param is_complete: whether the image is complete. A complete image is super-seeded: each reader
+        is first offered only some pieces, so that the readers have pieces to exchange.
     """
 
     def __init__(self, manifest: Manifest, fd: int, *, is_complete: bool) -> None:
@@ -48,7 +48,9 @@ class SharedImage:
             self._arrived.append(piece)
 
     def arrived_since(self, known_count: int) -> tuple[int, ...]:
-        """Return up to `ANNOUNCED_PIECES_MAX` pieces that arrived after the first ``known_count`` pieces."""
+        """Return up to `ANNOUNCED_PIECES_MAX` pieces that arrived after the first ``known_count``
+        pieces.
+        """
         return tuple(self._arrived[known_count : known_count + ANNOUNCED_PIECES_MAX])
 
     def has(self, piece: int) -> bool:
@@ -84,7 +86,9 @@ class SharedImage:
                 return False
             self._wakeups[reader] = wake
             if self._super_seeder is not None:
-                self._super_seeder.join(reader, time.monotonic(), holder_index=holder_index, holder_count=holder_count)
+                self._super_seeder.join(
+                    reader, time.monotonic(), holder_index=holder_index, holder_count=holder_count
+                )
             return True
 
     def leave(self, reader: str) -> None:

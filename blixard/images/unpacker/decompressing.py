@@ -33,7 +33,9 @@ _Stream = Generator[bytes, None, bytes]
 
 
 def decompress_file(form: SourceFormat, file: IO[bytes]) -> Iterator[bytes]:
-    """Yield the content of a file on disk, like `decompress_streams`, but on several cores for xz."""
+    """Yield the content of a file on disk, like `decompress_streams`, but on several cores for
+    xz.
+    """
     if form is SourceFormat.XZ and xz.is_available():
         try:
             yield from xz.decompress(file.fileno(), PIECE_BYTES)
@@ -109,7 +111,9 @@ def _next_input(form: SourceFormat, pieces: Iterator[bytes]) -> bytes:
 
 
 def _xz_or_bzip2(form: SourceFormat, data: bytes, pieces: Iterator[bytes]) -> _Stream:
-    decoder = lzma.LZMADecompressor(lzma.FORMAT_XZ) if form is SourceFormat.XZ else bz2.BZ2Decompressor()
+    decoder = (
+        lzma.LZMADecompressor(lzma.FORMAT_XZ) if form is SourceFormat.XZ else bz2.BZ2Decompressor()
+    )
     while True:
         try:
             content = decoder.decompress(data, PIECE_BYTES)

@@ -23,9 +23,9 @@ from blixard.images.formats.containers import SourceFormat
 from blixard.images.unpacker.decompressing import (
     PIECE_BYTES,
     damaged_error,
+    declared_size,
     decompress_file,
     decompress_streams,
-    declared_size,
 )
 from blixard.model.errors import BlixardError, invalid
 
@@ -119,7 +119,9 @@ class DiskSearch:
             self._search_tar(source, (form,))
         elif form in containers.COMPRESSED:
             size = os.fstat(fd).st_size
-            self._check_size(declared_size(form, lambda offset, count: os.pread(fd, count, offset), size))
+            self._check_size(
+                declared_size(form, lambda offset, count: os.pread(fd, count, offset), size)
+            )
             self._search(_LimitedStream(decompress_file(form, source), self._limit), None, (form,))
         else:
             self._search(self._open_stream(source), None, ())
@@ -128,7 +130,8 @@ class DiskSearch:
         raise self._rejection or invalid(
             "source",
             "the archive contains no disk image; it contains "
-            f"{_format_names(self._names) or 'nothing'}; a raw disk is recognised by its boot sector, "
+            f"{_format_names(self._names) or 'nothing'}; a raw disk is recognised by its boot "
+            "sector, "
             "or by a name that ends in .raw or .img",
         )
 
@@ -147,7 +150,9 @@ class DiskSearch:
                 form = SourceFormat.RAW
             elif name is None:
                 raise
-            elif _DISK_NAME.search(name) and not content.header.startswith(containers.VMDK_DESCRIPTOR):
+            elif _DISK_NAME.search(name) and not content.header.startswith(
+                containers.VMDK_DESCRIPTOR
+            ):
                 raise invalid(
                     "source", f"{_format_names([name])} in the archive: {error.message}"
                 ) from None
@@ -179,13 +184,17 @@ class DiskSearch:
 
     def _extract_disk(self, content: _LimitedStream, disk: FoundDisk) -> None:
         if (other := self._found) is not None:
-            lesser, other_lesser = (bool(_SECONDARY_FILE_NAME.search(d.name)) for d in (disk, other))
+            lesser, other_lesser = (
+                bool(_SECONDARY_FILE_NAME.search(d.name)) for d in (disk, other)
+            )
             if lesser and not other_lesser:
                 return
             if lesser == other_lesser and not lesser:
                 raise _multiple_disks_error(other, disk)
             if lesser:
-                self._rejection = _multiple_disks_error(other, disk)  # applies unless a real disk follows
+                self._rejection = _multiple_disks_error(
+                    other, disk
+                )  # applies unless a real disk follows
                 self._found = None
                 return
         elif self._rejection is not None and _SECONDARY_FILE_NAME.search(disk.name):
@@ -202,7 +211,9 @@ class DiskSearch:
             offset += len(piece)
         os.ftruncate(self._target, offset)
 
-    def _search_tar(self, source: io.BufferedReader | _LimitedStream, layers: tuple[SourceFormat, ...]) -> None:
+    def _search_tar(
+        self, source: io.BufferedReader | _LimitedStream, layers: tuple[SourceFormat, ...]
+    ) -> None:
         file, is_file = cast(IO[bytes], source), not isinstance(source, _LimitedStream)
         try:
             with (
@@ -224,15 +235,22 @@ class DiskSearch:
         try:
             with zipfile.ZipFile(source) as archive:
                 for member in archive.infolist():
-                    if member.is_dir() or not self._record_member(member.filename, member.file_size):
+                    if member.is_dir() or not self._record_member(
+                        member.filename, member.file_size
+                    ):
                         continue
                     if member.flag_bits & 1:
-                        raise invalid("source", f"the zip archive is encrypted: {containers.UNPACK_HINT}")
+                        raise invalid(
+                            "source", f"the zip archive is encrypted: {containers.UNPACK_HINT}"
+                        )
                     with archive.open(member) as opened:
-                        self._search(self._open_stream(opened), member.filename, (SourceFormat.ZIP,))
+                        self._search(
+                            self._open_stream(opened), member.filename, (SourceFormat.ZIP,)
+                        )
         except NotImplementedError as error:  # Deflate64, which Windows uses for large files
             message = (
-                f"the zip archive uses a compression method that is not supported: {containers.UNPACK_HINT}"
+                "the zip archive uses a compression method that is not supported: "
+                f"{containers.UNPACK_HINT}"
             )
             raise invalid("source", message) from error
         except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, ValueError) as error:
@@ -247,7 +265,8 @@ class DiskSearch:
         if len(self._names) > FILES_MAX:
             raise invalid(
                 "source",
-                f"the archive contains more than {FILES_MAX} files ({_format_names(self._names)}): a "
+                f"the archive contains more than {FILES_MAX} files "
+                f"({_format_names(self._names)}): a "
                 "file tree, such as a container's root file system, is not a disk image",
             )
         return size > 0
@@ -267,7 +286,8 @@ def _is_raw_disk(name: str, header: bytes) -> bool:
 def _multiple_disks_error(first: FoundDisk, other: FoundDisk) -> BlixardError:
     return invalid(
         "source",
-        f"the archive contains several disks ({_format_names([first.name, other.name])}), but an image "
+        f"the archive contains several disks ({_format_names([first.name, other.name])}), but an "
+        "image "
         "is a single disk: unpack the archive and import each disk, or import an OVA as a VM "
         "with `blixard vm import`",
     )

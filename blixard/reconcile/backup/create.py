@@ -18,15 +18,15 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.backups import contents, manifest, marks
 from blixard.backups.catalog import damage_warning
+from blixard.backups.concurrency import run_concurrently
 from blixard.backups.disk_copy import DiskCopy
 from blixard.backups.health import read_health
 from blixard.backups.lease import LeasePurpose
-from blixard.backups.manifest import ManifestBody, StoredContent, Manifest
+from blixard.backups.manifest import Manifest, ManifestBody, StoredContent
 from blixard.backups.packs import CorruptDataError
-from blixard.backups.together import run_concurrently
+from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.backups.verifying import DamageAssessor
-from blixard.backups.visit import OpenStore, StoreHandle
-from blixard.hypervisor.contract.checkpoints import DiskReader, CheckpointExport
+from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskReader
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model.boot_state import BootState
@@ -138,7 +138,9 @@ class _CheckpointState(NamedTuple):
 
 
 class _BackupJob:
-    def __init__(self, ports: BackupPorts, uuid: str, handle: StoreHandle, progress: ProgressListener) -> None:
+    def __init__(
+        self, ports: BackupPorts, uuid: str, handle: StoreHandle, progress: ProgressListener
+    ) -> None:
         self._ports, self._uuid, self._handle, self._progress = ports, uuid, handle, progress
         self._disks: dict[str, DiskCopy] = {}
         self._base_checkpoint = self._freeze_problem = ""
@@ -146,7 +148,9 @@ class _BackupJob:
 
     async def run(self, backup_id: str, schedule: str, *, full: bool) -> BackupResult:
         visit = self._handle
-        existing, last = await visit.run(partial(_find_previous, uuid=self._uuid, backup_id=backup_id))
+        existing, last = await visit.run(
+            partial(_find_previous, uuid=self._uuid, backup_id=backup_id)
+        )
         if existing is not None:
             return BackupResult(existing)
         vm = await self._wait_until_settled()
@@ -165,7 +169,9 @@ class _BackupJob:
             message = f"VM {vm.name} was restored during the backup: try again"
             raise BlixardError(Code.CONFLICT, message)
         backup = self._summary(moment, backup_id, schedule)
-        backup = await visit.run(partial(self._publish, backup=backup, captured=moment, image=image))
+        backup = await visit.run(
+            partial(self._publish, backup=backup, captured=moment, image=image)
+        )
         left_out = {disk.volume for disk in moment.vm.spec.disks} - set(backup.volumes)
         return BackupResult(
             backup,
@@ -195,7 +201,9 @@ class _BackupJob:
     async def _image_entry(self, vm: VmRecord, previous: manifest.Image | None) -> manifest.Image:
         known = self._ports.stores.images
         content = known.get(vm.image_sha256) if previous is None else previous.content
-        if content is None or not await self._handle.run(partial(_has_contents, contents_=[content])):
+        if content is None or not await self._handle.run(
+            partial(_has_contents, contents_=[content])
+        ):
             content = await self._read_image(vm)
         known[vm.image_sha256] = content
         state = self._ports.state()
@@ -255,7 +263,8 @@ class _BackupJob:
             setbacks += previous_left is not None and left >= previous_left
             previous_left = left
         message = (
-            f"the backup of VM {self._current_vm().name} was interrupted too often to complete: {why}"
+            f"the backup of VM {self._current_vm().name} was interrupted too often to complete: "
+            f"{why}"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, message)
 
@@ -276,13 +285,17 @@ class _BackupJob:
         await self._copy_dirty(readers, export)
         if any(disk.dirty_lists for disk in self._disks.values()):
             return None
-        return _CheckpointState(vm, at_ms, export.checkpoint, export.quiesced, export.boot_state, volumes)
+        return _CheckpointState(
+            vm, at_ms, export.checkpoint, export.quiesced, export.boot_state, volumes
+        )
 
     async def _copy_dirty(self, readers: dict[str, DiskReader], export: CheckpointExport) -> None:
         async def copy_span(job: tuple[str, int]) -> None:
             if not export.stop_requested.is_set():
                 key, place = job
-                await self._disks[key].copy_dirty(place, readers[key], self._handle, self._add_progress)
+                await self._disks[key].copy_dirty(
+                    place, readers[key], self._handle, self._add_progress
+                )
 
         async def wait_for_preemption() -> None:
             await export.stop_requested.wait()
@@ -354,7 +367,9 @@ class _BackupJob:
         return backup
 
 
-def _find_previous(store: OpenStore, uuid: str, backup_id: str) -> tuple[VmBackup | None, ManifestBody | None]:
+def _find_previous(
+    store: OpenStore, uuid: str, backup_id: str
+) -> tuple[VmBackup | None, ManifestBody | None]:
     """Return the backup with that ID if it exists, else the newest readable body. Blocking."""
     directory = store.directory
     heads: list[VmBackup] = []

@@ -37,7 +37,11 @@ class QuotaExceededError(BlixardError):
 
 @asynccontextmanager
 async def within_quota(
-    ports: BackupPorts, vm: VmRecord, store: str, backup_id: str, expiring: ExpiryPredictor | None = None
+    ports: BackupPorts,
+    vm: VmRecord,
+    store: str,
+    backup_id: str,
+    expiring: ExpiryPredictor | None = None,
 ) -> AsyncIterator[None]:
     """Admit a backup of a VM, and count it while the block takes it.
 

@@ -100,7 +100,9 @@ class ScheduleLoop:
             self._wakeup.clear()
             began = steady()
             until = began + self._start_due_backups() if self._ports.state().schedules else None
-            await asyncio.sleep(MIN_INTERVAL_SECONDS + min(MAX_INTERVAL_SECONDS, (steady() - began) * PAUSE_FACTOR))
+            await asyncio.sleep(
+                MIN_INTERVAL_SECONDS + min(MAX_INTERVAL_SECONDS, (steady() - began) * PAUSE_FACTOR)
+            )
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(until):
                     await self._wakeup.wait()
@@ -134,7 +136,10 @@ class ScheduleLoop:
     async def _attempt_backup(self, due_backup: DueBackup) -> None:
         schedule, uuid = due_backup.schedule, due_backup.vm.uuid
         begin = BeginRun(
-            schedule=schedule.name, uuid=uuid, number=due_backup.number, expect_revision=schedule.revision
+            schedule=schedule.name,
+            uuid=uuid,
+            number=due_backup.number,
+            expect_revision=schedule.revision,
         )
         if not await self._try_propose(begin):
             return
@@ -158,7 +163,10 @@ class ScheduleLoop:
         if (schedule := state.schedules.get(run.schedule)) is None:
             return
         backup, exists = scheduled_backup_id(state.cluster_id, schedule, run), False
-        with suppress(BlixardError), _internal_errors_translated():  # The next attempt reports the error.
+        with (
+            suppress(BlixardError),
+            _internal_errors_translated(),
+        ):  # The next attempt reports the error.
             exists = await self._backups.exists(schedule, run.uuid, backup)
         if exists:
             await self._end_run(run, backup, await self._prune(schedule, run.uuid))

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from blixard.backups.catalog import list_backups, delete_backups
+from blixard.backups.catalog import delete_backups, list_backups
 from blixard.backups.manifest import label_of
 from blixard.backups.packs import CorruptDataError
+from blixard.backups.store_handle import OpenStore
 from blixard.backups.verifying import DamageAssessor
-from blixard.backups.visit import OpenStore
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
@@ -45,7 +45,9 @@ class ScheduledBackups:
 
     async def _take(self, schedule: ScheduleRecord, vm: VmRecord, backup: str) -> tuple[str, ...]:
         ports, store = self._ports, schedule.spec.store
-        async with within_quota(ports, vm, store, backup, partial(_expiring_backup_ids, ports, schedule, vm)):
+        async with within_quota(
+            ports, vm, store, backup, partial(_expiring_backup_ids, ports, schedule, vm)
+        ):
             taken = await take_backup(
                 ports, vm.uuid, store=store, backup_id=backup, schedule=schedule.name
             )
@@ -74,7 +76,9 @@ class ScheduledBackups:
         if going:
             raise_if_refused(await ports.propose(deletion_audit_command(vm, store, going)))
             if hindrance := (await delete_backups(ports.stores, going, store=store)).blocker:
-                raise BlixardError(Code.FAILED_PRECONDITION, redact_reclaim_blocker(hindrance, schedule))
+                raise BlixardError(
+                    Code.FAILED_PRECONDITION, redact_reclaim_blocker(hindrance, schedule)
+                )
         if denial is not None:
             raise denial
 
@@ -91,12 +95,15 @@ async def apply_retention(
     :raises BlixardError: if the store cannot be read.
     """
     own = {
-        backup.id: backup for backup in backups if is_owned_by_schedule(ports.state().cluster_id, schedule, backup)
+        backup.id: backup
+        for backup in backups
+        if is_owned_by_schedule(ports.state().cluster_id, schedule, backup)
     }
     zone, now_ms, intact = zone_or_utc(schedule.spec.time_zone), ports.now_ms(), dict[str, bool]()
     while True:
         dated = [
-            BackupSummary(key, backup.created_at_ms, intact.get(key, True)) for key, backup in own.items()
+            BackupSummary(key, backup.created_at_ms, intact.get(key, True))
+            for key, backup in own.items()
         ]
         rules = select_retained(dated, schedule.spec.keep, now_ms, zone)
         unseen = [own[key] for key in rules if key not in intact]

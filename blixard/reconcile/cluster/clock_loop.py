@@ -28,8 +28,8 @@ AGENT_POLL_SECONDS = 60.0
 class ClockPorts:
     """The dependencies of `ClockLoop`.
 
-    `read_clock` returns a node's clock in Unix milliseconds, or 0 if the node's version does not report
-    it. `read_clock` raises BlixardError if the node is unreachable.
+    `read_clock` returns a node's clock in Unix milliseconds, or 0 if the node's version does not
+    report it. `read_clock` raises BlixardError if the node is unreachable.
     """
 
     node: str

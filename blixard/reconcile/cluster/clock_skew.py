@@ -32,11 +32,12 @@ SPREAD_MAX_MS = 24 * 3600 * 1000
 class _View(NamedTuple):
     """The cached comparison of the clocks.
 
-    The view is valid until the monotonic clock reaches `expires_at` or this node's wall clock is set.
-    `base_ms` is the wall clock minus the monotonic clock when the view was computed.
+    The view is valid until the monotonic clock reaches `expires_at` or this node's wall clock is
+    set. `base_ms` is the wall clock minus the monotonic clock when the view was computed.
 
     The other fields are offsets in ms ahead of this node's clock: `offsets_ms` of each other node,
-    `voters` of the other voters, and `quorum_offset_ms` of the time that a quorum agrees on (None if none).
+    `voters` of the other voters, and `quorum_offset_ms` of the time that a quorum agrees on (None
+    if none).
     """
 
     expires_at: float
@@ -48,7 +49,11 @@ class _View(NamedTuple):
     @property
     def correction_ms(self) -> int:
         """The correction to add to this node's clock; 0 if the clock may be right."""
-        return self.quorum_offset_ms if self.quorum_offset_ms is not None and abs(self.quorum_offset_ms) > TOLERANCE_MS else 0
+        return (
+            self.quorum_offset_ms
+            if self.quorum_offset_ms is not None and abs(self.quorum_offset_ms) > TOLERANCE_MS
+            else 0
+        )
 
 
 class Clocks:
@@ -59,8 +64,8 @@ class Clocks:
     :param monotonic: returns the seconds of a monotonic clock that also runs during suspend.
     :param voters: returns the member IDs of the current voters, whose clocks are the reference.
     :param local_id: returns this node's member ID.
-    :param steps_down_on_skew: whether this node can leave writes to other nodes if its clock is wrong. If
-        it cannot, it continues with the quorum's time.
+    :param steps_down_on_skew: whether this node can leave writes to other nodes if its clock is
+        wrong. If it cannot, it continues with the quorum's time.
     """
 
     def __init__(
@@ -102,7 +107,11 @@ class Clocks:
     def is_skewed(self, member: int) -> bool:
         """Return whether a quorum agrees on a time that differs from this member's clock."""
         ahead = self.ahead_ms(member)
-        return self._view().quorum_offset_ms is not None and ahead is not None and abs(ahead) > TOLERANCE_MS
+        return (
+            self._view().quorum_offset_ms is not None
+            and ahead is not None
+            and abs(ahead) > TOLERANCE_MS
+        )
 
     @property
     def skew_error(self) -> str:
@@ -136,7 +145,9 @@ class Clocks:
         """Whether a time can be judged: a quorum agrees, or there is a reading of every voter."""
         view = self._view()
         others = [voter for voter in self._voters() if voter != self._local_id()]
-        return view.quorum_offset_ms is not None or all(voter in view.offsets_ms for voter in others)
+        return view.quorum_offset_ms is not None or all(
+            voter in view.offsets_ms for voter in others
+        )
 
     @property
     def is_trusted(self) -> bool:
@@ -144,7 +155,9 @@ class Clocks:
         without being outvoted, and enough voters were heard to tell.
         """
         own_ms = self.own_ms()
-        return self.is_certain and all(abs(ms - own_ms) <= TOLERANCE_MS for ms in self.acceptable_times_ms())
+        return self.is_certain and all(
+            abs(ms - own_ms) <= TOLERANCE_MS for ms in self.acceptable_times_ms()
+        )
 
     def age_ms(self, known_ms: int) -> int:
         """Return a lower bound for the current age of the replicated state.
@@ -161,7 +174,9 @@ class Clocks:
         times = self.acceptable_times_ms()
         return max(known_ms, int(age) - min(max(times) - min(times), SPREAD_MAX_MS))
 
-    def command_ages(self, state: ClusterState, level: int) -> tuple[int | UnsetType, int | UnsetType]:
+    def command_ages(
+        self, state: ClusterState, level: int
+    ) -> tuple[int | UnsetType, int | UnsetType]:
         """Return `age_ms` and `seen_age_ms` for a command of that level, decided on `state`."""
         if level < CLOCKS_LEVEL:
             return UNSET, UNSET

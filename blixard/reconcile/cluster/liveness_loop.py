@@ -42,7 +42,11 @@ class LivenessPorts:
 
 
 def liveness_changes(
-    state: ClusterState, node: str, unreachable_nodes: dict[str, float], reachable: Iterable[str], now: float
+    state: ClusterState,
+    node: str,
+    unreachable_nodes: dict[str, float],
+    reachable: Iterable[str],
+    now: float,
 ) -> tuple[NoteSilence, ...]:
     """Return the liveness changes to propose, and update `unreachable_nodes` in place.
 
@@ -51,7 +55,9 @@ def liveness_changes(
     :param reachable: the nodes that have just sent Raft traffic or answered a probe.
     """
     answering = {node, *reachable}
-    for name in [peer for peer in unreachable_nodes if peer in answering or peer not in state.nodes]:
+    for name in [
+        peer for peer in unreachable_nodes if peer in answering or peer not in state.nodes
+    ]:
         del unreachable_nodes[name]
     notes = []
     for name in sorted(state.nodes):
@@ -67,7 +73,9 @@ def liveness_changes(
 class LivenessLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: LivenessPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, ports: LivenessPorts, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
         self._ports = ports
         self._on_failure = on_failure
         self._unreachable_since: dict[str, float] = {}
@@ -98,13 +106,17 @@ class LivenessLoop:
         if state.level < SILENCE_LEVEL or len(state.nodes) < 2:
             return
         numbers = {name: member.id for name, member in state.members.items()}
-        active = {number for number, seen in ports.membership.member_progress().items() if seen.active}
+        active = {
+            number for number, seen in ports.membership.member_progress().items() if seen.active
+        }
         heard = {name for name in state.nodes if numbers.get(name) in active} | {ports.node}
         asked = sorted(set(state.nodes) - heard)
         answers = await asyncio.gather(*map(self._probe, asked))
         heard |= {name for name, answered in zip(asked, answers, strict=True) if answered}
         now = asyncio.get_running_loop().time()
-        for note in liveness_changes(ports.state(), ports.node, self._unreachable_since, heard, now):
+        for note in liveness_changes(
+            ports.state(), ports.node, self._unreachable_since, heard, now
+        ):
             _log.warning(
                 "node is unreachable" if note.silent else "node is reachable again", node=note.node
             )

@@ -34,8 +34,8 @@ POLL_SECONDS = 0.5
 class MemberPorts:
     """The dependencies of `MemberLoop`. `address` is where other nodes reach this node.
 
-    `changed_addresses` returns, by member ID, the addresses of members that this node has seen at a different
-    address than the table has.
+    `changed_addresses` returns, by member ID, the addresses of members that this node has seen at a
+    different address than the table has.
     """
 
     node: str

@@ -51,7 +51,8 @@ Roles: TypeAlias = Mapping[int, MemberRole]
 def next_command(state: ClusterState, bootstrap_member: MemberRecord) -> Body | None:
     """Return the command that must precede configuration changes, or None if none is due.
 
-    :param bootstrap_member: the leader itself, to be admitted as the only voter if there are no members yet.
+    :param bootstrap_member: the leader itself, to be admitted as the only voter if there are no
+        members yet.
     """
     level = min(common_level(state), FEATURE_LEVEL)
     if level > state.level:
@@ -61,7 +62,9 @@ def next_command(state: ClusterState, bootstrap_member: MemberRecord) -> Body | 
     return None
 
 
-def next_step(roles: Roles, status: RaftStatus, followers: Mapping[int, MemberProgress]) -> Step | None:
+def next_step(
+    roles: Roles, status: RaftStatus, followers: Mapping[int, MemberProgress]
+) -> Step | None:
     """Return the leader's next step, or None if the configuration matches the roles."""
     configuration = status.configuration
     if not roles:
@@ -76,7 +79,9 @@ def next_step(roles: Roles, status: RaftStatus, followers: Mapping[int, MemberPr
     return waiting
 
 
-def _remaining_steps(roles: Roles, status: RaftStatus, followers: Mapping[int, MemberProgress]) -> Iterator[Step]:
+def _remaining_steps(
+    roles: Roles, status: RaftStatus, followers: Mapping[int, MemberProgress]
+) -> Iterator[Step]:
     """Yield all remaining steps, most urgent first."""
     voters, learners = status.configuration.voters, status.configuration.learners
     answering = {node for node, seen in followers.items() if seen.active} | {status.node}
@@ -112,7 +117,9 @@ def no_quorum_reason(voters: Collection[int], reachable: Collection[int]) -> str
 
 
 def _promotion_step(node: int, commit: int, progress: MemberProgress | None) -> Step:
-    if progress is None or not progress.active or not progress.matched:  # A newly added node counts as active.
+    if (
+        progress is None or not progress.active or not progress.matched
+    ):  # A newly added node counts as active.
         return Wait("a new voter has not responded yet")
     if progress.matched + CAUGHT_UP_ENTRIES < commit:
         return Wait(f"a new voter has replicated {progress.matched} of {commit} log entries")
@@ -129,7 +136,9 @@ def _demotion_step(
     return _conf_change(ConfChangeOp.ADD_LEARNER if node in roles else ConfChangeOp.REMOVE, node)
 
 
-def _leadership_transfer_step(successors: list[int], followers: Mapping[int, MemberProgress]) -> Step:
+def _leadership_transfer_step(
+    successors: list[int], followers: Mapping[int, MemberProgress]
+) -> Step:
     known = {node: followers[node] for node in successors if node in followers}
     ready = [node for node, seen in known.items() if seen.active]
     if not ready:

@@ -71,7 +71,9 @@ class DeadlineLoop:
             mark = queued_progress_key(migration, active, cluster_limit=bool(ports.limits.cluster))
             elapsed = Elapsed(
                 progress=progress.unchanged_for(migration.id, mark, now),
-                obstacle=obstacles.unchanged_for(migration.id, migration_obstacle(state, migration), now),
+                obstacle=obstacles.unchanged_for(
+                    migration.id, migration_obstacle(state, migration), now
+                ),
             )
             if command := expiry_command(state, migration, elapsed, ports.stop_timeout_seconds):
                 due.append(command)

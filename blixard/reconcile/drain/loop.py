@@ -187,6 +187,8 @@ def _decision_inputs(state: ClusterState, operation: OperationRecord | None) -> 
     """Return the parts of the state that a decision depends on. Most commands change none."""
     if operation is None or operation.plan is UNSET:
         return (state.operations,)
-    vms = (state.vms.get(step.vm) for step in operation.plan.steps if step.state in _UNFINISHED_STATES)
+    vms = (
+        state.vms.get(step.vm) for step in operation.plan.steps if step.state in _UNFINISHED_STATES
+    )
     nodes = state.nodes, state.cordons, state.rooms, state.loads, state.placement_rules
     return (state.operations, state.wrong_clocks, *nodes, *vms)

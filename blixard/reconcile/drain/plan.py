@@ -28,10 +28,10 @@ from blixard.reconcile.drain.steps import (
     LeaderInputs,
     abandon_step,
     begin_step,
-    refresh_step,
+    count_migrations,
     give_up_step,
     late_arrival_steps,
-    count_migrations,
+    refresh_step,
     step_stall_reason,
 )
 from blixard.state.cluster import ClusterState
@@ -56,9 +56,9 @@ class NextStep(NamedTuple):
     """The result of one planning pass.
 
     `body` is the command to propose, or None if there is nothing to do until the state changes.
-    `is_blocked` means that nothing is making progress and the obstacles may be permanent. `refusals` maps
-    VM UUIDs to the reasons why the steps tried in this pass cannot begin; the next pass tries the
-    other steps.
+    `is_blocked` means that nothing is making progress and the obstacles may be permanent.
+    `refusals` maps VM UUIDs to the reasons why the steps tried in this pass cannot begin; the next
+    pass tries the other steps.
     """
 
     body: c.Body | None = None
@@ -66,7 +66,9 @@ class NextStep(NamedTuple):
     refusals: Mapping[str, str] = {}
 
 
-def plan_next_step(state: ClusterState, operation: OperationRecord, inputs: LeaderInputs) -> NextStep:
+def plan_next_step(
+    state: ClusterState, operation: OperationRecord, inputs: LeaderInputs
+) -> NextStep:
     """Return the next command for an unfinished operation."""
     assert operation.plan is not UNSET
     steps = operation.plan.steps
@@ -88,7 +90,9 @@ def plan_next_step(state: ClusterState, operation: OperationRecord, inputs: Lead
     if end := _early_end(operation, inputs, done=done):
         return _finish_operation(state, operation, end, inputs)
     if done:
-        return NextStep(_advance_command(operation, _result_summary(state, operation), state=_S.COMPLETED))
+        return NextStep(
+            _advance_command(operation, _result_summary(state, operation), state=_S.COMPLETED)
+        )
     if steps_ended:
         return _wait_until_drained(state, operation, left, inputs)
     return _begin_next_step(state, operation, inputs)
@@ -101,7 +105,9 @@ def _wait_until_drained(
     which = _join_truncated(f"{vm.name} ({vm.state})" for vm in remaining)
     unreachable = unreachable_reason(state, drain.source)
     why = (
-        unreachable if unreachable and inputs.blocked_seconds >= BLOCKED_TIMEOUT_SECONDS else _stall_reason(inputs)
+        unreachable
+        if unreachable and inputs.blocked_seconds >= BLOCKED_TIMEOUT_SECONDS
+        else _stall_reason(inputs)
     )
     if why:
         end = _EarlyEnd(_S.FAILED, f"guests are still on {drain.source}: {which}; {why}")
@@ -119,7 +125,9 @@ def _stall_reason(inputs: LeaderInputs) -> str:
     return f"no progress for {roughly(limit)}" if inputs.stalled_seconds >= limit else ""
 
 
-def _begin_next_step(state: ClusterState, operation: OperationRecord, inputs: LeaderInputs) -> NextStep:
+def _begin_next_step(
+    state: ClusterState, operation: OperationRecord, inputs: LeaderInputs
+) -> NextStep:
     """Begin the first step that can begin, if the concurrency limit allows.
 
     Shutdown steps come last. Those VMs are then off for a shorter time, and are not stopped at all
@@ -148,7 +156,9 @@ def _begin_next_step(state: ClusterState, operation: OperationRecord, inputs: Le
         return NextStep(refusals=tried)
     if stalled := _stall_reason(inputs):
         return NextStep(
-            _advance_command(operation, operation.message, _expired_steps(state, operation, blocked, stalled))
+            _advance_command(
+                operation, operation.message, _expired_steps(state, operation, blocked, stalled)
+            )
         )
     if running:
         lost = {
@@ -159,7 +169,9 @@ def _begin_next_step(state: ClusterState, operation: OperationRecord, inputs: Le
         stuck = len(lost) == len(running)
         if stuck and inputs.blocked_seconds >= BLOCKED_TIMEOUT_SECONDS:
             return NextStep(_advance_command(operation, operation.message, lost))
-        return NextStep(_advance_command(operation, _describe_running_steps(state, running)), is_blocked=stuck)
+        return NextStep(
+            _advance_command(operation, _describe_running_steps(state, running)), is_blocked=stuck
+        )
     passing = [why.reason for why in blocked.values() if why.is_transient]
     if passing:
         return NextStep(_advance_command(operation, f"waiting: {passing[0]}"))
@@ -174,7 +186,10 @@ def _begin_next_step(state: ClusterState, operation: OperationRecord, inputs: Le
 
 
 def _expired_steps(
-    state: ClusterState, operation: OperationRecord, blocked: Mapping[int, Blocker], stall_reason: str
+    state: ClusterState,
+    operation: OperationRecord,
+    blocked: Mapping[int, Blocker],
+    stall_reason: str,
 ) -> dict[int, StepRecord]:
     """Return the steps that fail because the operation is stalled, by position.
 
@@ -195,7 +210,9 @@ def _expired_steps(
 
 
 class _EarlyEnd(NamedTuple):
-    """The final state and reason of an early end. `cancels_migrations` cancels the running migrations too."""
+    """The final state and reason of an early end. `cancels_migrations` cancels the running
+    migrations too.
+    """
 
     state: OperationState
     reason: str
@@ -214,7 +231,11 @@ def _early_end(operation: OperationRecord, inputs: LeaderInputs, *, done: bool) 
     which = _join_truncated(
         (f"VM {step.name} is still on the node: {step.reason}" for step in failed), "; "
     )
-    if not done and operation.plan.deadline_age_ms and inputs.age_ms >= operation.plan.deadline_age_ms:
+    if (
+        not done
+        and operation.plan.deadline_age_ms
+        and inputs.age_ms >= operation.plan.deadline_age_ms
+    ):
         late = "the operation did not finish by its deadline"
         return _EarlyEnd(_S.FAILED, "; ".join(filter(None, (late, which))))
     if failed and operation.kind is OperationKind.DRAIN_NODE:
@@ -222,7 +243,9 @@ def _early_end(operation: OperationRecord, inputs: LeaderInputs, *, done: bool) 
     return None
 
 
-def _finish_operation(state: ClusterState, operation: OperationRecord, end: _EarlyEnd, inputs: LeaderInputs) -> NextStep:
+def _finish_operation(
+    state: ClusterState, operation: OperationRecord, end: _EarlyEnd, inputs: LeaderInputs
+) -> NextStep:
     """End the operation once its running migrations have finished or were cancelled.
 
     Migrations on an unresponsive node or hypervisor are not awaited. They end when it responds.
@@ -239,11 +262,14 @@ def _finish_operation(state: ClusterState, operation: OperationRecord, end: _Ear
     patient = not end.cancels_migrations or inputs.blocked_seconds < END_TIMEOUT_SECONDS
     if patient and any(not step_stall_reason(state, step) for step in moving):
         return NextStep(
-            _advance_command(operation, f"{end.reason}; {_describe_running_steps(state, moving)}"), is_blocked=end.cancels_migrations
+            _advance_command(operation, f"{end.reason}; {_describe_running_steps(state, moving)}"),
+            is_blocked=end.cancels_migrations,
         )
     if running:
         left = {
-            place: abandon_step(state, operation, step, step_stall_reason(state, step) or _unfinished_reason(step))
+            place: abandon_step(
+                state, operation, step, step_stall_reason(state, step) or _unfinished_reason(step)
+            )
             for place, step in running.items()
         }
         return NextStep(_advance_command(operation, operation.message, left))

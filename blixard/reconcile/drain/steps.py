@@ -32,7 +32,7 @@ from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.migration.drain import vms_needing_step
-from blixard.state.placement.cordons import is_on, cordon_message
+from blixard.state.placement.cordons import cordon_message, is_on
 from blixard.state.vm.permits import busy_message
 
 ATTEMPTS_MAX = 3
@@ -55,10 +55,10 @@ UNLIMITED = ConcurrencyLimits()
 class LeaderInputs:
     """The leader's inputs besides the replicated state.
 
-    `age_ms` is the state's current age. `blocked_seconds` is how long no step could begin. `refusals`
-    maps a VM's UUID to the reason why its step was recently refused; such a step is not retried for
-    a while. `stop_timeout_seconds` is how long a guest may take to shut down. `stalled_seconds` is
-    how long no step has changed and no migration has made progress.
+    `age_ms` is the state's current age. `blocked_seconds` is how long no step could begin.
+    `refusals` maps a VM's UUID to the reason why its step was recently refused; such a step is not
+    retried for a while. `stop_timeout_seconds` is how long a guest may take to shut down.
+    `stalled_seconds` is how long no step has changed and no migration has made progress.
     """
 
     age_ms: int
@@ -126,7 +126,9 @@ def _has_arrived(operation: OperationRecord, step: StepRecord, vm: VmRecord) -> 
     return step.moves and vm.node == step.target
 
 
-def _refresh_migration_step(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
+def _refresh_migration_step(
+    state: ClusterState, operation: OperationRecord, step: StepRecord
+) -> StepRecord:
     """Return the updated step for a migration that is running or has ended."""
     migration = state.operations.get(step.operation or "")
     again = replace(step, state=StepState.WAITING)
@@ -142,7 +144,11 @@ def _refresh_migration_step(state: ClusterState, operation: OperationRecord, ste
         return again  # Cancelled by a request for the VM, which takes priority.
     attempts = (step.attempts or 0) + 1
     tried = replace(again, attempts=attempts, reason=migration.message)
-    return tried if attempts < ATTEMPTS_MAX else give_up_step(state, operation, tried, migration.message)
+    return (
+        tried
+        if attempts < ATTEMPTS_MAX
+        else give_up_step(state, operation, tried, migration.message)
+    )
 
 
 def _refresh_power_step(
@@ -290,7 +296,8 @@ def _begin_migration(
     if operation.kind is not OperationKind.DRAIN_NODE:
         if step.target in full:
             return Blocker(
-                f"VM {vm.name} is queued behind other migrations to {step.target}", is_transient=True
+                f"VM {vm.name} is queued behind other migrations to {step.target}",
+                is_transient=True,
             )
         return _try_plan_migration(state, request)
     failed = _failed_targets(state, operation, vm) if step.attempts else frozenset[str]()
@@ -299,18 +306,25 @@ def _begin_migration(
         if not isinstance(found, Blocker) or found.is_transient:
             return found
     for avoided in dict.fromkeys((full | failed, full)):
-        found = _try_plan_migration(state, dataclasses.replace(request, target="", excluded_nodes=barred | avoided))
+        found = _try_plan_migration(
+            state, dataclasses.replace(request, target="", excluded_nodes=barred | avoided)
+        )
         if not isinstance(found, Blocker) or found.is_transient or not avoided:
             return found
-    found = _try_plan_migration(state, dataclasses.replace(request, target="", excluded_nodes=barred))
+    found = _try_plan_migration(
+        state, dataclasses.replace(request, target="", excluded_nodes=barred)
+    )
     if isinstance(found, Blocker):
         return found
     return Blocker(
-        f"VM {vm.name} is queued behind other migrations to {found.operation.target}", is_transient=True
+        f"VM {vm.name} is queued behind other migrations to {found.operation.target}",
+        is_transient=True,
     )
 
 
-def _try_plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMigration | Blocker:
+def _try_plan_migration(
+    state: ClusterState, request: MigrationRequest
+) -> c.BeginMigration | Blocker:
     """Return the command for a migration, or the reason why it is blocked."""
     try:
         return plan_migration(state, request)
@@ -318,7 +332,9 @@ def _try_plan_migration(state: ClusterState, request: MigrationRequest) -> c.Beg
         return Blocker(error.message, is_transient=error.retry_after is not None)
 
 
-def _failed_targets(state: ClusterState, operation: OperationRecord, vm: VmRecord) -> frozenset[str]:
+def _failed_targets(
+    state: ClusterState, operation: OperationRecord, vm: VmRecord
+) -> frozenset[str]:
     """Return the targets to which this operation has failed to migrate the VM."""
     return frozenset(
         move.target

@@ -34,7 +34,9 @@ class BootRecord(Value, frozen=True):
     due: dict[str, int] = {}
 
 
-def current_boot_record(stored: BootRecord | None, boot_id: str, vms: Iterable[VmRecord]) -> BootRecord:
+def current_boot_record(
+    stored: BootRecord | None, boot_id: str, vms: Iterable[VmRecord]
+) -> BootRecord:
     """Return the record of the current boot. Call this before the VMs are reconciled.
 
     :param stored: the last stored record. None after an upgrade from a version that stored none; it

@@ -28,7 +28,14 @@ from blixard.model.command import PLACEMENT_LEVEL, ChangeVm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power
-from blixard.reconcile.host.autostart import BootRecord, has_new_power_request, plan_next_starts, current_boot_record, prune_finished, without_vms
+from blixard.reconcile.host.autostart import (
+    BootRecord,
+    current_boot_record,
+    has_new_power_request,
+    plan_next_starts,
+    prune_finished,
+    without_vms,
+)
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.placement.cordons import cordon_message
 
@@ -151,9 +158,13 @@ class AutostartLoop:
         while True:
             vms = self._vms(boot.due).values()
             new = [vm for vm in vms if vm.uuid in boot.due and not has_new_power_request(boot, vm)]
-            if not (new := [vm for vm in new if vm.moving is UNSET and not self._waits_for_uncordon(vm)]):
+            if not (
+                new := [vm for vm in new if vm.moving is UNSET and not self._waits_for_uncordon(vm)]
+            ):
                 return boot
-            boot = without_vms(boot, {vm.uuid for vm in new if await self._propose_start_is_refused(vm)})
+            boot = without_vms(
+                boot, {vm.uuid for vm in new if await self._propose_start_is_refused(vm)}
+            )
 
     def _waits_for_uncordon(self, vm: VmRecord) -> bool:
         """Return whether the VM must wait until the node is uncordoned."""
@@ -192,7 +203,9 @@ class AutostartLoop:
             await in_thread(lambda: write_private(self._record_path, msgspec.json.encode(boot)))
         except OSError as error:  # For example a full disk. The due VMs are still known in memory.
             _log.error(
-                "failed to write the autostart record", path=str(self._record_path), error=str(error)
+                "failed to write the autostart record",
+                path=str(self._record_path),
+                error=str(error),
             )
 
     def _load_record(self) -> BootRecord | None:

@@ -71,7 +71,9 @@ def pending_space_report(state: ClusterState, current: RoomRecord) -> ReportRoom
 def _is_close(reported: tuple[int, int], current: tuple[int, int]) -> bool:
     """Return whether two (size, free space) pairs are close enough to need no report."""
     changed = abs(reported[1] - current[1])
-    return reported == current or (reported[0] == current[0] and changed * 1000 < current[0] * REPORT_THRESHOLD_PER_MILLE)
+    return reported == current or (
+        reported[0] == current[0] and changed * 1000 < current[0] * REPORT_THRESHOLD_PER_MILLE
+    )
 
 
 def measure_replica_disk(data_dir: Path) -> tuple[int, int] | UnsetType:
@@ -101,7 +103,9 @@ def measure_disk_space(node: str, data_dir: Path, images_dir: Path, evictable: i
 class DiskSpaceLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: DiskSpacePorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, ports: DiskSpacePorts, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
         self._ports = ports
         self._on_failure = on_failure
         self._task: asyncio.Task[None] | None = None
@@ -159,8 +163,12 @@ class DiskSpaceLoop:
         state = ports.state()
         # Runs in a thread, because it goes through all VMs of the node for each image.
         spare = await asyncio.to_thread(evictable_bytes, state, ports.node, stored)
-        room = await in_thread(lambda: measure_disk_space(ports.node, ports.data_dir, ports.images.root, spare))
+        room = await in_thread(
+            lambda: measure_disk_space(ports.node, ports.data_dir, ports.images.root, spare)
+        )
         with suppress(OSError):  # A failed replica disk must not block the report.
-            room = replace(room, replica_disk=await in_thread(lambda: measure_replica_disk(ports.data_dir)))
+            room = replace(
+                room, replica_disk=await in_thread(lambda: measure_replica_disk(ports.data_dir))
+            )
         if body := pending_space_report(ports.state(), room):
             await ports.propose(body)

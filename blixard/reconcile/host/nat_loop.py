@@ -16,7 +16,7 @@ from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.networks.forwarding import PortForwarder, Route
 from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
-from blixard.reconcile.host.nat import NatConfig, is_on_nat, nat_config, closed_port_messages
+from blixard.reconcile.host.nat import NatConfig, closed_port_messages, is_on_nat, nat_config
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.vm.addresses import subnet_of

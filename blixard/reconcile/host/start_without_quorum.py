@@ -32,7 +32,11 @@ class NoQuorumStarter:
     """Runs until closed. `on_failure` is called if the background task crashes."""
 
     def __init__(
-        self, ports: ReconcilePorts, record_path: Path, *, on_failure: Callable[[BaseException], None]
+        self,
+        ports: ReconcilePorts,
+        record_path: Path,
+        *,
+        on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
         self._record_path = record_path
@@ -63,7 +67,9 @@ class NoQuorumStarter:
             try:
                 async with self._file_lock:
                     notes = await in_thread(self._load_records)
-                    await self._save_records((*notes, NoteGuestAccess(uuid=vm.uuid, subject=subject)))
+                    await self._save_records(
+                        (*notes, NoteGuestAccess(uuid=vm.uuid, subject=subject))
+                    )
                 await self._ports.backend.start(vm.uuid)
             except BlixardError:
                 if not had_permit:

@@ -1,7 +1,8 @@
 """Decides which image replicas a node evicts, and which images it has space for. Pure.
 
-A needed replica is never evicted. `blixard.state.images.replicas.drop_blocker` checks this here, and
-again when the drop is applied. Other replicas are evicted by the cluster's rules or to free space.
+A needed replica is never evicted. `blixard.state.images.replicas.drop_blocker` checks this here,
+and again when the drop is applied. Other replicas are evicted by the cluster's rules or to free
+space.
 """
 
 from __future__ import annotations
@@ -11,9 +12,15 @@ from collections.abc import Iterable, Iterator, Mapping
 from blixard.model.base import Value
 from blixard.model.record import ImageRecord
 from blixard.model.transfer import Priority
-from blixard.reconcile.images.plan import DAY_MS, WantedImage, explicit_demand, records_by_sha256, predict_images
+from blixard.reconcile.images.plan import (
+    DAY_MS,
+    WantedImage,
+    explicit_demand,
+    predict_images,
+    records_by_sha256,
+)
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import is_used_on, drop_blocker
+from blixard.state.images.replicas import drop_blocker, is_used_on
 from blixard.state.images.sources import source_nodes
 
 HIGH_WATERMARK_PERCENT = 95
@@ -65,7 +72,9 @@ def space_shortfalls(wanted: Iterable[WantedImage], space: DiskSpace) -> dict[st
     return {want.sha256: lacking for want, lacking in _with_shortfall(wanted, space) if lacking}
 
 
-def _with_shortfall(wanted: Iterable[WantedImage], space: DiskSpace) -> Iterator[tuple[WantedImage, int]]:
+def _with_shortfall(
+    wanted: Iterable[WantedImage], space: DiskSpace
+) -> Iterator[tuple[WantedImage, int]]:
     """Yield each image with its missing bytes. An image that fits uses up space for later
     images.
     """
@@ -98,7 +107,11 @@ def _can_evict(state: ClusterState, sha256: str, node: str, replica_nodes: froze
 
 
 def plan_evictions(
-    state: ClusterState, node: str, stored_replicas: Iterable[StoredReplica], space: DiskSpace, wanted: Iterable[WantedImage] = ()
+    state: ClusterState,
+    node: str,
+    stored_replicas: Iterable[StoredReplica],
+    space: DiskSpace,
+    wanted: Iterable[WantedImage] = (),
 ) -> tuple[Eviction, ...]:
     """Return the replicas that the node evicts now.
 
@@ -132,12 +145,18 @@ def plan_evictions(
 
 def _bytes_to_free(space: DiskSpace, wanted: Iterable[WantedImage]) -> int:
     """Return the number of bytes to free, or 0 if there is enough space."""
-    crowded = -space.bytes_until(LOW_WATERMARK_PERCENT) if space.bytes_until(HIGH_WATERMARK_PERCENT) < 0 else 0
+    crowded = (
+        -space.bytes_until(LOW_WATERMARK_PERCENT)
+        if space.bytes_until(HIGH_WATERMARK_PERCENT) < 0
+        else 0
+    )
     urgent = (want.size_bytes for want in wanted if want.priority is not Priority.PREFETCH)
     return max(0, crowded, next(urgent, 0) - space.free_bytes)
 
 
-def _last_use_ms(state: ClusterState, records: list[ImageRecord], node: str, replica: StoredReplica) -> int:
+def _last_use_ms(
+    state: ClusterState, records: list[ImageRecord], node: str, replica: StoredReplica
+) -> int:
     """Return the later of the image's last launch on the node and the replica's time (Unix ms)."""
     started = (state.launches.get(f"{image.name}@{node}") for image in records)
     return max(replica.since_ms, *(launch.last_ms for launch in started if launch is not None), 0)

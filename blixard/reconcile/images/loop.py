@@ -21,8 +21,19 @@ from blixard.model.command import PLACING_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import ImageRecord
 from blixard.model.transfer import Priority
-from blixard.reconcile.images.eviction import Eviction, StoredReplica, DiskSpace, plan_evictions, images_that_fit
-from blixard.reconcile.images.plan import WantedImage, records_by_sha256, count_missing_replicas, wanted_images
+from blixard.reconcile.images.eviction import (
+    DiskSpace,
+    Eviction,
+    StoredReplica,
+    images_that_fit,
+    plan_evictions,
+)
+from blixard.reconcile.images.plan import (
+    WantedImage,
+    count_missing_replicas,
+    records_by_sha256,
+    wanted_images,
+)
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes
@@ -110,7 +121,9 @@ class ImageLoop:
         for image in stored:
             records = known.get(image.sha256, [])
             if records and node not in {holder for record in records for holder in record.holders}:
-                await self._run_with_backoff(image.sha256, partial(self._replicas.record, image.sha256))
+                await self._run_with_backoff(
+                    image.sha256, partial(self._replicas.record, image.sha256)
+                )
         await self._report_missing(state, known, {image.sha256 for image in stored})
         missing_ms, held, room = (
             self._backoff.missing_ms(), await self._stored_replicas(stored), await self._disk_space(),
@@ -132,7 +145,9 @@ class ImageLoop:
     ) -> None:
         """Report the replicas that the state lists on this node but that are missing or invalid."""
         here = {
-            content for content, records in known.items() if self._ports.node in source_nodes(records)
+            content
+            for content, records in known.items()
+            if self._ports.node in source_nodes(records)
         }
         for sha256 in sorted(here - stored):
             await self._run_with_backoff(sha256, partial(self._replicas.report_if_damaged, sha256))
@@ -160,7 +175,9 @@ class ImageLoop:
         if busy or image.sha256 in self._fetching or not self._backoff.can_try(image.sha256):
             return
         _log.info("image replica is needed on this node", sha256=image.sha256, reason=image.reason)
-        work = self._run_with_backoff(image.sha256, partial(self._fetch, image.sha256, image.priority))
+        work = self._run_with_backoff(
+            image.sha256, partial(self._fetch, image.sha256, image.priority)
+        )
         task = spawn(work, name=f"image {image.sha256[:12]}", on_failure=self._on_failure)
         self._fetching[image.sha256] = task
         task.add_done_callback(lambda _: self._on_fetch_done(image.sha256))
@@ -201,11 +218,15 @@ class _Backoff:
     def update(self, state: ClusterState, known: dict[str, list[ImageRecord]]) -> None:
         """Update the backoffs and the under-replicated images from the current records."""
         for sha256 in [
-            content for content in self._retry_at if known.get(content) != self._records.get(content)
+            content
+            for content in self._retry_at
+            if known.get(content) != self._records.get(content)
         ]:
             self.record_success(sha256)
         self._records = known
-        missing = {content for content, records in known.items() if _is_under_replicated(state, records)}
+        missing = {
+            content for content, records in known.items() if _is_under_replicated(state, records)
+        }
         now = time.monotonic()
         self._missing_since = {
             content: self._missing_since.get(content, now) for content in missing

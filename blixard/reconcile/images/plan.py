@@ -14,7 +14,12 @@ from blixard.model.base import Value
 from blixard.model.record import LAUNCHES_FORGOTTEN_MS, ImageRecord, NodeRecord, VmRecord
 from blixard.model.transfer import Priority
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import is_used_on, matching_selector, image_users_on, desired_replica_count
+from blixard.state.images.replicas import (
+    desired_replica_count,
+    image_users_on,
+    is_used_on,
+    matching_selector,
+)
 from blixard.state.images.sources import source_nodes
 
 ZONE, REGION = "zone", "region"
@@ -93,7 +98,9 @@ def describe_vm(state: ClusterState, vm: VmRecord) -> str:
     return "another tenant's VM" if state.vm(vm.name) is None else f"VM {vm.name}"
 
 
-def explicit_demand(records: Iterable[ImageRecord], node: NodeRecord) -> tuple[Priority, str] | None:
+def explicit_demand(
+    records: Iterable[ImageRecord], node: NodeRecord
+) -> tuple[Priority, str] | None:
     """Return the priority and reason if the image is pinned or prefetched to the node, or None."""
     records = list(records)
     for image in records:
@@ -134,7 +141,9 @@ def sources_by_distance(state: ClusterState, records: list[ImageRecord], node: s
     """Return the nodes that have the image, nearest to `node` first: same zone, then same
     region.
     """
-    return sorted(source_nodes(records) - {node}, key=lambda peer: (_distance(state, node, peer), peer))
+    return sorted(
+        source_nodes(records) - {node}, key=lambda peer: (_distance(state, node, peer), peer)
+    )
 
 
 def other_fetching_nodes(state: ClusterState, records: list[ImageRecord], node: str) -> list[str]:
@@ -146,7 +155,9 @@ def other_fetching_nodes(state: ClusterState, records: list[ImageRecord], node: 
         if explicit_demand(records, peer) is not None or is_used_on(state, peer.name, sha256)
     }
     wanting.update(node for image in records for node in image.damaged_on)
-    wanting.update(islice(_candidates_by_spread(state, records), count_missing_replicas(state, records)))
+    wanting.update(
+        islice(_candidates_by_spread(state, records), count_missing_replicas(state, records))
+    )
     wanting -= source_nodes(records) | {node}
     return sorted(wanting, key=lambda peer: (_distance(state, node, peer), peer))
 
@@ -209,7 +220,10 @@ def _failure_domain(state: ClusterState, name: str) -> tuple[str, str]:
 
 def _distance(state: ClusterState, node: str, other: str) -> int:
     """Return 0 within a zone, 1 within a region, and 2 otherwise."""
-    (region, zone), (other_region, other_zone) = _failure_domain(state, node), _failure_domain(state, other)
+    (region, zone), (other_region, other_zone) = (
+        _failure_domain(state, node),
+        _failure_domain(state, other),
+    )
     return 2 if region != other_region else int(zone != other_zone)
 
 

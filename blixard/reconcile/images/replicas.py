@@ -68,7 +68,11 @@ class ImageReplicas:
 
     @asynccontextmanager
     async def hold(
-        self, sha256: str, *, priority: Priority = Priority.BOOT, on_progress: TransferCallback = _ignore_progress
+        self,
+        sha256: str,
+        *,
+        priority: Priority = Priority.BOOT,
+        on_progress: TransferCallback = _ignore_progress,
     ) -> AsyncIterator[Path]:
         """Keep an image in the store, fetching it first if necessary, and yield its path.
 
@@ -81,7 +85,9 @@ class ImageReplicas:
             if self._ports.state().level < PLACING_LEVEL:
                 yield await stack.enter_async_context(self._ports.images.hold(sha256))
                 return
-            await self._run_steps(s.add_replica(self._ports.node, sha256, priority), stack, on_progress)
+            await self._run_steps(
+                s.add_replica(self._ports.node, sha256, priority), stack, on_progress
+            )
             yield self._ports.images.path(sha256)
 
     async def fetch_and_record(self, sha256: str, priority: Priority) -> None:
@@ -98,7 +104,9 @@ class ImageReplicas:
         :raises BlixardError: if the replica cannot be recorded.
         """
         async with AsyncExitStack() as stack:
-            await self._run_steps(s.record_replica(self._ports.node, sha256), stack, _ignore_progress)
+            await self._run_steps(
+                s.record_replica(self._ports.node, sha256), stack, _ignore_progress
+            )
 
     async def report_if_damaged(self, sha256: str) -> None:
         """Report this node's replica as damaged, if it is damaged or missing.
@@ -134,7 +142,10 @@ class ImageReplicas:
         _log.info("removed image replica", sha256=sha256)
 
     async def _run_steps(
-        self, steps: Generator[s.Step, Any, object], stack: AsyncExitStack, on_progress: TransferCallback
+        self,
+        steps: Generator[s.Step, Any, object],
+        stack: AsyncExitStack,
+        on_progress: TransferCallback,
     ) -> None:
         """Execute the steps. Their holds and claims last until `stack` is closed."""
         removing: list[Callable[[], Awaitable[bool]]] = []
@@ -156,7 +167,9 @@ class ImageReplicas:
                 case s.ConfirmReplicas():
                     answer = await self._ports.confirm(step.sha256, step.nodes)
                 case s.Propose():
-                    answer = await self._propose(step.body, DROP_APPROVAL_SECONDS if removing else None)
+                    answer = await self._propose(
+                        step.body, DROP_APPROVAL_SECONDS if removing else None
+                    )
                 case s.Remove():
                     answer = await removing[0]()
 

@@ -21,11 +21,11 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.plan import (
     is_same_region,
-    sources_by_distance,
     other_fetching_nodes,
+    sources_by_distance,
 )
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import records_with_sha256, drop_blocker
+from blixard.state.images.replicas import drop_blocker, records_with_sha256
 from blixard.state.images.sources import source_nodes
 from blixard.state.images.witnesses import is_confirmed
 
@@ -81,7 +81,9 @@ Step: TypeAlias = ReadState | Hold | Claim | Fetch | ConfirmReplicas | Propose |
 Steps: TypeAlias = Generator[Step, Any, None]
 
 
-def hold_replica(node: str, sha256: str, priority: Priority = Priority.BOOT) -> Generator[Step, Any, str]:
+def hold_replica(
+    node: str, sha256: str, priority: Priority = Priority.BOOT
+) -> Generator[Step, Any, str]:
     """Hold a replica on this node, fetching it if necessary, and return its manifest's digest.
 
     A newly imported image needs this too: it may have been evicted concurrently, because other
@@ -128,7 +130,9 @@ def drop_replica(node: str, sha256: str) -> Steps:
         )
     state: ClusterState = yield ReadState()
     others = source_nodes(records_with_sha256(state, sha256)) - {node}
-    if reason := drop_blocker(state, sha256, node, others):  # Checked first, to avoid needless calls.
+    if reason := drop_blocker(
+        state, sha256, node, others
+    ):  # Checked first, to avoid needless calls.
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="node")
     confirmed = yield ConfirmReplicas(sha256, tuple(sorted(others)))
     body = c.DropReplica(sha256=sha256, node=node, confirmed=tuple(sorted(confirmed)))
@@ -136,7 +140,9 @@ def drop_replica(node: str, sha256: str) -> Steps:
     yield Remove(sha256)
 
 
-def build_fetch_request(state: ClusterState, node: str, sha256: str, priority: Priority) -> FetchOrder:
+def build_fetch_request(
+    state: ClusterState, node: str, sha256: str, priority: Priority
+) -> FetchOrder:
     """Return the request that makes the transfer process fetch an image to this node.
 
     :raises BlixardError: NOT_FOUND for an unknown image, and FAILED_PRECONDITION if no other node

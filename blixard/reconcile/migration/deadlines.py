@@ -186,7 +186,9 @@ def _unreachable_reason(state: ClusterState, migration: OperationRecord) -> str:
     return unreachable_reason(state, migration.target) or source
 
 
-def _deadline_seconds(state: ClusterState, migration: OperationRecord, stop_timeout_seconds: int) -> float:
+def _deadline_seconds(
+    state: ClusterState, migration: OperationRecord, stop_timeout_seconds: int
+) -> float:
     seconds = PROGRESS_SECONDS[migration.state]
     if not (migration.state is _S.TRANSFERRING and migration.may_have_left):
         return seconds

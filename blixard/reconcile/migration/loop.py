@@ -20,10 +20,14 @@ from blixard.model.command import TidyOperation
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.record import VmRecord
-from blixard.reconcile.migration.plan import Step, aborted_state, next_step, abort_reason
+from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, next_step
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.migration.source import MigrationSource
-from blixard.reconcile.migration.target import MigrationTarget, advance_migration, remove_stale_sockets
+from blixard.reconcile.migration.target import (
+    MigrationTarget,
+    advance_migration,
+    remove_stale_sockets,
+)
 
 _log = structlog.get_logger(__name__)
 
@@ -130,7 +134,9 @@ class _Participant:
         self._failures = 0
         self.target = MigrationTarget(ports)
         self._task = spawn(self._run(), name=f"operation {operation_id}", on_failure=on_failure)
-        self._warm_up_task = spawn(self._warm_up(), name=f"operation {operation_id}", on_failure=on_failure)
+        self._warm_up_task = spawn(
+            self._warm_up(), name=f"operation {operation_id}", on_failure=on_failure
+        )
 
     @property
     def is_done(self) -> bool:
@@ -183,7 +189,9 @@ class _Participant:
             except BlixardError as error:
                 wait = RETRY_SECONDS[min(self._failures, len(RETRY_SECONDS) - 1)]
                 self._failures += 1
-                _log.warning("migration step failed", operation=self._operation_id, error=str(error))
+                _log.warning(
+                    "migration step failed", operation=self._operation_id, error=str(error)
+                )
                 await self._report_error(error)
 
     async def _report_error(self, error: BlixardError) -> None:
@@ -244,7 +252,9 @@ class _Participant:
         elif step is Step.RESUME:
             await self.target.resume(operation, vm)
         elif step is Step.GIVE_UP:
-            await advance_migration(self._ports, operation, aborted_state(operation, vm), abort_reason(operation, vm))
+            await advance_migration(
+                self._ports, operation, aborted_state(operation, vm), abort_reason(operation, vm)
+            )
         elif step is Step.SEND:
             await MigrationSource(
                 self._ports, operation, vm, wakeup=self._wakeup, on_failure=self._on_failure

@@ -7,7 +7,7 @@ from typing import Protocol
 
 import msgspec
 
-from blixard.hypervisor.contract.migration import TargetLayout, MigrationBackend, MigrationSockets
+from blixard.hypervisor.contract.migration import MigrationBackend, MigrationSockets, TargetLayout
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -18,7 +18,8 @@ from blixard.reconcile.ports import ReconcilePorts
 class Permits(Protocol):
     """The files that tell the host's hypervisor which VMs it may run.
 
-    A run permit (`grant`) is for a VM of this node. A ticket (`add_migration_ticket`) is for an incoming VM.
+    A run permit (`grant`) is for a VM of this node. A ticket (`add_migration_ticket`) is for an
+    incoming VM.
     """
 
     def grant(self, uuid: str, epoch: int) -> None: ...
@@ -38,8 +39,8 @@ class MigrationPorts:
     """The dependencies of the migration loop.
 
     `vms` holds the VM loop's dependencies, and `guests` is the hypervisor's migration interface.
-    `concurrency` limits concurrent incoming migrations. `cluster_concurrency` makes an incoming migration
-    wait while that many older ones are active in the cluster. `mib_per_second` limits the
+    `concurrency` limits concurrent incoming migrations. `cluster_concurrency` makes an incoming
+    migration wait while that many older ones are active in the cluster. `mib_per_second` limits the
     bandwidth. For these two, 0 means unlimited. `stop_timeout_seconds` is how long a guest may take
     to shut down for a migration with restart.
     """

@@ -24,7 +24,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power
-from blixard.reconcile.migration.plan import aborted_state, is_forced_off, abort_reason
+from blixard.reconcile.migration.plan import abort_reason, aborted_state, is_forced_off
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode_offer
 from blixard.reconcile.migration.shutdown import shut_down
 from blixard.reconcile.migration.source_lost import has_ended_after_transfer
@@ -166,7 +166,9 @@ class MigrationSource:
 
         :raises BlixardError: FAILED_PRECONDITION if the guest does not shut down in time.
         """
-        await advance_migration(self._ports, self._operation, self._operation.state, "shutting down the guest")
+        await advance_migration(
+            self._ports, self._operation, self._operation.state, "shutting down the guest"
+        )
         self._operation = self._latest_operation()
         if not await self._try_shut_down() and not self._abort_reason():
             raise BlixardError(
@@ -227,9 +229,15 @@ class MigrationSource:
             try:
                 await work
             except BlixardError as error:  # The migration continues without this task.
-                _log.info("migration helper task failed", operation=self._operation.id, error=str(error))
+                _log.info(
+                    "migration helper task failed", operation=self._operation.id, error=str(error)
+                )
 
-        return spawn(run_and_log_errors(), name=f"operation {self._operation.id}", on_failure=self._on_failure)
+        return spawn(
+            run_and_log_errors(),
+            name=f"operation {self._operation.id}",
+            on_failure=self._on_failure,
+        )
 
     def _on_progress(self, progress: MigrationProgress) -> None:
         if progress.stage is MigrationStage.SWITCHING and not self._paused_since:
@@ -273,7 +281,9 @@ class MigrationSource:
                     with suppress(BlixardError):
                         await self._ports.guests.abort_migration(self._vm.uuid)
                     await asyncio.sleep(ABORT_RETRY_SECONDS)
-        _log.warning("migration abort had no effect, closing the tunnel", operation=self._operation.id)
+        _log.warning(
+            "migration abort had no effect, closing the tunnel", operation=self._operation.id
+        )
         # An offline transfer needs no QEMU, and must not be interrupted while it undefines the VM.
         if self._operation.way is MigrationWay.LIVE:
             limit.reschedule(asyncio.get_running_loop().time() + ABORT_SECONDS)
@@ -334,12 +344,16 @@ class MigrationSource:
             downtime_ms=downtime_ms,
         )
         operation = self._latest_operation()
-        if await advance_migration(self._ports, operation, OperationState.COMPLETING, progress=progress):
+        if await advance_migration(
+            self._ports, operation, OperationState.COMPLETING, progress=progress
+        ):
             # The guest is paused, so do not wait for the target's next update from the leader.
             self._spawn_helper(self._wake_target())
 
     async def _wake_target(self) -> None:
-        await self._ports.call_peer(self._operation.target, r.GetOperationRequest(id=self._operation.id))
+        await self._ports.call_peer(
+            self._operation.target, r.GetOperationRequest(id=self._operation.id)
+        )
 
     async def _handle_failure(self, error: BlixardError) -> None:
         """Retry after a transient error; otherwise end the migration."""
@@ -348,7 +362,9 @@ class MigrationSource:
             await self._handle_abort()
             return
         if self._operation.way is MigrationWay.LIVE and await self._has_shut_down():
-            await self._end_on_source(OperationState.FAILED, "the guest shut down during the migration")
+            await self._end_on_source(
+                OperationState.FAILED, "the guest shut down during the migration"
+            )
             return
         operation = self._latest_operation()
         tried = operation.attempts if isinstance(operation.attempts, int) else 0

@@ -17,7 +17,9 @@ from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off
 
 
-async def has_ended_after_transfer(ports: ReconcilePorts, operation: OperationRecord, vm: VmRecord) -> bool:
+async def has_ended_after_transfer(
+    ports: ReconcilePorts, operation: OperationRecord, vm: VmRecord
+) -> bool:
     """Return whether the guest ended here after the target had it complete, with no later writes.
 
     The source's hypervisor resumes its guest only after several seconds without an answer, while

@@ -60,7 +60,11 @@ class MigrationTarget:
         local_vm = drop_unusable_addresses(vms.state(), replace(vm, node=operation.target))
         domain = await self._image_holds.enter_async_context(
             desired_domain(
-                vms, local_vm, disks, lambda image: self._fetch_progress_callback(operation, image), Priority.MIGRATION
+                vms,
+                local_vm,
+                disks,
+                lambda image: self._fetch_progress_callback(operation, image),
+                Priority.MIGRATION,
             )
         )
         self._ports.permits.add_migration_ticket(vm.uuid, operation.id)
@@ -81,7 +85,9 @@ class MigrationTarget:
         if berth is None:
             why = f"node {operation.target} must prepare for the migration again"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0)
-        sockets = socket_paths(berth.name, operation.id)  # AppArmor matches them by the domain's name
+        sockets = socket_paths(
+            berth.name, operation.id
+        )  # AppArmor matches them by the domain's name
         tunnel = await self._ports.tunnels.admit(operation.source, operation.id, sockets)
         return encode_offer(TargetOffer(berth=berth, sockets=sockets, tunnel=tunnel))
 
@@ -136,7 +142,9 @@ class MigrationTarget:
             nonlocal last
             if time.monotonic() - last >= PROGRESS_SECONDS:
                 last = time.monotonic()
-                await advance_migration(self._ports, operation, operation.state, describe_transfer(image, transfer))
+                await advance_migration(
+                    self._ports, operation, operation.state, describe_transfer(image, transfer)
+                )
 
         return on_progress
 

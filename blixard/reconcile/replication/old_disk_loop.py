@@ -99,7 +99,9 @@ class OldDiskLoop:
         await ports.read_index()
         if not self._is_awaited(old_disk):
             return
-        await self._destroy_guest(old_disk)  # Before locking: a migration may hold the lock for long.
+        await self._destroy_guest(
+            old_disk
+        )  # Before locking: a migration may hold the lock for long.
         async with ports.vm_locks.lock(old_disk.vm):
             await self._destroy_guest(old_disk)
             work = partial(

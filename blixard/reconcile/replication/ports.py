@@ -37,11 +37,11 @@ class ReplicationTransport(Protocol):
 class ReplicationPorts:
     """The dependencies of the replication loops.
 
-    `vms` holds the VM loop's dependencies. `now_ms` returns Unix time. `on_sent` is called after each
-    attempt to update a replica, with the bytes sent and whether the attempt succeeded.
+    `vms` holds the VM loop's dependencies. `now_ms` returns Unix time. `on_sent` is called after
+    each attempt to update a replica, with the bytes sent and whether the attempt succeeded.
 
-    Replicas are scrubbed every `scrub_interval_seconds` (0: never). `on_scrubbed` is called with the
-    bytes read, and `on_damage` once for each replica that fails verification.
+    Replicas are scrubbed every `scrub_interval_seconds` (0: never). `on_scrubbed` is called with
+    the bytes read, and `on_damage` once for each replica that fails verification.
     """
 
     vms: ReconcilePorts

@@ -22,8 +22,8 @@ from blixard.reconcile.replication import plan
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.vm.plan import is_off
 from blixard.replication.index import ReplicaCheckpoint
+from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.sending import CHAIN_PREFIX, chain_for, send
-from blixard.replication.wire import ReplicationConnection
 from blixard.scheduler.replication.targets import choose_replica_nodes
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm.disk_damage import known_damage
@@ -52,9 +52,9 @@ SlotProvider = Callable[[StandbyRecord], AbstractAsyncContextManager[object]]
 class _ReplicaState:
     """The replication state for one replica node.
 
-    `latest_record` is the replica's status that has not been reported yet. `served_request` is the number of the last
-    `send_last_changes` request that has completed or failed. `early_retries` counts the checkpoints
-    taken before a change of the VM's volumes had reached the guest.
+    `latest_record` is the replica's status that has not been reported yet. `served_request` is the
+    number of the last `send_last_changes` request that has completed or failed. `early_retries`
+    counts the checkpoints taken before a change of the VM's volumes had reached the guest.
     """
 
     latest_record: StandbyRecord | None = None
@@ -139,9 +139,15 @@ class Replicator:
             await self._drop_replica_nodes(set(self._replica_states))
             self._release_flush_waiters(self._flush_requests)
             return math.inf
-        size = await in_thread(partial(_allocated_bytes, self._disk_files(vm))) if _is_size_unknown(vm) else 0
+        size = (
+            await in_thread(partial(_allocated_bytes, self._disk_files(vm)))
+            if _is_size_unknown(vm)
+            else 0
+        )
         size = max(size, 0, *(replica.size_bytes for replica in vm.kept_standbys))
-        nodes = choose_replica_nodes(self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms())
+        nodes = choose_replica_nodes(
+            self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms()
+        )
         if known_damage(vm) and vm.spec.protect.copies:
             # No other node could get a replica now, so even a damaged one is worth keeping.
             nodes = tuple(kept.node for kept in vm.kept_standbys if kept.node != vm.node)
@@ -151,7 +157,9 @@ class Replicator:
         wake = self._start_due_updates(vm)
         if not nodes:
             await self._end_chains(vm, nodes)  # First: the report ends this protector.
-        wake = min(wake, await self._report(vm, [self._latest_record(vm, node, size) for node in nodes]))
+        wake = min(
+            wake, await self._report(vm, [self._latest_record(vm, node, size) for node in nodes])
+        )
         await self._end_chains(vm, nodes)
         return wake
 
@@ -175,11 +183,16 @@ class Replicator:
                 holder.served_request = self._flush_requests
                 continue
             if unreachable_since(self._ports.vms.state(), node):
-                holder.served_request = self._flush_requests  # A stop does not wait for an unreachable node.
+                holder.served_request = (
+                    self._flush_requests
+                )  # A stop does not wait for an unreachable node.
             wake = min(wake, self._tick + every)
             if holder.task is not None:
                 continue
-            occasion = (*(plan.update_trigger(vm) if vm.settled else holder.trigger[:-1]), self._flush_requests)
+            occasion = (
+                *(plan.update_trigger(vm) if vm.settled else holder.trigger[:-1]),
+                self._flush_requests,
+            )
             lost = not replica.is_whole and not holder.failures
             if occasion != holder.trigger:
                 holder.early_retries = 0
@@ -202,16 +215,29 @@ class Replicator:
         try:
             async with self._slots(replica):
                 seen = await ports.vms.backend.observe(vm.uuid) if vm.rest else None
-                async with ports.transport.connect(replica.node, vm.uuid, vm.permit_epoch) as connection:
+                async with ports.transport.connect(
+                    replica.node, vm.uuid, vm.permit_epoch
+                ) as connection:
                     wire = ReplicationConnection(connection, replica.node)
-                    note = await send(wire, ports.vms.backend, vm, now_ms=ports.now_ms, on_replica_state=on_replica_status)
+                    note = await send(
+                        wire,
+                        ports.vms.backend,
+                        vm,
+                        now_ms=ports.now_ms,
+                        on_replica_state=on_replica_status,
+                    )
             has_all = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)
             rests = has_all and seen is not None and is_off(seen)
             replica = replace(replica, error=note, at_rest=vm.rest if rests else "")
             if not has_all and replica_state.early_retries < _EARLY_RETRIES_MAX:
                 replica_state.early_retries += 1
-                replica_state.retry_at = self._now() + plan.retry_seconds(replica_state.early_retries)
-            replica_state.failures, replica_state.served_request = 0, max(replica_state.served_request, flush_request)
+                replica_state.retry_at = self._now() + plan.retry_seconds(
+                    replica_state.early_retries
+                )
+            replica_state.failures, replica_state.served_request = (
+                0,
+                max(replica_state.served_request, flush_request),
+            )
         except BlixardError as error:
             replica_state.failures += 1
             gave_way = error.code is Code.CONFLICT
@@ -237,7 +263,10 @@ class Replicator:
 
     async def _report(self, vm: VmRecord, replicas: list[StandbyRecord]) -> float:
         """Report the replicas' status if a report is due, and return when the next is due."""
-        served = min((target.served_request for target in self._replica_states.values()), default=self._flush_requests)
+        served = min(
+            (target.served_request for target in self._replica_states.values()),
+            default=self._flush_requests,
+        )
         if set(replicas) != set(vm.kept_standbys):
             is_last = any(asked <= served for asked, _ in self._flush_waiters)
             if not is_last and not plan.is_report_urgent(vm.kept_standbys, replicas):
@@ -245,7 +274,9 @@ class Replicator:
                 if self._reported_tick == self._tick:
                     return self._tick + every
                 gathered = self._tick + min(every / 2, REPORT_BATCH_SECONDS)
-                if self._now() < gathered and any(target.task for target in self._replica_states.values()):
+                if self._now() < gathered and any(
+                    target.task for target in self._replica_states.values()
+                ):
                     return gathered
             try:
                 await self._propose(vm, replicas)
@@ -278,7 +309,9 @@ class Replicator:
         self._flush_waiters = [waiter for waiter in self._flush_waiters if not waiter[1].is_set()]
 
     async def _drop_replica_nodes(self, nodes: set[str]) -> None:
-        tasks = [task for node in nodes if (task := self._replica_states.pop(node).task) is not None]
+        tasks = [
+            task for node in nodes if (task := self._replica_states.pop(node).task) is not None
+        ]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -309,7 +342,9 @@ class Replicator:
         return [ports.files(vm.uuid).disk, *map(Path, paths)]
 
 
-def _with_checkpoint(replica: StandbyRecord, point: ReplicaCheckpoint | None, size_bytes: int) -> StandbyRecord:
+def _with_checkpoint(
+    replica: StandbyRecord, point: ReplicaCheckpoint | None, size_bytes: int
+) -> StandbyRecord:
     """Return the replica's record, updated with the checkpoint that its node reports."""
     if point is None:
         return StandbyRecord(node=replica.node, size_bytes=replica.size_bytes, error=replica.error)

@@ -38,7 +38,9 @@ limit.
 class ReplicationSourceLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: ReplicationPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, ports: ReplicationPorts, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
         self._ports = ports
         self._on_failure = on_failure
         self._replicators: dict[str, Replicator] = {}
@@ -66,7 +68,11 @@ class ReplicationSourceLoop:
     def guests_to_shut_down(self) -> set[str]:
         """Return the UUIDs of the guests that must shut down before their host."""
         state = self._ports.vms.state()
-        return {vm.uuid for vm in state.vms_on(self._ports.vms.node) if should_stop_before_host(state, vm)}
+        return {
+            vm.uuid
+            for vm in state.vms_on(self._ports.vms.node)
+            if should_stop_before_host(state, vm)
+        }
 
     async def shut_guests_down(self) -> None:
         """Shut down replicated guests before the host, while the daemon can still send their
@@ -121,7 +127,8 @@ class ReplicationSourceLoop:
             _log.warning(
                 "guest did not shut down, so its further writes are not replicated",
                 uuid=uuid,
-                error=str(error) or f"the guest is still running after {GUEST_SHUTDOWN_SECONDS:g} s",
+                error=str(error)
+                or f"the guest is still running after {GUEST_SHUTDOWN_SECONDS:g} s",
             )
 
     async def _is_on(self, uuid: str) -> bool:

@@ -16,8 +16,8 @@ from blixard.model.standby import LoseStandby
 from blixard.reconcile.replication.ports import ConnectionHandler, ReplicationPorts
 from blixard.reconcile.replication.scrub import ReplicaScrubber
 from blixard.replication.index import ReplicaDamagedError
+from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.receiving import receive
-from blixard.replication.wire import ReplicationConnection
 
 _log = structlog.get_logger(__name__)
 
@@ -30,7 +30,9 @@ CATCH_UP_SECONDS = 5.0
 class ReplicationTargetLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: ReplicationPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, ports: ReplicationPorts, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
         self._ports = ports.vms
         self._transport = ports.transport
         self._damage_callback = ports.on_damage

@@ -23,7 +23,9 @@ from blixard.state.indexes.addresses import assigned_addresses
 from blixard.state.vm.addresses import is_free_on
 
 
-def plan_addresses(state: ClusterState, record: VmRecord, observed: Observation | None) -> GiveAddresses | None:
+def plan_addresses(
+    state: ClusterState, record: VmRecord, observed: Observation | None
+) -> GiveAddresses | None:
     """Return the command that assigns a VM's missing addresses, or None if none can be assigned."""
     node = state.nodes.get(record.node)
     if state.level < ADDRESSES_LEVEL or node is None or not node.nat_subnet or record.deleting:
@@ -65,4 +67,9 @@ def _choose_address(
         ):
             return lease
         # Two guests with the same DHCP client identifier leased the same address.
-    return pick_free_address(state, node, record.uuid, nic.mac, used_addresses, allow_used_elsewhere=unmanaged) or ""
+    return (
+        pick_free_address(
+            state, node, record.uuid, nic.mac, used_addresses, allow_used_elsewhere=unmanaged
+        )
+        or ""
+    )

@@ -45,7 +45,11 @@ async def clone_disks(
         )
     # A failed clone no longer restricts its source, and may be retried later. So check again.
     how = record.cloning
-    if reason := snapshots_blocker(source) if how is UNSET else cloning_blocker(ports.state(), source, how):
+    if (
+        reason := snapshots_blocker(source)
+        if how is UNSET
+        else cloning_blocker(ports.state(), source, how)
+    ):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
     original = None if how is UNSET else _clone_source(ports, source, how)
     progress = _CloneProgress(ports, record, source.name, report, is_closing)

@@ -25,7 +25,8 @@ async def desired_domain(
 ) -> AsyncIterator[Domain]:
     """Yield the desired domain of a VM on this node.
 
-    :param progress_callback_for: given an image's name, returns the callback for its transfer progress.
+    :param progress_callback_for: given an image's name, returns the callback for its transfer
+        progress.
     :raises BlixardError: if an image cannot be fetched or the user-data cannot be decrypted.
     """
     async with AsyncExitStack() as stack:

@@ -54,7 +54,9 @@ async def find_damage(
     return tuple(found)
 
 
-async def report_damage(ports: ReconcilePorts, vm: VmRecord, disks: tuple[DiskDamageRecord, ...]) -> None:
+async def report_damage(
+    ports: ReconcilePorts, vm: VmRecord, disks: tuple[DiskDamageRecord, ...]
+) -> None:
     """Report the damage, unless it is already recorded or the feature level cannot record it."""
     if disks == (vm.disk_damage or ()):
         return

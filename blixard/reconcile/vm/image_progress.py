@@ -27,7 +27,9 @@ class ImageProgressReporter:
         self._last_report_at = float("-inf")
 
     async def __call__(self, transfer: Transfer) -> None:
-        """Handle a progress update. Implements `blixard.reconcile.images.replicas.TransferCallback`."""
+        """Handle a progress update. Implements
+        `blixard.reconcile.images.replicas.TransferCallback`.
+        """
         if time.monotonic() - self._last_report_at < PROGRESS_SECONDS:
             return
         self._last_report_at = time.monotonic()

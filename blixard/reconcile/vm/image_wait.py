@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from blixard.model.record import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
-from blixard.reconcile.vm.image_progress import ReportCallback, ImageProgressReporter
+from blixard.reconcile.vm.image_progress import ImageProgressReporter, ReportCallback
 
 
 class ImageWaiter:
@@ -37,7 +37,9 @@ class ImageWaiter:
             async with waiting:
                 self.cancel_if_deleted()
                 for name, sha256 in needed:
-                    await self._ports.images.fetch_if_missing(sha256, ImageProgressReporter(record, name, self._report))
+                    await self._ports.images.fetch_if_missing(
+                        sha256, ImageProgressReporter(record, name, self._report)
+                    )
         except TimeoutError:
             if not waiting.expired():
                 raise

@@ -35,7 +35,9 @@ class ReconcileLoop:
     `on_change` is called with the UUID of each domain for which the hypervisor sends an event.
     """
 
-    def __init__(self, ports: ReconcilePorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, ports: ReconcilePorts, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
         self._ports = ports
         self._on_failure = on_failure
         self._workers: dict[str, VmWorker] = {}

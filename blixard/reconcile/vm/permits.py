@@ -16,7 +16,9 @@ STEPS_NEEDING_PERMIT = {Step.START, Step.RESUME, Step.REVERT}
 """The steps that make a guest run, and therefore require the run permit."""
 
 
-def sync_permits(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRecord]) -> None:
+def sync_permits(
+    files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRecord]
+) -> None:
     """Write the run permits for a node's `vms`, keyed by UUID, and remove all other permits.
 
     The permit of a migrating VM is written and removed by its migration instead.

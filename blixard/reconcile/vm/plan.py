@@ -53,8 +53,9 @@ class Step(StrEnum):
 class GracefulStop(Value, frozen=True):
     """A graceful stop in progress. Times are seconds on a monotonic clock.
 
-    `request_key` identifies the request behind the stop, so that a newer request gets its own timeout.
-    `pressed_at` is when the power button was last pressed, and `deadline` is when the timeout ends.
+    `request_key` identifies the request behind the stop, so that a newer request gets its own
+    timeout. `pressed_at` is when the power button was last pressed, and `deadline` is when the
+    timeout ends.
     """
 
     request_key: tuple[int, bool]
@@ -72,7 +73,9 @@ class PlannedStep(Value, frozen=True):
 _OFF = {DomainState.STOPPED, DomainState.FAILED}
 
 
-def plan_step(record: VmRecord, observed: Observation | None, stopping: GracefulStop | None, now: float) -> PlannedStep:
+def plan_step(
+    record: VmRecord, observed: Observation | None, stopping: GracefulStop | None, now: float
+) -> PlannedStep:
     """Return the next step for one VM of this node.
 
     :param observed: the domain's observed state, or None if there is no domain.
@@ -96,7 +99,12 @@ def plan_step(record: VmRecord, observed: Observation | None, stopping: Graceful
     if observed.revision != record.config_revision and not _is_stopping(record, planned):
         return PlannedStep(step=Step.DEFINE)
     # A saved guest continues with the definition that was saved with it.
-    if planned.step is Step.START and observed.other_accelerator and is_off(observed) and not observed.saved:
+    if (
+        planned.step is Step.START
+        and observed.other_accelerator
+        and is_off(observed)
+        and not observed.saved
+    ):
         return PlannedStep(step=Step.DEFINE)
     if planned.step in {Step.NOTHING, Step.START} and _is_rename_due(record, observed):
         return PlannedStep(step=Step.RENAME)
@@ -157,7 +165,9 @@ def is_release_due(record: VmRecord, observed: Observation) -> bool:
     return record.detaching is not UNSET and up_to_date
 
 
-def _plan_power(record: VmRecord, observed: Observation, stopping: GracefulStop | None, now: float) -> PlannedStep:
+def _plan_power(
+    record: VmRecord, observed: Observation, stopping: GracefulStop | None, now: float
+) -> PlannedStep:
     """Return the next step towards the requested power state."""
     if record.settled:
         return PlannedStep(step=Step.NOTHING)
@@ -172,19 +182,27 @@ def _plan_power(record: VmRecord, observed: Observation, stopping: GracefulStop 
     if record.power is Power.RUNNING:
         return _plan_start(observed, stopping, now)
     if record.power is Power.PAUSED:
-        return PlannedStep(step=Step.PAUSE if observed.state is DomainState.RUNNING else Step.NOTHING)
+        return PlannedStep(
+            step=Step.PAUSE if observed.state is DomainState.RUNNING else Step.NOTHING
+        )
     if observed.state in _OFF:
         return PlannedStep(step=Step.NOTHING)
-    return PlannedStep(step=Step.DESTROY) if record.stop_force else _plan_stop(record, stopping, now)
+    return (
+        PlannedStep(step=Step.DESTROY) if record.stop_force else _plan_stop(record, stopping, now)
+    )
 
 
-def _plan_restart(record: VmRecord, observed: Observation, stopping: GracefulStop | None, now: float) -> PlannedStep:
+def _plan_restart(
+    record: VmRecord, observed: Observation, stopping: GracefulStop | None, now: float
+) -> PlannedStep:
     """Stop, report the stop, then start. After a crash, the report identifies the new boot."""
     if record.report.power_generation == record.power_generation - 1:
         return _plan_start(observed, stopping, now)
     if observed.state in _OFF:
         return PlannedStep(step=Step.REPORT_OFF)
-    return PlannedStep(step=Step.DESTROY) if record.stop_force else _plan_stop(record, stopping, now)
+    return (
+        PlannedStep(step=Step.DESTROY) if record.stop_force else _plan_stop(record, stopping, now)
+    )
 
 
 def _plan_start(observed: Observation, stopping: GracefulStop | None, now: float) -> PlannedStep:
@@ -203,7 +221,9 @@ def after_button_press(record: VmRecord, stopping: GracefulStop | None, now: flo
     order = stop_request_key(record)
     if stopping is not None and stopping.request_key == order:
         return replace(stopping, pressed_at=now)
-    return GracefulStop(request_key=order, pressed_at=now, deadline=now + record.stop_timeout_seconds)
+    return GracefulStop(
+        request_key=order, pressed_at=now, deadline=now + record.stop_timeout_seconds
+    )
 
 
 def is_off(observed: Observation) -> bool:
@@ -242,7 +262,9 @@ def observation_report(record: VmRecord, observed: Observation, *, done: bool) -
         message=message or memory_mismatch_message(record, observed),
         addresses=observed.addresses if on else (),
         power_generation=record.power_generation if done else old.power_generation,
-        boot_revision=(observed.boot_revision or old.boot_revision or observed.revision) if on else 0,
+        boot_revision=(observed.boot_revision or old.boot_revision or observed.revision)
+        if on
+        else 0,
         console_offset=old.console_offset,
         agent_connected=True if on and observed.agent_connected else UNSET,
         vcpus=UNSET if observed.vcpus is None else observed.vcpus,
@@ -255,7 +277,10 @@ def observation_report(record: VmRecord, observed: Observation, *, done: bool) -
 
 def restart_stopped_report(record: VmRecord, observed: Observation) -> VmReport:
     """Return the report for a guest that is off in the middle of a restart."""
-    return replace(observation_report(record, observed, done=False), power_generation=record.power_generation - 1)
+    return replace(
+        observation_report(record, observed, done=False),
+        power_generation=record.power_generation - 1,
+    )
 
 
 def reset_report(record: VmRecord, observed: Observation, console_offset: int) -> VmReport:

@@ -19,7 +19,8 @@ def has_old_files(state: ClusterState, uuid: str, node: str) -> bool:
     if vm is None or vm.node != node:
         return False
     return bool(
-        old_files_blocker(state, vm, node) or (vm.recovering and leftover_operation(state, uuid, node))
+        old_files_blocker(state, vm, node)
+        or (vm.recovering and leftover_operation(state, uuid, node))
     )
 
 

@@ -50,7 +50,9 @@ def is_reverted(record: VmRecord, observed: Observation | None) -> bool:
     )
 
 
-async def execute_revert_step(step: Step, backend: Backend, record: VmRecord, order: RevertOrder) -> None:
+async def execute_revert_step(
+    step: Step, backend: Backend, record: VmRecord, order: RevertOrder
+) -> None:
     """Execute the step MARK_REVERT or REVERT."""
     if step is Step.MARK_REVERT:
         await backend.record_revert(record.uuid, record.power_generation)

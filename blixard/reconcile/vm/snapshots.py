@@ -50,7 +50,9 @@ class SnapshotTask(Value, frozen=True):
     observed: ObservedSnapshot | None = None
 
 
-def next_task(record: VmRecord, observed: Observation, observed_snapshots: Iterable[ObservedSnapshot]) -> SnapshotTask | None:
+def next_task(
+    record: VmRecord, observed: Observation, observed_snapshots: Iterable[ObservedSnapshot]
+) -> SnapshotTask | None:
     """Return the next task for a VM's snapshots, or None if there is nothing to do now."""
     found = {existing.name: existing for existing in observed_snapshots}
     for snapshot in record.kept_snapshots:
@@ -102,7 +104,9 @@ class SnapshotReconciler:
         self._uuid = uuid
         self._ports = ports
 
-    async def run_next_task(self, record: VmRecord, observation: Observation | None, step: Step) -> bool:
+    async def run_next_task(
+        self, record: VmRecord, observation: Observation | None, step: Step
+    ) -> bool:
         """Execute the next snapshot task, unless `step` has priority. Return whether there was one.
 
         :raises BlixardError: for transient errors. Other errors are stored in the snapshot's
@@ -177,5 +181,7 @@ class SnapshotReconciler:
             _log.info("report superseded", snapshot=old.name, reason=outcome.message)
 
 
-def _with_error(snapshot: SnapshotRecord, state: SnapshotState, error: BlixardError) -> SnapshotRecord:
+def _with_error(
+    snapshot: SnapshotRecord, state: SnapshotState, error: BlixardError
+) -> SnapshotRecord:
     return replace(snapshot, state=state, code=error.code, message=str(error))

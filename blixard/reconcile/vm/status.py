@@ -14,7 +14,12 @@ _STATES = {
     DomainState.FAILED: VmState.FAILED,
     DomainState.UNKNOWN: VmState.UNKNOWN,
 }
-_DRIFT_LABELS = {"memory": "memory", "vcpus": "vCPUs", "disks": "disks", "cards": "network interfaces"}
+_DRIFT_LABELS = {
+    "memory": "memory",
+    "vcpus": "vCPUs",
+    "disks": "disks",
+    "cards": "network interfaces",
+}
 
 
 def derive_status(record: VmRecord, observed: Observation) -> tuple[VmState, str]:

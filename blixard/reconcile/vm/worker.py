@@ -36,27 +36,39 @@ from blixard.reconcile.vm.image_progress import ImageProgressReporter
 from blixard.reconcile.vm.image_wait import ImageWaiter
 from blixard.reconcile.vm.permits import STEPS_NEEDING_PERMIT, require_permit
 from blixard.reconcile.vm.plan import (
+    GracefulStop,
     PlannedStep,
     Step,
-    GracefulStop,
+    after_button_press,
     boot_report,
     can_rename,
     defined_report,
-    is_disk_too_small,
-    has_power_mismatch,
     failure_report,
+    has_power_mismatch,
+    is_disk_too_small,
     is_off,
-    restart_stopped_report,
-    plan_step,
-    after_button_press,
-    observation_report,
-    reset_report,
     is_update_due,
+    observation_report,
+    plan_step,
+    reset_report,
+    restart_stopped_report,
     without_domain,
 )
-from blixard.reconcile.vm.promote_replica import check_root_disk_exists, has_old_files, promote_to_disks, wait_for_old_files
+from blixard.reconcile.vm.promote_replica import (
+    check_root_disk_exists,
+    has_old_files,
+    promote_to_disks,
+    wait_for_old_files,
+)
 from blixard.reconcile.vm.restore import install_restored_files
-from blixard.reconcile.vm.revert import revert_failed_report, is_reverted, marked_report, plan_revert, reverted_report, execute_revert_step
+from blixard.reconcile.vm.revert import (
+    execute_revert_step,
+    is_reverted,
+    marked_report,
+    plan_revert,
+    revert_failed_report,
+    reverted_report,
+)
 from blixard.reconcile.vm.snapshots import SnapshotReconciler, is_due_when_settled
 
 _log = structlog.get_logger(__name__)
@@ -66,7 +78,9 @@ RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 _TRANSIENT_CODES = {Code.UNAVAILABLE, Code.CONFLICT, Code.DEADLINE_EXCEEDED}
 
 
-AUTOSTART_WAIT_MESSAGE = "waiting for VMs earlier in the autostart order to start after the host boot"
+AUTOSTART_WAIT_MESSAGE = (
+    "waiting for VMs earlier in the autostart order to start after the host boot"
+)
 
 _STEPS_NEEDING_IMAGE = {Step.DEFINE, Step.START, Step.REVERT}
 _STEPS_ASSIGNING_ADDRESSES = {Step.NOTHING, Step.DEFINE, Step.START}
@@ -76,8 +90,8 @@ _STEPS_NEEDING_SLOT = {Step.DEFINE, Step.UPDATE, Step.GROW_DISK, Step.START, Ste
 class NextRound(NamedTuple):
     """When to run the next round: after `seconds` (None: no timeout), or when woken.
 
-    If `is_backoff` is set, only a new revision or an urgent wake-up ends the wait early, because the
-    step that has just failed can itself cause events.
+    If `is_backoff` is set, only a new revision or an urgent wake-up ends the wait early, because
+    the step that has just failed can itself cause events.
     """
 
     seconds: float | None = None
@@ -165,11 +179,18 @@ class VmWorker:
         planned = plan_revert(record, seen)
         planned = planned or plan_step(record, seen, self._stopping, time.monotonic())
         if seen is not None and planned.step is Step.START and self._uuid in self._ports.held_back:
-            await self._report(record, replace(observation_report(record, seen, done=False), message=AUTOSTART_WAIT_MESSAGE))
+            await self._report(
+                record,
+                replace(
+                    observation_report(record, seen, done=False), message=AUTOSTART_WAIT_MESSAGE
+                ),
+            )
             return NextRound()
         if await self._snapshots.run_next_task(record, seen, planned.step):
             return NextRound(0.0)
-        if planned.step in _STEPS_ASSIGNING_ADDRESSES and await self._assign_addresses(record, seen):
+        if planned.step in _STEPS_ASSIGNING_ADDRESSES and await self._assign_addresses(
+            record, seen
+        ):
             return NextRound(0.0)
         if is_reverted(record, seen):
             await self._grow_volumes(record)
@@ -204,8 +225,12 @@ class VmWorker:
             _log.info("failed to assign addresses", vm=record.name, error=str(error))
             return False
 
-    async def _check_and_execute(self, step: Step, record: VmRecord, observed: Observation | None) -> None:
-        if step in _STEPS_NEEDING_IMAGE:  # Before taking a slot, because fetching an image can take long.
+    async def _check_and_execute(
+        self, step: Step, record: VmRecord, observed: Observation | None
+    ) -> None:
+        if (
+            step in _STEPS_NEEDING_IMAGE
+        ):  # Before taking a slot, because fetching an image can take long.
             await check_root_disk_exists(self._ports, record)
             if step is not Step.DEFINE and observed is not None and is_off(observed):
                 await check_before_start(self._ports, record)
@@ -271,7 +296,11 @@ class VmWorker:
             return NextRound(planned.wake_seconds)
         self._repeats = self._repeats + 1 if planned.step is self._last_step else 0
         self._last_step = planned.step
-        return NextRound(_retry_delay(self._repeats - 1), is_backoff=True) if self._repeats else NextRound(0.0)
+        return (
+            NextRound(_retry_delay(self._repeats - 1), is_backoff=True)
+            if self._repeats
+            else NextRound(0.0)
+        )
 
     @asynccontextmanager
     async def _desired_domain(self, record: VmRecord) -> AsyncIterator[Domain]:
@@ -304,7 +333,8 @@ class VmWorker:
 
     async def _define(self, record: VmRecord, observed: Observation | None) -> None:
         async with self._desired_domain(record) as wanted:
-            # `virsh undefine --remove-all-storage` removes the disk a moment after `check_root_disk_exists`.
+            # `virsh undefine --remove-all-storage` removes the disk a moment after
+            # `check_root_disk_exists`.
             overlay = replace(wanted.overlay, must_exist=record.has_copy)
             backend = self._ports.backend
             await with_available_name(
@@ -320,7 +350,11 @@ class VmWorker:
         await with_available_name(backend, record, partial(backend.rename, self._uuid))
 
     async def _start(self, record: VmRecord, observed: Observation | None) -> None:
-        if observed is not None and observed.name == substitute_name(record) and can_rename(record, observed):
+        if (
+            observed is not None
+            and observed.name == substitute_name(record)
+            and can_rename(record, observed)
+        ):
             # The VM's own name may be free by now. If not, the substitute is good enough.
             with suppress(BlixardError):
                 await self._ports.backend.rename(self._uuid, record.name)
@@ -374,7 +408,9 @@ class VmWorker:
         if self._has_no_domain:
             new_report = without_domain(new_report)
         if self._ports.state().level < SAVED_LEVEL:
-            new_report = replace(new_report, saved=UNSET)  # A node with an older version would drop this field.
+            new_report = replace(
+                new_report, saved=UNSET
+            )  # A node with an older version would drop this field.
         if self._ports.state().level < PLATFORM_LEVEL:
             new_report = replace(new_report, machine=UNSET, platform=UNSET)
         if new_report == record.report:

@@ -28,7 +28,9 @@ RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 class VolumeLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
-    def __init__(self, ports: ReconcilePorts, *, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, ports: ReconcilePorts, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
         self._ports = ports
         self._on_failure = on_failure
         self._workers: dict[str, _VolumeWorker] = {}
@@ -68,7 +70,11 @@ class _VolumeWorker:
     """Reconciles one volume until closed."""
 
     def __init__(
-        self, volume: VolumeRecord, ports: ReconcilePorts, *, on_failure: Callable[[BaseException], None]
+        self,
+        volume: VolumeRecord,
+        ports: ReconcilePorts,
+        *,
+        on_failure: Callable[[BaseException], None],
     ) -> None:
         self._name, self._uuid = volume.name, volume.uuid
         self._ports = ports

@@ -78,10 +78,14 @@ def next_due_ms(
             after_ms = max(after_ms, schedule.since_ms - 1)
     else:
         return min(now_ms, max(run.first_ms, schedule.since_ms))
-    return now_ms if _is_in_future(after_ms, now_ms) else next_scheduled_ms(schedule, after_ms, zone)
+    return (
+        now_ms if _is_in_future(after_ms, now_ms) else next_scheduled_ms(schedule, after_ms, zone)
+    )
 
 
-def next_retry_ms(schedule: ScheduleRecord, run: RunRecord | None, now_ms: int, zone: tzinfo) -> int:
+def next_retry_ms(
+    schedule: ScheduleRecord, run: RunRecord | None, now_ms: int, zone: tzinfo
+) -> int:
     """Return when to retry a failure, at the next scheduled time at the latest; 0 for no wait."""
     if run is None or not run.failures or _is_in_future(run.ended_ms, now_ms):
         return 0
@@ -91,7 +95,9 @@ def next_retry_ms(schedule: ScheduleRecord, run: RunRecord | None, now_ms: int, 
     return min(run.ended_ms + seconds * 1000, next_scheduled_ms(schedule, run.ended_ms, zone))
 
 
-def next_backups_on(state: ClusterState, node: str, now_ms: int, zones: ZoneLookup) -> list[DueBackup]:
+def next_backups_on(
+    state: ClusterState, node: str, now_ms: int, zones: ZoneLookup
+) -> list[DueBackup]:
     """Return each schedule's next backup for each VM of a node, earliest due time first.
 
     Omits running backups, paused schedules, and VMs that are migrating or being created.
@@ -105,7 +111,9 @@ def next_backups_on(state: ClusterState, node: str, now_ms: int, zones: ZoneLook
             if run is None or run.ended_ms:
                 owed = next_due_ms(schedule, vm, run, now_ms, zone)
                 start = max(owed, next_retry_ms(schedule, run, now_ms, zone))
-                found.append(DueBackup(owed, start, schedule, vm, 1 if run is None else run.number + 1))
+                found.append(
+                    DueBackup(owed, start, schedule, vm, 1 if run is None else run.number + 1)
+                )
     return sorted(found, key=lambda turn: (turn.due_ms, turn.vm.name, turn.schedule.name))
 
 
@@ -138,7 +146,8 @@ def _vm_status(
         name=vm.name,
         node=vm.node,
         state=run_state,
-        overdue=late and now_ms >= min(owed + OVERDUE_AFTER_MS, next_scheduled_ms(schedule, owed, zone)),
+        overdue=late
+        and now_ms >= min(owed + OVERDUE_AFTER_MS, next_scheduled_ms(schedule, owed, zone)),
         due_at_ms=owed,
         backup="" if run is None else run.backup,
         backup_at_ms=0 if run is None else run.backup_ms,

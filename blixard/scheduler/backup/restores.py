@@ -51,8 +51,17 @@ def adapt_spec(
     :param lost_node: the node of `replaced_vm`, if its host is off.
     """
     warnings = []
-    hostname = "" if backup_spec.hostname == backup_spec.name and not keep_identity else backup_spec.hostname
-    spec = replace(backup_spec, name=name, hostname=hostname, nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity))
+    hostname = (
+        ""
+        if backup_spec.hostname == backup_spec.name and not keep_identity
+        else backup_spec.hostname
+    )
+    spec = replace(
+        backup_spec,
+        name=name,
+        hostname=hostname,
+        nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity),
+    )
     for drive in ("cdrom", "drivers"):
         if disc := getattr(backup_spec, drive):
             image = state.images.get(disc)
@@ -70,7 +79,9 @@ def adapt_spec(
     disks: list[DiskSpec] = []
     for disk in backup_spec.disks:
         others = {other.volume for other in (*backup_spec.disks, *disks) if other is not disk}
-        volume = _free_volume_name(disk.volume, backup_spec.name, name, (used_volume_names - own) | others, others)
+        volume = _free_volume_name(
+            disk.volume, backup_spec.name, name, (used_volume_names - own) | others, others
+        )
         disks.append(replace(disk, volume=volume))
         if volume != disk.volume:
             warnings.append(
@@ -98,7 +109,9 @@ def check_takeover(
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="on_node")
     for replica in () if by_id or vm.deleting else newest_replicas(state, vm):
         if replica.taken_at_ms > backup_at_ms:
-            silent = " once that node is reachable" if unreachable_reason(state, replica.node) else ""
+            silent = (
+                " once that node is reachable" if unreachable_reason(state, replica.node) else ""
+            )
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"node {replica.node} has a replica of VM {vm.name} that is newer than the "
@@ -120,7 +133,9 @@ def takeover_warnings(state: ClusterState, vm: VmRecord) -> Iterator[str]:
         )
 
 
-def _adapt_nics(backup_nics: Sequence[NicSpec], replaced_vm: VmRecord | None, *, keep_identity: bool) -> tuple[NicSpec, ...]:
+def _adapt_nics(
+    backup_nics: Sequence[NicSpec], replaced_vm: VmRecord | None, *, keep_identity: bool
+) -> tuple[NicSpec, ...]:
     if replaced_vm is None:
         return (
             tuple(replace(nic, address=nic.address or UNSET) for nic in backup_nics)
@@ -131,13 +146,21 @@ def _adapt_nics(backup_nics: Sequence[NicSpec], replaced_vm: VmRecord | None, *,
         return tuple(replace(nic, address=nic.address or UNSET) for nic in replaced_vm.spec.nics)
     # An address in the backup may now belong to another VM or to another node's subnet.
     addresses = {(nic.mac, nic.network): nic.address or UNSET for nic in replaced_vm.spec.nics}
-    return tuple(replace(nic, address=addresses.get((nic.mac, nic.network), UNSET)) for nic in backup_nics)
+    return tuple(
+        replace(nic, address=addresses.get((nic.mac, nic.network), UNSET)) for nic in backup_nics
+    )
 
 
 def _free_volume_name(
-    volume: str, old_vm_name: str, name: str, used_names: set[str] | frozenset[str], sibling_volumes: set[str]
+    volume: str,
+    old_vm_name: str,
+    name: str,
+    used_names: set[str] | frozenset[str],
+    sibling_volumes: set[str],
 ) -> str:
-    """Return the volume's name if free, else a name whose serial differs from those `sibling_volumes`."""
+    """Return the volume's name if free, else a name whose serial differs from those
+    `sibling_volumes`.
+    """
     if volume not in used_names:
         return volume
     serials = {validate.disk_serial(other) for other in sibling_volumes}

@@ -54,5 +54,7 @@ def select_retained(
     # A damaged backup may be partly recoverable, so keep it within the retained time span.
     oldest_ms = min((backup.at_ms for backup in whole if backup.id in found), default=0)
     return found | {
-        backup.id: ("damaged",) for backup in past if not backup.is_intact and backup.at_ms > oldest_ms
+        backup.id: ("damaged",)
+        for backup in past
+        if not backup.is_intact and backup.at_ms > oldest_ms
     }

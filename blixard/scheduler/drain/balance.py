@@ -74,7 +74,10 @@ def select_rebalance_steps(
     :param excluded_nodes: by VM UUID, the nodes that policies forbid to the caller.
     :param unmovable_vms: UUIDs of VMs that cannot be live-migrated.
     """
-    moves = islice(_select_migrations(state, excluded_nodes or {}, set(unmovable_vms)), min(max_migrations or MIGRATIONS_MAX, MIGRATIONS_MAX))
+    moves = islice(
+        _select_migrations(state, excluded_nodes or {}, set(unmovable_vms)),
+        min(max_migrations or MIGRATIONS_MAX, MIGRATIONS_MAX),
+    )
     return [
         StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE, target=target, reason=why)
         for vm, target, why in moves
@@ -92,18 +95,24 @@ def _select_migrations(
     for vm in sorted(ruled, key=lambda vm: vm.name):
         if not _can_migrate(state, vm, excluded_vms) or not (why := placement_violation(state, vm)):
             continue
-        chosen = choose_target(state, vm, MigrationWay.LIVE, excluded_nodes=excluded_nodes.get(vm.uuid, ()))
+        chosen = choose_target(
+            state, vm, MigrationWay.LIVE, excluded_nodes=excluded_nodes.get(vm.uuid, ())
+        )
         if chosen.node:
             excluded_vms.add(vm.uuid)
             state = vm_table.put(state, replace(vm, node=chosen.node))
             yield vm, chosen.node, f"{why}; node {chosen.node} satisfies the placement rules"
     if state.placement_rules.strategy is Strategy.LEAST_FREE:
         return  # this strategy packs nodes on purpose
-    nodes = sorted(_node_load(state, name) for name in state.nodes if _is_eligible_node(state, name))
+    nodes = sorted(
+        _node_load(state, name) for name in state.nodes if _is_eligible_node(state, name)
+    )
     while nodes and nodes[-1].percent - nodes[0].percent >= BALANCED_SPREAD_PERCENT:
         fullest = nodes.pop()
         emptier = [
-            node for node in nodes[:TARGET_CANDIDATES] if fullest.percent - node.percent >= BALANCED_SPREAD_PERCENT
+            node
+            for node in nodes[:TARGET_CANDIDATES]
+            if fullest.percent - node.percent >= BALANCED_SPREAD_PERCENT
         ]
         best = _best_migration(state, fullest, emptier, excluded_nodes, excluded_vms)
         if best is None:

@@ -12,12 +12,14 @@ from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind
 from blixard.scheduler.drain.balance import select_rebalance_steps
-from blixard.scheduler.drain.batch import BatchPlan, BatchOptions, migration_bytes, build_operation
+from blixard.scheduler.drain.batch import BatchOptions, BatchPlan, build_operation, migration_bytes
 from blixard.scheduler.placement import replica_warnings
 from blixard.state.cluster import ClusterState
 
 
-def plan_rebalance(state: ClusterState, options: BatchOptions, max_migrations: int = 0) -> BatchPlan:
+def plan_rebalance(
+    state: ClusterState, options: BatchOptions, max_migrations: int = 0
+) -> BatchPlan:
     """Plan a rebalance with few migrations. The plan has no command if none are needed.
 
     :param max_migrations: maximum number of migrations; 0 for as many as help.
@@ -37,7 +39,12 @@ def plan_rebalance(state: ClusterState, options: BatchOptions, max_migrations: i
             barred=tuple(sorted(options.excluded_nodes.get(step.vm, ()))) or UNSET,
             bytes=migration_bytes(state.vms[step.vm], options),
         )
-        for step in select_rebalance_steps(state, max_migrations=max_migrations, excluded_nodes=options.excluded_nodes, unmovable_vms=stuck)
+        for step in select_rebalance_steps(
+            state,
+            max_migrations=max_migrations,
+            excluded_nodes=options.excluded_nodes,
+            unmovable_vms=stuck,
+        )
     ]
     if not steps:
         return BatchPlan(None)

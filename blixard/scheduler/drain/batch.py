@@ -58,9 +58,9 @@ class BatchPlan(NamedTuple):
 class BatchOptions:
     """Constraints and inputs for a multi-VM plan.
 
-    `measurements` is keyed by VM UUID and omits VMs whose node did not respond. `excluded_nodes`, also by UUID,
-    has the target nodes that policies forbid to the caller. `explain` requests an explanation for
-    each rejected node, which is slow for many VMs in a large cluster.
+    `measurements` is keyed by VM UUID and omits VMs whose node did not respond. `excluded_nodes`,
+    also by UUID, has the target nodes that policies forbid to the caller. `explain` requests an
+    explanation for each rejected node, which is slow for many VMs in a large cluster.
     """
 
     concurrency: int = CONCURRENCY_MAX
@@ -122,7 +122,9 @@ def plan_migration_step(
     return step, with_vm_on(state, vm, migration.target, disk_bytes=measured.bytes)
 
 
-def _excluded_nodes(state: ClusterState, vm: VmRecord, options: BatchOptions, disk_bytes: int) -> Mapping[str, str]:
+def _excluded_nodes(
+    state: ClusterState, vm: VmRecord, options: BatchOptions, disk_bytes: int
+) -> Mapping[str, str]:
     """Return the nodes excluded by policy or by measured disk size, with the reasons.
 
     The cluster state contains neither of these inputs.

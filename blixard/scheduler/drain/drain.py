@@ -12,12 +12,12 @@ from blixard.model.operation import OperationKind, Unmovable
 from blixard.model.record import VmRecord
 from blixard.scheduler.drain.batch import (
     ITEMS_SHOWN,
-    BatchPlan,
     BatchOptions,
+    BatchPlan,
+    build_operation,
     check_node,
     hardest_first_key,
     plan_migration_step,
-    build_operation,
     unmovable_step,
 )
 from blixard.scheduler.placement import replica_warnings
@@ -65,7 +65,10 @@ def plan_drain(
         why = f"{why}: VMs cannot migrate from an unreachable node"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     vms = vms_to_drain(state, node, all_vms=all_vms)
-    remains = (*_stopped_vm_warnings(state, node, all_vms), *replica_warnings.cordon_warnings(state, node))
+    remains = (
+        *_stopped_vm_warnings(state, node, all_vms),
+        *replica_warnings.cordon_warnings(state, node),
+    )
     if not vms:
         cordoned = node in state.cordons
         return BatchPlan(None if cordoned else c.CordonNode(node=node, reason=reason), remains)
@@ -81,7 +84,11 @@ def plan_drain(
     if stuck and unmovable is Unmovable.REFUSE:
         raise _drain_error(node, stuck)
     drain = build_operation(OperationKind.DRAIN_NODE, steps, options, unmovable)
-    notes = (*remains, *replica_warnings.plan_warnings(state, steps), *_spare_capacity_warnings(now, node))
+    notes = (
+        *remains,
+        *replica_warnings.plan_warnings(state, steps),
+        *_spare_capacity_warnings(now, node),
+    )
     drain = replace(drain, source=node, message=reason, notes=notes)
     return BatchPlan(c.BeginPlan(operation=drain), notes)
 

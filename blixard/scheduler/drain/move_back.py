@@ -11,19 +11,19 @@ from blixard.model.operation import OperationKind, PlannedWay, StepState, Unmova
 from blixard.model.record import VmRecord
 from blixard.model.requests import Returning
 from blixard.scheduler.drain.batch import (
-    BatchPlan,
     BatchOptions,
+    BatchPlan,
+    build_operation,
     check_node,
     hardest_first_key,
     plan_migration_step,
-    build_operation,
     unmovable_step,
 )
 from blixard.scheduler.placement import replica_warnings
 from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_vm_on
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
-from blixard.state.placement.cordons import lift_cordon, cordon_message
+from blixard.state.placement.cordons import cordon_message, lift_cordon
 
 
 def vms_to_return(state: ClusterState, node: str, which: Returning) -> list[VmRecord]:

@@ -34,7 +34,9 @@ def memory_bytes(state: ClusterState, operation: OperationRecord) -> int:
     return taken(vm).memory_mib * MIB if vm and operation.way is MigrationWay.LIVE else 0
 
 
-def estimate_migration(state: ClusterState, operation: OperationRecord, total_bytes: int) -> MigrationEstimate:
+def estimate_migration(
+    state: ClusterState, operation: OperationRecord, total_bytes: int
+) -> MigrationEstimate:
     """Estimate from the latest completed migration, preferably between the same two nodes."""
     limit = operation.mib_per_second * MIB
     ends = {operation.source, operation.target}

@@ -46,16 +46,23 @@ def check_networks(
 ) -> NetworkVerdict:
     """Check the networks of a VM for a migration from `source` to `target`.
 
-    :param used_addresses: the VM's addresses that are unavailable on the target; see `conflicting_addresses`.
-    :param is_running: whether the guest is on. A guest that is off has no connections and discovers its
-        networks when it boots.
+    :param used_addresses: the VM's addresses that are unavailable on the target; see
+        `conflicting_addresses`.
+    :param is_running: whether the guest is on. A guest that is off has no connections and discovers
+        its networks when it boots.
     """
     nics = record.spec.nics
-    found = (_network_refusal(name, source, target) for name in dict.fromkeys(nic.network for nic in nics))
+    found = (
+        _network_refusal(name, source, target)
+        for name in dict.fromkeys(nic.network for nic in nics)
+    )
     refusals = tuple(
         refusal for refusal in found if refusal is not None and (is_running or not refusal.forcible)
     )
-    notes = (*(_dropped_connection_notes(nics) if is_running else ()), *_address_change_notes(nics, target, used_addresses))
+    notes = (
+        *(_dropped_connection_notes(nics) if is_running else ()),
+        *_address_change_notes(nics, target, used_addresses),
+    )
     return NetworkVerdict(refusals=refusals, notes=tuple(dict.fromkeys(notes)))
 
 

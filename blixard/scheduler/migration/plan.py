@@ -14,10 +14,20 @@ from blixard.model.record import VmRecord
 from blixard.model.taken import taken
 from blixard.model.vm import Power
 from blixard.scheduler.migration.emulated import lost_writes_warning
-from blixard.scheduler.migration.networks import NetworkVerdict, check_networks, conflicting_addresses
+from blixard.scheduler.migration.networks import (
+    NetworkVerdict,
+    check_networks,
+    conflicting_addresses,
+)
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import replica_warnings
-from blixard.scheduler.placement.filters import CAPACITY_FIELD, NodeChoice, Objection, choose_node, no_node_error
+from blixard.scheduler.placement.filters import (
+    CAPACITY_FIELD,
+    NodeChoice,
+    Objection,
+    choose_node,
+    no_node_error,
+)
 from blixard.scheduler.placement.platform import live_migration_blocker, start_blocker
 from blixard.scheduler.vm.disks import check_image_available
 from blixard.scheduler.vm.update import effective_power
@@ -36,9 +46,10 @@ from blixard.state.vm.permits import busy_reason
 class MigrationRequest:
     """A migration request.
 
-    An empty `target` selects the best node that is not in `excluded_nodes`. `live` requires that the guest
-    keeps running; `offline` shuts a running guest down for the migration. `force` overrides soft
-    objections. `parent_operation` is the ID of the multi-VM operation that the migration belongs to.
+    An empty `target` selects the best node that is not in `excluded_nodes`. `live` requires that
+    the guest keeps running; `offline` shuts a running guest down for the migration. `force`
+    overrides soft objections. `parent_operation` is the ID of the multi-VM operation that the
+    migration belongs to.
     """
 
     vm: str
@@ -83,7 +94,9 @@ def plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMig
     )
 
 
-def _side_effect_notes(state: ClusterState, vm: VmRecord, target: str, mode: MigrationWay) -> Iterator[str]:
+def _side_effect_notes(
+    state: ClusterState, vm: VmRecord, target: str, mode: MigrationWay
+) -> Iterator[str]:
     """Yield notes on the side effects of the migration."""
     yield from _network_verdict(state, vm, target, mode).notes
     yield from replica_warnings.migration_warnings(vm, target)
@@ -138,13 +151,26 @@ def choose_target(
     """
 
     def check_node(node: str) -> tuple[str, ...]:
-        return _override_objections(vm, migration_objections(state, vm, node, mode, migrating_vms), force=force)
+        return _override_objections(
+            vm, migration_objections(state, vm, node, mode, migrating_vms), force=force
+        )
 
-    return choose_node(state, vm, check_node, excluded_nodes=excluded_nodes, migrating_vms=migrating_vms, explain=explain)
+    return choose_node(
+        state,
+        vm,
+        check_node,
+        excluded_nodes=excluded_nodes,
+        migrating_vms=migrating_vms,
+        explain=explain,
+    )
 
 
 def _resolve_target(
-    state: ClusterState, vm: VmRecord, request: MigrationRequest, mode: MigrationWay, migrating_vms: Collection[str]
+    state: ClusterState,
+    vm: VmRecord,
+    request: MigrationRequest,
+    mode: MigrationWay,
+    migrating_vms: Collection[str],
 ) -> tuple[str, tuple[str, ...]]:
     """Return the target and the overridden objections. :raises BlixardError: if there is none."""
     if request.target:
@@ -154,13 +180,24 @@ def _resolve_target(
             raise BlixardError(Code.NOT_FOUND, why, field="target_node_id")
         against = migration_objections(state, vm, request.target, mode, migrating_vms)
         return request.target, _override_objections(vm, against, force=request.force)
-    chosen = choose_target(state, vm, mode, force=request.force, excluded_nodes=request.excluded_nodes, migrating_vms=migrating_vms)
+    chosen = choose_target(
+        state,
+        vm,
+        mode,
+        force=request.force,
+        excluded_nodes=request.excluded_nodes,
+        migrating_vms=migrating_vms,
+    )
     if chosen.result is None:
-        raise no_node_error(state, vm, chosen.refusals, field="target_node_id", migrating_vms=migrating_vms)
+        raise no_node_error(
+            state, vm, chosen.refusals, field="target_node_id", migrating_vms=migrating_vms
+        )
     return chosen.node, chosen.result
 
 
-def _override_objections(vm: VmRecord, raised: Iterable[Objection], *, force: bool) -> tuple[str, ...]:
+def _override_objections(
+    vm: VmRecord, raised: Iterable[Objection], *, force: bool
+) -> tuple[str, ...]:
     """Return notes on overridden objections. :raises BlixardError: for any other objection."""
     overridden = []
     for objection in raised:
@@ -238,7 +275,9 @@ def migration_objections(
     yield from (objection for objection in general if not objection.is_hard)
 
 
-def _network_verdict(state: ClusterState, vm: VmRecord, target: str, mode: MigrationWay) -> NetworkVerdict:
+def _network_verdict(
+    state: ClusterState, vm: VmRecord, target: str, mode: MigrationWay
+) -> NetworkVerdict:
     """Check the effect of the migration on the VM's networks."""
     return check_networks(
         vm,

@@ -53,8 +53,8 @@ class NodeChoice(Generic[T]):
     """The result of `choose_node`.
 
     `node` is the best node that can take the VM, and `result` is the result of `judge` for it; ''
-    and None if no node can. `alternatives` are further suitable nodes, best first, and `refusals` has the
-    error of each unsuitable node. Both cover only the nodes that were evaluated.
+    and None if no node can. `alternatives` are further suitable nodes, best first, and `refusals`
+    has the error of each unsuitable node. Both cover only the nodes that were evaluated.
     """
 
     node: str = ""
@@ -77,7 +77,8 @@ def choose_node(
 
     :param check_node: plans the VM on a node, and raises BlixardError if the node is unsuitable.
     :param preferred_node: the node that wins a tie.
-    :param excluded_nodes: nodes that policies forbid to the caller, or a map from excluded node to reason.
+    :param excluded_nodes: nodes that policies forbid to the caller, or a map from excluded node to
+        reason.
     :param migrating_vms: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
     :param explain: also evaluate nodes after the best, up to `NODES_EXPLAINED_MAX` in total.
     :raises BlixardError: INVALID_ARGUMENT for errors that would apply on every node.
@@ -88,7 +89,11 @@ def choose_node(
     for node in rank_nodes(state, vm, preferred_node=preferred_node, migrating_vms=migrating_vms):
         try:
             if node in excluded_nodes:
-                why = excluded_nodes[node] if isinstance(excluded_nodes, Mapping) else FORBIDDEN_BY_POLICY
+                why = (
+                    excluded_nodes[node]
+                    if isinstance(excluded_nodes, Mapping)
+                    else FORBIDDEN_BY_POLICY
+                )
                 raise BlixardError(Code.PERMISSION_DENIED, why, field="on_node")
             found = check_node(node)
         except BlixardError as error:
@@ -105,7 +110,9 @@ def choose_node(
     return best
 
 
-def node_verdicts(state: ClusterState, vm: VmRecord, choice: NodeChoice[T]) -> tuple[NodeVerdict, ...]:
+def node_verdicts(
+    state: ClusterState, vm: VmRecord, choice: NodeChoice[T]
+) -> tuple[NodeVerdict, ...]:
     """Return a verdict per node: first the chosen node, then suitable, then refused nodes."""
     found = [NodeVerdict(node=choice.node, verdict=Verdict.CHOSEN)]
     found += [NodeVerdict(node=node) for node in choice.alternatives]

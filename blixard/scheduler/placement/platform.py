@@ -110,7 +110,9 @@ def _cpu_mismatch(cpu: GuestCpu, host: HostCpu) -> str:
     )
 
 
-def platform_for_new_vm(state: ClusterState, node: NodeRecord) -> tuple[int | UnsetType, Platform | None]:
+def platform_for_new_vm(
+    state: ClusterState, node: NodeRecord
+) -> tuple[int | UnsetType, Platform | None]:
     """Return a new VM's platform number, and the platform if it is the cluster's first.
 
     The number is UNSET on a node that cannot provide the platform, such as an older host that
@@ -123,7 +125,9 @@ def platform_for_new_vm(state: ClusterState, node: NodeRecord) -> tuple[int | Un
     return wanted.number, wanted if current is None else None
 
 
-def requested_platform(state: ClusterState, record: VmRecord, requested: PlatformWish | None) -> int | UnsetType:
+def requested_platform(
+    state: ClusterState, record: VmRecord, requested: PlatformWish | None
+) -> int | UnsetType:
     """Return the platform number that a VM is to get: 0 for none, UNSET for no change.
 
     :raises BlixardError: FAILED_PRECONDITION if the node or the cluster cannot provide it yet.
@@ -193,7 +197,9 @@ def live_migration_blocker(
             f"accelerator: node {source.name} uses {source.accelerator}, and node {target.name} "
             f"uses {target.accelerator}: use --offline"
         )
-    return _machine_blocker(record, source, target) or _cpu_blocker(record, source, target, platforms)
+    return _machine_blocker(record, source, target) or _cpu_blocker(
+        record, source, target, platforms
+    )
 
 
 def _machine_blocker(record: VmRecord, source: NodeRecord, target: NodeRecord) -> str:

@@ -8,7 +8,7 @@ from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.operation import StepRecord
 from blixard.model.record import VmRecord
 from blixard.state.cluster import ClusterState
-from blixard.state.replication.last_copies import vms_with_last_replica_on, vms_replicated_on
+from blixard.state.replication.last_copies import vms_replicated_on, vms_with_last_replica_on
 
 NAMES_MAX = 10
 """A warning names this many VMs and counts the rest."""
@@ -26,13 +26,16 @@ def cordon_warnings(state: ClusterState, node: str) -> Iterator[str]:
     """Yield warnings about the replicas that stay on a cordoned or drained node."""
     if vms := vms_replicated_on(state, node):
         yield (
-            f"node {node} keeps its replicas of {format_vm_names(vm.name for vm in vms)}. A failover to "
-            f"this node {_failover_requirement(state)} while the node is cordoned, and is impossible while its "
+            f"node {node} keeps its replicas of {format_vm_names(vm.name for vm in vms)}. A "
+            "failover to "
+            f"this node {_failover_requirement(state)} while the node is cordoned, and is "
+            "impossible while its "
             "host is down"
         )
     if last := vms_with_last_replica_on(state, node):
         yield (
-            f"node {node} may have the only remaining data of {format_vm_names(last)}: do not erase its disks"
+            f"node {node} may have the only remaining data of {format_vm_names(last)}: do not "
+            "erase its disks"
         )
 
 
@@ -43,12 +46,14 @@ def removal_warnings(state: ClusterState, node: str) -> Iterator[str]:
     vms = [vm for vm in vms_replicated_on(state, node) if vm.name not in last]
     if bare := [vm.name for vm in vms if _is_only_replica(vm, node)]:
         yield (
-            f"no replica of {format_vm_names(bare)} remains until the disks have been replicated to another "
+            f"no replica of {format_vm_names(bare)} remains until the disks have been replicated "
+            "to another "
             "node"
         )
     if others := [vm.name for vm in vms if not _is_only_replica(vm, node)]:
         yield (
-            f"the replicas of {format_vm_names(others)} on node {node} are dropped; replicas on other nodes "
+            f"the replicas of {format_vm_names(others)} on node {node} are dropped; replicas on "
+            "other nodes "
             "remain"
         )
 
@@ -67,7 +72,8 @@ def plan_warnings(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[
     """Like `migration_warnings`, with one warning for all steps of a plan."""
     if names := [step.name for step in steps if has_replica_on(state.vms[step.vm], step.target)]:
         yield (
-            f"the migration target of {format_vm_names(names)} stores the VM's replica. The migration drops "
+            f"the migration target of {format_vm_names(names)} stores the VM's replica. The "
+            "migration drops "
             "that replica, and all disks are replicated again"
         )
 
@@ -76,7 +82,10 @@ def cordoned_replica_notes(state: ClusterState, vm: VmRecord) -> Iterator[str]:
     """Yield a status note for each replica that a failover without force would not use."""
     for replica in vm.kept_standbys:
         if replica.is_whole and replica.node != vm.node and replica.node in state.cordons:
-            yield f"node {replica.node} is cordoned: a failover to this node {_failover_requirement(state)}"
+            yield (
+                f"node {replica.node} is cordoned: a failover to this node "
+                f"{_failover_requirement(state)}"
+            )
 
 
 def has_replica_on(vm: VmRecord, node: str) -> bool:

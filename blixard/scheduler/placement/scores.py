@@ -29,7 +29,9 @@ RESIDENT_VM_COST = 10
 """Cost of each resident VM under the spread strategy."""
 
 _REPLICA_DROP_COST = 5_000
-"""Cost of dropping a replica by migrating to its node. Outweighs memory, but not `_SOFT_AFFINITY_COST`."""
+"""Cost of dropping a replica by migrating to its node. Outweighs memory, but not
+`_SOFT_AFFINITY_COST`.
+"""
 _SOFT_AFFINITY_COST = 10_000
 """Cost of violating a soft affinity rule. Outweighs all memory costs."""
 _HARD_CONSTRAINT_COST = 10_000_000
@@ -40,10 +42,11 @@ _UNCONSTRAINED = PlacementSpec()
 
 
 class _NodeTable(NamedTuple):
-    """Per-node data, sorted by name as in :class:`blixard.state.indexes.node_usage.MemoryUsageIndex`.
+    """Per-node data, sorted by name as in
+    :class:`blixard.state.indexes.node_usage.MemoryUsageIndex`.
 
-    `limit_percent` is the allowed memory use in percent of `memory_mib`. `unreachable` has the indexes of
-    the unreachable nodes.
+    `limit_percent` is the allowed memory use in percent of `memory_mib`. `unreachable` has the
+    indexes of the unreachable nodes.
     """
 
     names: tuple[str, ...] = ()
@@ -83,7 +86,11 @@ _node_table_cache = _NodeTableCache()
 
 
 def rank_nodes(
-    state: ClusterState, vm: VmRecord, *, preferred_node: str = "", migrating_vms: Collection[str] = ()
+    state: ClusterState,
+    vm: VmRecord,
+    *,
+    preferred_node: str = "",
+    migrating_vms: Collection[str] = (),
 ) -> Iterator[str]:
     """Yield all nodes except the VM's own, best first and unsuitable nodes last.
 
@@ -105,7 +112,9 @@ def rank_nodes(
     yield from (nodes.names[place] for place in order if weights[place] != _NOT_A_CANDIDATE)
 
 
-def _node_scores(state: ClusterState, vm: VmRecord, nodes: _NodeTable, migrating_vms: Collection[str]) -> list[int]:
+def _node_scores(
+    state: ClusterState, vm: VmRecord, nodes: _NodeTable, migrating_vms: Collection[str]
+) -> list[int]:
     """Return the score of each node; the lowest is the best."""
     company = affinity.accompanying_vms(state, vm, migrating_vms)
     needed = 100 * sum(taken_of_host(member).memory_mib for member in (vm, *company))
@@ -127,7 +136,10 @@ def _node_scores(state: ClusterState, vm: VmRecord, nodes: _NodeTable, migrating
             if percent < 0:
                 weights[place] = _HARD_CONSTRAINT_COST - percent
     places = state.memory_usage.positions
-    for name, more in (*_image_locality_costs(state, vm), *_constraint_costs(state, vm, nodes, migrating_vms)):
+    for name, more in (
+        *_image_locality_costs(state, vm),
+        *_constraint_costs(state, vm, nodes, migrating_vms),
+    ):
         if name in places:
             weights[places[name]] += more
     for place in last_resorts:
@@ -181,7 +193,9 @@ def _constraint_costs(
         yield from zip(lacking, repeat(_HARD_CONSTRAINT_COST))
 
 
-def soft_affinity_counts(state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()) -> Mapping[str, int]:
+def soft_affinity_counts(
+    state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()
+) -> Mapping[str, int]:
     """Return, per node, the number of soft anti-affinity groups minus soft affinity groups."""
     found: Counter[str] = Counter()
     for tie in affinity.group_constraints(state, vm, "prefer_apart"):

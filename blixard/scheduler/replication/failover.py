@@ -20,11 +20,11 @@ from blixard.scheduler.placement.filters import Objection
 from blixard.scheduler.placement.platform import start_blocker
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import (
-    record_after_failover,
+    failover_blocker,
     has_shut_itself_down,
     newest_replicas,
     power_after_failover,
-    failover_blocker,
+    record_after_failover,
 )
 from blixard.state.liveness import unreachable_reason
 from blixard.state.placement import capacity
@@ -164,7 +164,9 @@ def _objections(state: ClusterState, vm: VmRecord, new_vm: VmRecord) -> Iterator
         yield Objection(why, "node", is_hard=state.placement_rules.enforced)
 
 
-def _failover_notes(state: ClusterState, vm: VmRecord, new_vm: VmRecord, replica: StandbyRecord) -> Iterator[str]:
+def _failover_notes(
+    state: ClusterState, vm: VmRecord, new_vm: VmRecord, replica: StandbyRecord
+) -> Iterator[str]:
     """Yield notes on the differences and losses that the VM has on its new node."""
     for other in newest_replicas(state, vm):
         if other.taken_at_ms > replica.taken_at_ms:
@@ -186,5 +188,9 @@ def _failover_notes(state: ClusterState, vm: VmRecord, new_vm: VmRecord, replica
         yield f"the VM's migration ends (operation {vm.moving})"
     taken = conflicting_addresses(state, new_vm, new_vm.node)
     yield from check_networks(
-        new_vm, state.nodes[vm.node], state.nodes[new_vm.node], used_addresses=taken, is_running=False
+        new_vm,
+        state.nodes[vm.node],
+        state.nodes[new_vm.node],
+        used_addresses=taken,
+        is_running=False,
     ).notes

@@ -20,7 +20,7 @@ from blixard.scheduler.placement.filters import missing_labels_error
 from blixard.scheduler.placement.platform import start_blocker
 from blixard.scheduler.vm.disks import check_image_available
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import unreachable_since, unreachable_reason
+from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.placement import capacity
 
 REPLACE_UNREACHABLE_MS = 600_000
@@ -44,7 +44,9 @@ class _Rank(NamedTuple):
     tiebreak: bytes
 
 
-def choose_replica_nodes(state: ClusterState, vm: VmRecord, *, size_bytes: int, now_ms: int) -> tuple[str, ...]:
+def choose_replica_nodes(
+    state: ClusterState, vm: VmRecord, *, size_bytes: int, now_ms: int
+) -> tuple[str, ...]:
     """Return the nodes that should have a replica: the chosen nodes, then nodes being replaced.
 
     A node being replaced keeps its replica until the chosen nodes have enough complete replicas.
@@ -52,7 +54,9 @@ def choose_replica_nodes(state: ClusterState, vm: VmRecord, *, size_bytes: int, 
     :param size_bytes: the space that a new replica would take.
     """
     wanted = vm.spec.protect.copies
-    chosen = _unchanged_replica_nodes(state, vm, now_ms) or _best_replica_nodes(state, vm, size_bytes, now_ms)
+    chosen = _unchanged_replica_nodes(state, vm, now_ms) or _best_replica_nodes(
+        state, vm, size_bytes, now_ms
+    )
     whole = [
         replica.node for replica in vm.kept_standbys if replica.is_whole and replica.node != vm.node
     ]
@@ -101,7 +105,9 @@ def _unchanged_replica_nodes(state: ClusterState, vm: VmRecord, now_ms: int) -> 
     return [] if any(_replica_node_blocker(state, vm, node, 0, now_ms) for node in nodes) else nodes
 
 
-def _best_replica_nodes(state: ClusterState, vm: VmRecord, size_bytes: int, now_ms: int) -> list[str]:
+def _best_replica_nodes(
+    state: ClusterState, vm: VmRecord, size_bytes: int, now_ms: int
+) -> list[str]:
     if not vm.spec.protect.copies:
         return []
     here, ranks = _failure_domain(state, vm.node), {}
@@ -117,7 +123,8 @@ def _best_replica_nodes(state: ClusterState, vm: VmRecord, size_bytes: int, now_
             incomplete=replica is None or not replica.is_whole,
             new=replica is None,
             cordoned=node in state.cordons,
-            lacks_memory=replica is None and bool(capacity.capacity_blocker(state, node, vm, on=True)),
+            lacks_memory=replica is None
+            and bool(capacity.capacity_blocker(state, node, vm, on=True)),
             replica_count=len(state.replicas_by_node.get(node, ())),
             tiebreak=hashlib.sha256(f"{vm.uuid}/{node}".encode()).digest(),
         )
@@ -126,14 +133,18 @@ def _best_replica_nodes(state: ClusterState, vm: VmRecord, size_bytes: int, now_
         chosen.append(min(ranks, key=ranks.__getitem__))
         taken = _failure_domain(state, chosen[-1])
         ranks = {
-            node: rank._replace(in_replica_zone=True) if _failure_domain(state, node) == taken else rank
+            node: rank._replace(in_replica_zone=True)
+            if _failure_domain(state, node) == taken
+            else rank
             for node, rank in ranks.items()
             if node != chosen[-1]
         }
     return chosen
 
 
-def _replica_node_blocker(state: ClusterState, vm: VmRecord, node: str, size_bytes: int, now_ms: int) -> str:
+def _replica_node_blocker(
+    state: ClusterState, vm: VmRecord, node: str, size_bytes: int, now_ms: int
+) -> str:
     """Return why a node is unsuitable for a replica. Current replica nodes get more leeway."""
     replica, since = vm.standby_on(node), unreachable_since(state, node)
     if since and (replica is None or now_ms - since >= REPLACE_UNREACHABLE_MS):

@@ -64,7 +64,8 @@ def pick_free_address(
     address that the real request gets.
 
     :param used_addresses: addresses to exclude.
-    :param allow_used_elsewhere: accept an address that is free on the node even if it is used elsewhere.
+    :param allow_used_elsewhere: accept an address that is free on the node even if it is used
+        elsewhere.
     """
     if state.level < ADDRESSES_LEVEL or not node.nat_subnet:
         return UNSET
@@ -93,7 +94,9 @@ def _leased_addresses(state: ClusterState, node: str, uuid: str) -> set[str]:
     }
 
 
-def _check_address(state: ClusterState, node: NodeRecord, uuid: str, address: str, field: str) -> None:
+def _check_address(
+    state: ClusterState, node: NodeRecord, uuid: str, address: str, field: str
+) -> None:
     """Raise BlixardError unless the VM can have this address."""
     if reason := level_blocker(state, ADDRESSES_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
@@ -112,7 +115,9 @@ def _check_address(state: ClusterState, node: NodeRecord, uuid: str, address: st
             f"address from {first} to {last}",
             field=field,
         )
-    if any(other_vms_with_address(state, address, uuid)) or address in _leased_addresses(state, node.name, uuid):
+    if any(other_vms_with_address(state, address, uuid)) or address in _leased_addresses(
+        state, node.name, uuid
+    ):
         other = state.vm_by_address(address)
         whose = (
             f"in use by VM {other.name}" if other is not None and other.name else "already in use"

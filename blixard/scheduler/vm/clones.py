@@ -13,12 +13,12 @@ from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import hardware, nics
-from blixard.scheduler.vm.update import DeclaredVm, VmPlan, DesiredVm
+from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.clones import OFF_STATES, cloning_blocker, plain_copy_blocker
-from blixard.state.vm.permits import busy_reason, busy_message
+from blixard.state.vm.permits import busy_message, busy_reason
 from blixard.state.vm.snapshots import find_snapshot
 
 
@@ -45,7 +45,9 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         tenant=desired.tenant or source.owner,
     )
     outline = new_vm.draft_record(state, filled)
-    made = new_vm.plan_create(state, filled, outline, source.node)  # disks are copied on the same node
+    made = new_vm.plan_create(
+        state, filled, outline, source.node
+    )  # disks are copied on the same node
     assert isinstance(made.body, c.CreateVm)
     vm = made.body.vm
     text = vm.spec.network_config
@@ -123,7 +125,8 @@ def _clone_disks(
     If the request lists disks, a new volume with the name of a copy becomes that copy.
     """
     originals = {
-        cloned_volume_name(disk.volume, source.name, desired.spec.name): disk for disk in source.spec.disks
+        cloned_volume_name(disk.volume, source.name, desired.spec.name): disk
+        for disk in source.spec.disks
     }
     if "disks" in desired.given:
         disks = desired.spec.disks

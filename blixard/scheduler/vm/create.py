@@ -18,7 +18,7 @@ from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.vm import addresses, hardware, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
-from blixard.scheduler.vm.update import DeclaredVm, VmPlan, DesiredVm
+from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 
 SECTOR_BYTES = 512
@@ -80,7 +80,9 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
         home=_home_node(state, desired),
         tenant=UNSET,  # the proposer sets the tenant
     )
-    body = c.CreateVm(vm=record, volumes=tied.new_volumes, platform=UNSET if first is None else first)
+    body = c.CreateVm(
+        vm=record, volumes=tied.new_volumes, platform=UNSET if first is None else first
+    )
     return VmPlan(
         body=body,
         after=DeclaredVm(spec, draft.power, desired.user_data),

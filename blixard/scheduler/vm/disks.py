@@ -148,7 +148,9 @@ def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
             )
 
 
-def _check_attachable(volume: VolumeRecord, attached_vm: VmRecord | None, node: str, field: str) -> None:
+def _check_attachable(
+    volume: VolumeRecord, attached_vm: VmRecord | None, node: str, field: str
+) -> None:
     _check_not_deleting(volume, field)
     if volume.node != node:
         raise BlixardError(
@@ -232,7 +234,9 @@ def fetch_blocker(state: ClusterState, image: ImageRecord, node: str) -> str:
 
 def check_image_available(state: ClusterState, image: ImageRecord, node: str, field: str) -> None:
     """Check that a node has or can fetch an image. :raises BlixardError: FAILED_PRECONDITION."""
-    if node in image.sources or node in source_nodes_of_record(state, image):  # the first is cheaper
+    if node in image.sources or node in source_nodes_of_record(
+        state, image
+    ):  # the first is cheaper
         return
     if not (reason := fetch_blocker(state, image, node)):
         return

@@ -97,7 +97,9 @@ def check_nics(
             )
 
 
-def _check_forwards(state: ClusterState, current: Sequence[NicSpec], nics: Sequence[NicSpec]) -> None:
+def _check_forwards(
+    state: ClusterState, current: Sequence[NicSpec], nics: Sequence[NicSpec]
+) -> None:
     if forwards.forwarded_ports(nics) and (reason := level_blocker(state, FORWARDS_LEVEL)):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.nics")
     if (found := forwards.find_port_conflict(state, current, nics)) is None:

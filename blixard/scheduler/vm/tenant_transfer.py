@@ -23,7 +23,9 @@ class TenantTransfer(NamedTuple):
     warnings: tuple[str, ...]
 
 
-def describe_transfer(state: ClusterState, record: VmRecord, new_media: ResolvedMedia, tenant: str) -> TenantTransfer:
+def describe_transfer(
+    state: ClusterState, record: VmRecord, new_media: ResolvedMedia, tenant: str
+) -> TenantTransfer:
     """Describe which volumes and images move with the VM and which stay.
 
     :param new_media: the VM's spec after the transfer.

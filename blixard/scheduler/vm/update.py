@@ -24,7 +24,7 @@ from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.vm import addresses, hardware, nics, spec_checks
-from blixard.scheduler.vm.disks import check_image_unchanged, resolve_media, is_same_disc
+from blixard.scheduler.vm.disks import check_image_unchanged, is_same_disc, resolve_media
 from blixard.scheduler.vm.tenant_transfer import TenantTransfer, describe_transfer
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
@@ -41,11 +41,13 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `clone_of`: the name of the VM to clone, if this VM does not exist yet.
     - `from_snapshot`: the snapshot of `clone_of` whose disks the clone gets.
     - `new_name`: the name to rename the VM to.
-    - `preferred_node`: the node that wins a tie for a new VM. `on_node`: the node that a new VM must be on.
+    - `preferred_node`: the node that wins a tie for a new VM. `on_node`: the node that a new VM
+      must be on.
     - `home`: the node that the VM returns to; '' keeps the current home, '*' removes it.
     - `user_data`: the fingerprint of the spec's user-data.
     - `tenant`: the tenant of a new VM; for a clone, '' means the source's tenant.
-    - `excluded_nodes`: nodes that the scheduler must not choose; does not apply if the node is fixed.
+    - `excluded_nodes`: nodes that the scheduler must not choose; does not apply if the node is
+      fixed.
     - `platform`: the platform of an existing VM from its next start; None for no change.
     - `new_tenant`: the tenant to transfer an existing VM to; '' for no transfer.
     - `explain`: report for each node why it was or was not chosen for a new VM.
@@ -262,7 +264,9 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     )
 
 
-def _new_home_node(state: ClusterState, record: VmRecord, desired: DesiredVm) -> str | msgspec.UnsetType:
+def _new_home_node(
+    state: ClusterState, record: VmRecord, desired: DesiredVm
+) -> str | msgspec.UnsetType:
     """Return the VM's new home node: '' for none, UNSET for no change."""
     if not desired.home or state.level < c.PLACEMENT_LEVEL:
         return msgspec.UNSET
@@ -350,7 +354,11 @@ def _power_change(record: VmRecord, desired: DesiredVm) -> _PowerChange | None:
     if desired.state is DesiredState.STOPPED:
         hurry = record.state is VmState.STOPPING and desired.force and not record.stop_force
         unsure = record.state is VmState.UNKNOWN
-        return _STOP if hurry or unsure or _is_unexpectedly_off(record) or seen is not Power.STOPPED else None
+        return (
+            _STOP
+            if hurry or unsure or _is_unexpectedly_off(record) or seen is not Power.STOPPED
+            else None
+        )
     return _RESTART if desired.state is DesiredState.RESTARTED else None
 
 

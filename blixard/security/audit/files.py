@@ -18,7 +18,7 @@ from blixard.fileio.sync import sync_directory
 from blixard.model.audit import AuditChain, AuditEvent
 from blixard.model.errors import BlixardError, Code
 from blixard.security import keyfiles
-from blixard.security.audit.chain import BrokenChain, Head, ChainCursor, decode
+from blixard.security.audit.chain import BrokenChain, ChainCursor, Head, decode
 from blixard.security.audit.retention import ChainStart, first_sequence, prune, read_start
 
 ROTATE_BYTES = 16 * 1024 * 1024
@@ -126,7 +126,8 @@ class ChainFiles:
     def _damage_error(self, problem: str) -> BlixardError:
         return BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{self._directory}: the audit chain {self._name} is broken: {problem}. Keep a copy and "
+            f"{self._directory}: the audit chain {self._name} is broken: {problem}. Keep a copy "
+            "and "
             "investigate the cause. Then restore the directory from a backup, or move it away to "
             "start a new chain, which records the gap",
         )

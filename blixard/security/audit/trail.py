@@ -2,9 +2,9 @@
 
 Committed changes are written lazily, because the consensus log already holds them. After a crash,
 the entries missing from the chain are applied again and recorded then. Entries must be in the chain
-only before a snapshot removes them from the log, which `AuditTrail.flush_through` ensures. Denied calls are
-not in the consensus log. They are buffered until the next flush, and identical denials are merged
-into one record.
+only before a snapshot removes them from the log, which `AuditTrail.flush_through` ensures. Denied
+calls are not in the consensus log. They are buffered until the next flush, and identical denials
+are merged into one record.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from blixard.fileio.sync import sync_directory
 from blixard.model.audit import CHANGES, DENIED, AuditChain, AuditEvent
 from blixard.security import keyfiles
 from blixard.security.audit import files
-from blixard.security.audit.attempts import DeniedReadLimiter
+from blixard.security.audit.denied_reads import DeniedReadLimiter
 from blixard.security.audit.files import ROTATE_BYTES, ChainFiles
 
 CHAIN_NAMES = (CHANGES, DENIED)

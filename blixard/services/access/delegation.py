@@ -53,7 +53,9 @@ def check_role(creator: Principal, role: Role) -> None:
         )
 
 
-def scope_new_token(state: ClusterState, creator: Principal, new_token: TokenRecord, now_ms: int) -> TokenRecord:
+def scope_new_token(
+    state: ClusterState, creator: Principal, new_token: TokenRecord, now_ms: int
+) -> TokenRecord:
     """Return the new token, with its tenants and expiry defaulting to those of its creator.
 
     :raises BlixardError: if the token would have more access than its creator, or outlive it.
@@ -96,13 +98,16 @@ def scope_new_token(state: ClusterState, creator: Principal, new_token: TokenRec
     return replace(new_token, tenants=tenants, expires_at_ms=new_token.expires_at_ms or end_ms)
 
 
-def name_conflict_outcome(state: ClusterState, creator: Principal, new_token: TokenRecord, refusal: Outcome) -> Outcome:
+def name_conflict_outcome(
+    state: ClusterState, creator: Principal, new_token: TokenRecord, refusal: Outcome
+) -> Outcome:
     """Return the error for a name in use, hiding the existing token if the caller cannot see it."""
     seen = (token for token in state.tokens.values() if is_visible(token, creator.tenants))
     if any(token.name == new_token.name for token in seen):
         return refusal
     why = (
-        f"the name {new_token.name} is already in use: token names are unique across the cluster, so "
+        f"the name {new_token.name} is already in use: token names are unique across the cluster, "
+        "so "
         "choose another name"
     )
     return replace(refusal, message=why)

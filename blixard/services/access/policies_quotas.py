@@ -14,7 +14,7 @@ from blixard.model.governing import BackupAmounts, Policy, PolicyRecord, QuotaRe
 from blixard.reconcile.backup import quota as backup_quota
 from blixard.schema.methods import METHODS
 from blixard.security import cedar
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
@@ -57,15 +57,21 @@ class PolicyService:
             warnings=await _policy_warnings(ctx, request.text),
         )
 
-    async def delete_policy(self, ctx: CallContext, request: r.DeletePolicyRequest) -> r.PolicyReply:
+    async def delete_policy(
+        self, ctx: CallContext, request: r.DeletePolicyRequest
+    ) -> r.PolicyReply:
         """Delete a policy. Without any policies, only the built-in rules apply."""
         await ctx.commit(lambda _: Decision(body=c.DropPolicy(name=request.name)))
         return r.PolicyReply(changed=True)
 
-    async def check_policy(self, ctx: CallContext, request: r.CheckPolicyRequest) -> r.CheckPolicyReply:
+    async def check_policy(
+        self, ctx: CallContext, request: r.CheckPolicyRequest
+    ) -> r.CheckPolicyReply:
         """Validate a policy text without storing it."""
         count = await in_thread(lambda: cedar.check(request.text, _METHOD_PERMISSIONS))
-        return r.CheckPolicyReply(policies=count, warnings=await _policy_warnings(ctx, request.text))
+        return r.CheckPolicyReply(
+            policies=count, warnings=await _policy_warnings(ctx, request.text)
+        )
 
 
 class QuotaService:
@@ -117,7 +123,9 @@ class QuotaService:
     ) -> r.TenantQuotaReply:
         """Remove a tenant's own quota. The default quota, if any, then applies."""
         await ctx.commit(lambda _: Decision(body=c.DropQuota(tenant=request.tenant)))
-        return r.TenantQuotaReply(changed=True, quota=_quota_view(ctx.node_ctx.state, request.tenant))
+        return r.TenantQuotaReply(
+            changed=True, quota=_quota_view(ctx.node_ctx.state, request.tenant)
+        )
 
 
 async def _policy_warnings(ctx: CallContext, text: str) -> tuple[str, ...]:
@@ -141,7 +149,9 @@ def _quota_view(state: ClusterState, tenant: str) -> TenantQuota:
     )
 
 
-async def _quotas_with_backup_usage(ctx: CallContext, tenants: Sequence[str]) -> tuple[TenantQuota, ...]:
+async def _quotas_with_backup_usage(
+    ctx: CallContext, tenants: Sequence[str]
+) -> tuple[TenantQuota, ...]:
     used = await backup_quota.backup_usage(ctx.node_ctx.backup_ports, tenants)
     state = ctx.node_ctx.state
     return tuple(replace(_quota_view(state, name), backup_used=used.get(name)) for name in tenants)

@@ -37,7 +37,9 @@ def _check_tenants(value: tuple[str, ...], field: str) -> None:
 
 
 _QUOTA = {
-    "tenant": required("the tenant that the quota applies to", policy_checks.tenant_or_default(ANY_TENANT))
+    "tenant": required(
+        "the tenant that the quota applies to", policy_checks.tenant_or_default(ANY_TENANT)
+    )
 }
 _POLICY_TEXT = {"text": policy_checks.POLICY_TEXT}
 

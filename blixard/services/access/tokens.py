@@ -18,7 +18,7 @@ from blixard.reconcile.outcomes import raise_if_refused
 from blixard.security.caller_certificate import key_sha256
 from blixard.security.certificate_request import read_request
 from blixard.services.access import delegation
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.views import records as views
 from blixard.state.access.tokens import check_name
 from blixard.state.cluster import ClusterState
@@ -60,7 +60,11 @@ class TokenService:
             try:  # checked here too, because `apply` does not check at older feature levels
                 check_name(state.tokens.values(), new.name, now_ms)
             except Refused as refused:
-                raise_if_refused(delegation.name_conflict_outcome(state, ctx.call.principal, new, refused.outcome))
+                raise_if_refused(
+                    delegation.name_conflict_outcome(
+                        state, ctx.call.principal, new, refused.outcome
+                    )
+                )
             return Decision(body=c.CreateToken(token=new))
 
         await ctx.commit(decide)
@@ -77,11 +81,17 @@ class TokenService:
         )
         return replace(reply, certificate=(await in_thread(issue)).decode())
 
-    async def list_tokens(self, ctx: CallContext, request: r.ListTokensRequest) -> r.ListTokensReply:
+    async def list_tokens(
+        self, ctx: CallContext, request: r.ListTokensRequest
+    ) -> r.ListTokensReply:
         """List the tokens that the caller may see, oldest first."""
         tenants = ctx.call.principal.tenants
         records = sorted(
-            (token for token in ctx.node_ctx.state.tokens.values() if delegation.is_visible(token, tenants)),
+            (
+                token
+                for token in ctx.node_ctx.state.tokens.values()
+                if delegation.is_visible(token, tenants)
+            ),
             key=lambda t: (t.created_at_ms, t.id),
         )
         return r.ListTokensReply(tokens=tuple(views.token(record) for record in records))

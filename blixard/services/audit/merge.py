@@ -36,7 +36,9 @@ async def merge_events(
     """
 
     def placeholder_event(node: str, code: Code) -> AuditEvent:
-        return AuditEvent(at_ms=now_ms, method=UNREAD_METHOD, resource=f"node/{node}", code=code.value)
+        return AuditEvent(
+            at_ms=now_ms, method=UNREAD_METHOD, resource=f"node/{node}", code=code.value
+        )
 
     unread = [placeholder_event(node, Code.UNAVAILABLE) for node in unreachable]
 

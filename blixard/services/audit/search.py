@@ -39,7 +39,9 @@ def matches(event: AuditEvent, request: r.ListAuditEventsRequest) -> bool:
         and (not until or event.at_ms < until)
         and (not principal or principal in _principal_names(event.principal))
         and (not method or method in {event.method, event.method.rpartition("/")[2]})
-        and (request.tenant in {"", event.tenant} or _TENANT_PREFIX + request.tenant in event.fields)
+        and (
+            request.tenant in {"", event.tenant} or _TENANT_PREFIX + request.tenant in event.fields
+        )
         and (
             request.result in {"", event.code} or (request.result == REFUSED and event.code != "ok")
         )
@@ -54,11 +56,17 @@ def scope_event(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | Non
     """
     if not tenants:
         return event
-    named = {field.removeprefix(_TENANT_PREFIX) for field in event.fields if field.startswith(_TENANT_PREFIX)}
+    named = {
+        field.removeprefix(_TENANT_PREFIX)
+        for field in event.fields
+        if field.startswith(_TENANT_PREFIX)
+    }
     if event.tenant not in tenants and not (named and named <= set(tenants)):
         return None
     known = {_TENANT_PREFIX + name for name in tenants}
-    fields = (f if f in known or not f.startswith(_TENANT_PREFIX) else "tenant" for f in event.fields)
+    fields = (
+        f if f in known or not f.startswith(_TENANT_PREFIX) else "tenant" for f in event.fields
+    )
     tenant = event.tenant if event.tenant in tenants else ""
     return replace(event, tenant=tenant, fields=tuple(fields))
 
@@ -72,7 +80,9 @@ def _principal_names(principal: str) -> set[str]:
 def find_renames(events: Iterable[AuditEvent]) -> list[tuple[str, str]]:
     """Return the old and the new name for each rename of a VM."""
     return [
-        (event.resource.removeprefix(_VM_PREFIX), new) for event in events if (new := _new_name(event))
+        (event.resource.removeprefix(_VM_PREFIX), new)
+        for event in events
+        if (new := _new_name(event))
     ]
 
 
@@ -103,5 +113,7 @@ def _new_name(event: AuditEvent) -> str:
     """Return the new name if the event renamed a VM, otherwise ''."""
     if event.code != "ok" or not event.resource.startswith(_VM_PREFIX):
         return ""
-    named = (field.removeprefix(_NAME_PREFIX) for field in event.fields if field.startswith(_NAME_PREFIX))
+    named = (
+        field.removeprefix(_NAME_PREFIX) for field in event.fields if field.startswith(_NAME_PREFIX)
+    )
     return next(named, "")

@@ -21,11 +21,16 @@ from blixard.model.volume import VolumeRecord
 from blixard.schema.methods import BY_KEY, Effect, Routing
 from blixard.security.audit.chain import BrokenChain
 from blixard.security.audit.trail import AuditTrail
-from blixard.services.audit.search import VmEventFilter, matches, find_renames, scope_event
+from blixard.services.audit.search import VmEventFilter, find_renames, matches, scope_event
 from blixard.services.base.call import Call
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
-from blixard.services.base.resources import SUBJECT_FIELD, record_name, named_records, audit_resource
+from blixard.services.base.resources import (
+    SUBJECT_FIELD,
+    audit_resource,
+    named_records,
+    record_name,
+)
 from blixard.state.cluster import ClusterState
 
 T = TypeVar("T")
@@ -72,13 +77,17 @@ class AuditService:
                 if matches(event, request) and (not ctx.call.entry_node or event.chain == DENIED):
                     yield r.ListAuditEventsReply(event=event)
 
-    async def verify_audit(self, ctx: CallContext, request: r.VerifyAuditRequest) -> r.VerifyAuditReply:
+    async def verify_audit(
+        self, ctx: CallContext, request: r.VerifyAuditRequest
+    ) -> r.VerifyAuditReply:
         """Verify both hash chains and report the first broken record of each."""
         chains = await in_thread(lambda: _read_audit_log(ctx.node_ctx.audit.verify))
         return r.VerifyAuditReply(whole=not any(chain.problem for chain in chains), chains=chains)
 
 
-def _visible_events(audit: AuditTrail, tenants: tuple[str, ...], from_index: int) -> Iterator[AuditEvent]:
+def _visible_events(
+    audit: AuditTrail, tenants: tuple[str, ...], from_index: int
+) -> Iterator[AuditEvent]:
     """Return the events that the caller may see. Blocking."""
     events = audit.changes_from(from_index) if from_index else audit.read()
     return (visible for event in events if (visible := scope_event(event, tenants)) is not None)
@@ -113,9 +122,13 @@ def record_denied(node_ctx: NodeContext, call: Call, error: BlixardError) -> Non
     if call.method.effect is not Effect.READ:
         node_ctx.audit.record_denial(_denial_event(node_ctx, call, resource, tenant, error.code))
     elif wanted := _out_of_scope_tenant(call):
-        node_ctx.audit.record_denied_read(_denial_event(node_ctx, call, _resource_name(call), wanted, error.code))
+        node_ctx.audit.record_denied_read(
+            _denial_event(node_ctx, call, _resource_name(call), wanted, error.code)
+        )
     elif call.backups or (found is not None and node_ctx.state.policies):
-        node_ctx.audit.record_denied_read(_denial_event(node_ctx, call, resource, tenant, error.code))
+        node_ctx.audit.record_denied_read(
+            _denial_event(node_ctx, call, resource, tenant, error.code)
+        )
 
 
 def record_start_without_quorum(node_ctx: NodeContext, call: Call, vm: VmRecord) -> None:
@@ -124,7 +137,9 @@ def record_start_without_quorum(node_ctx: NodeContext, call: Call, vm: VmRecord)
     node_ctx.audit.record_denial(replace(event, fields=("started alone",), code="ok"))
 
 
-def record_cross_tenant_access(node_ctx: NodeContext, call: Call, visible_state: ClusterState) -> None:
+def record_cross_tenant_access(
+    node_ctx: NodeContext, call: Call, visible_state: ClusterState
+) -> None:
     """Record attempts to access other tenants' resources, which the caller sees as not found.
 
     :param visible_state: the state, scoped to the caller's tenants.
@@ -157,7 +172,9 @@ def _out_of_scope_tenant(call: Call) -> str:
     return asked if own and asked not in {"", SHARED, *own} and _SAFE_NAME.fullmatch(asked) else ""
 
 
-def _denial_event(node_ctx: NodeContext, call: Call, resource: str, tenant: str, code: Code) -> AuditEvent:
+def _denial_event(
+    node_ctx: NodeContext, call: Call, resource: str, tenant: str, code: Code
+) -> AuditEvent:
     return AuditEvent(
         at_ms=node_ctx.now_ms(),
         principal=call.principal.describe(),

@@ -29,7 +29,7 @@ from blixard.scheduler.vm.update import effective_power
 from blixard.schema.methods import METHODS
 from blixard.security.policy import CLUSTER, Resource
 from blixard.services.base.call import Call
-from blixard.services.base.resources import current_vm, resource_of, backup_resource
+from blixard.services.base.resources import backup_resource, current_vm, resource_of
 from blixard.state.backup import restores
 from blixard.state.backup.schedules import covered_vms
 from blixard.state.cluster import ClusterState
@@ -91,9 +91,13 @@ def _import_vm_actions(state: ClusterState, body: c.ImportVm, called: str) -> It
     if (old := restores.replaced_vm(state, body)) is not None:  # the old VM's data is lost
         yield Action(called, resource_of(old), required=True)
         if old.node != body.vm.node:
-            yield from (Action("VmService/RecoverVm", resource_of(vm), required=True) for vm in (old, body.vm))
+            yield from (
+                Action("VmService/RecoverVm", resource_of(vm), required=True)
+                for vm in (old, body.vm)
+            )
         yield from (
-            Action(f"VmService/{way}Vm", resource_of(old), implied=True) for way in ("Update", "Delete")
+            Action(f"VmService/{way}Vm", resource_of(old), implied=True)
+            for way in ("Update", "Delete")
         )
         for volume in filter(None, (state.volumes.get(restored.name) for restored in body.volumes)):
             yield Action("VolumeService/DeleteVolume", resource_of(volume), implied=True)
@@ -247,7 +251,9 @@ def _put_schedule_actions(state: ClusterState, body: PutSchedule, called: str) -
         yield from (Action(way, resource_of(vm), implied=True) for way in ways)
 
 
-def _begin_migration_actions(state: ClusterState, body: c.BeginMigration, called: str) -> Iterator[Action]:
+def _begin_migration_actions(
+    state: ClusterState, body: c.BeginMigration, called: str
+) -> Iterator[Action]:
     move = body.operation
     restarts = move.way is MigrationWay.RESTART
     yield from _migration_actions(state.vms[move.vm], move.target, restarts=restarts)
@@ -267,13 +273,17 @@ def _failover_actions(state: ClusterState, body: RecoverVm, called: str) -> Iter
     """Yield the actions of a failover, which also counts as creating the VM on the target."""
     vm = state.vms[body.uuid]
     on_target = replace(resource_of(vm), node=body.node)
-    yield from (Action("VmService/RecoverVm", resource) for resource in (resource_of(vm), on_target))
+    yield from (
+        Action("VmService/RecoverVm", resource) for resource in (resource_of(vm), on_target)
+    )
     yield Action(CREATE_VM, on_target, implied=True)
     if vm.power is not Power.STOPPED and body.stays_off is not True:
         yield Action("VmService/StartVm", on_target, implied=True)
 
 
-def _delete_old_disk_actions(state: ClusterState, body: DeleteOldDisk, called: str) -> Iterator[Action]:
+def _delete_old_disk_actions(
+    state: ClusterState, body: DeleteOldDisk, called: str
+) -> Iterator[Action]:
     """Yield the deletion as an action on the VM, so that a forbid also protects its old disks."""
     if (disk := state.old_disks.get(body.id)) is None:
         return
@@ -297,7 +307,9 @@ def _delete_vm_actions(state: ClusterState, body: c.DeleteVm, called: str) -> It
     yield Action("VmService/DeleteVm", resource_of(state.vms[body.uuid]))
 
 
-def _create_volume_actions(state: ClusterState, body: c.CreateVolume, called: str) -> Iterator[Action]:
+def _create_volume_actions(
+    state: ClusterState, body: c.CreateVolume, called: str
+) -> Iterator[Action]:
     yield Action("VolumeService/CreateVolume", resource_of(body.volume))
     yield Action(called, resource_of(body.volume), implied=True)
 
@@ -329,7 +341,9 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
                 yield Action("VmService/RestoreVm", resource, implied=True)
                 yield Action("VmService/ExportVm", resource, implied=True)
             if not request.disk:
-                yield Action(GET_IMAGE, image_resource(state, backup.image, backup.tenant), implied=True)
+                yield Action(
+                    GET_IMAGE, image_resource(state, backup.image, backup.tenant), implied=True
+                )
 
 
 def exported_images(state: ClusterState, request: Value) -> Iterable[Resource]:

@@ -73,7 +73,9 @@ class Authorizer:
             return
         for resource in resources:
             why = self._evaluate(state, principal, action, permission.value, resource)
-            if why is None or (why == "" and self._is_any_equivalent_allowed(state, principal, action, resource)):
+            if why is None or (
+                why == "" and self._is_any_equivalent_allowed(state, principal, action, resource)
+            ):
                 continue
             if self._is_allowed_on_any_node(state, principal, action, resource):
                 continue
@@ -144,7 +146,8 @@ class Authorizer:
             return False
         candidates = (replace(resource, node=node) for node in state.nodes)
         return any(
-            self.denying_policy(state, principal, action, candidate) is None for candidate in candidates
+            self.denying_policy(state, principal, action, candidate) is None
+            for candidate in candidates
         )
 
     def _is_any_equivalent_allowed(
@@ -180,7 +183,9 @@ class Authorizer:
         action: str,
         permission: Permission | None = None,
     ) -> BlixardError:
-        """Build the denial, naming the operator's policy `policy_name` or the default rule that applies."""
+        """Build the denial, naming the operator's policy `policy_name` or the default rule that
+        applies.
+        """
         right = permission or Permission(BY_KEY[action].permission)
         if not policy_name:
             try:
@@ -200,4 +205,6 @@ class Authorizer:
         return BlixardError(Code.PERMISSION_DENIED, message, reason=Reason.POLICY_FORBIDS)
 
     def _is_locked_out(self, state: ClusterState, principal: Principal) -> bool:
-        return bool(self.denying_policy(state, principal, "PolicyService/DeletePolicy", policy.CLUSTER))
+        return bool(
+            self.denying_policy(state, principal, "PolicyService/DeletePolicy", policy.CLUSTER)
+        )

@@ -24,7 +24,9 @@ from blixard.services.base.resources import backup_resource
 VmBackupKey = tuple[str, Resource]
 
 
-async def resolve_backups(ctx: CallContext, store: str, name: str, ids: Collection[str] = ()) -> BackupListing:
+async def resolve_backups(
+    ctx: CallContext, store: str, name: str, ids: Collection[str] = ()
+) -> BackupListing:
     """Find the backups of the caller's tenants that match a VM's name and a set of IDs.
 
     A name matches the backups taken under that name and those of the VM that has the name now.
@@ -71,7 +73,9 @@ def authorize_backups(ctx: CallContext, backups: Sequence[VmBackup]) -> CallCont
     return resolved
 
 
-def backup_denials(ctx: CallContext, backups: Sequence[VmBackup]) -> dict[VmBackupKey, BlixardError]:
+def backup_denials(
+    ctx: CallContext, backups: Sequence[VmBackup]
+) -> dict[VmBackupKey, BlixardError]:
     """Authorize the call on each backup, and return the denials, indexed by `authorization_key`.
 
     Backups that look the same to policies are authorized, and audited, once.
@@ -111,7 +115,9 @@ def check_local_node(ctx: CallContext) -> None:
     raise BlixardError(Code.NOT_FOUND, f"there is no node {node} (nodes: {known})", field="node")
 
 
-def backup_not_found_error(ctx: CallContext, store: str, name: str, backup_id: str, *, field: str) -> BlixardError:
+def backup_not_found_error(
+    ctx: CallContext, store: str, name: str, backup_id: str, *, field: str
+) -> BlixardError:
     """Return the error for a backup that is not in the store."""
     subject = " ".join(filter(None, ("backup", backup_id, name and f"of {name}")))
     where = f"store {ctx.node_ctx.backups.resolve_name(store)} on {ctx.node_ctx.node}"

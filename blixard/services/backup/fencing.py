@@ -13,7 +13,7 @@ from blixard.model.record import VmRecord
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import unreachable_since, unreachable_reason
+from blixard.state.liveness import unreachable_reason, unreachable_since
 
 UNREACHABLE_WAIT_SECONDS = 45.0
 """How long to wait for the leader to record that a node does not answer."""
@@ -65,7 +65,9 @@ async def fence_for_restore(ctx: CallContext, request: r.RestoreVmRequest) -> Fe
             "node"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="host_is_off")
-    await wait_until_unreachable(node_ctx, vm.node, f"node {vm.node} is unreachable from {node_ctx.node}")
+    await wait_until_unreachable(
+        node_ctx, vm.node, f"node {vm.node} is unreachable from {node_ctx.node}"
+    )
     return Fence(vm.node, unreachable_since(node_ctx.state, vm.node))
 
 

@@ -30,8 +30,8 @@ from blixard.security import secretbox
 from blixard.services.backup.fencing import Fence, fence_for_restore
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore
 from blixard.services.backup.restore_plan import RestorePlan
-from blixard.services.backup.selection import read_manifest, select_backup, damaged_backup_error
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import current_vm, policy_labels
 from blixard.services.images.orphan_sweep import ImportTracker
@@ -55,7 +55,9 @@ class RestoreService:
             yield r.RestoreVmProgress(vm=vm, backup=known.memo.decode())
             return
         ctx.check_level(BACKUPS_LEVEL)
-        target = ctx.node_ctx.state.vm(request.new_name or request.name) if request.replace else None
+        target = (
+            ctx.node_ctx.state.vm(request.new_name or request.name) if request.replace else None
+        )
         ctx, backup, warnings = await select_backup(
             ctx, request.store, request.name, request.backup, overwrites=target
         )
@@ -85,7 +87,9 @@ class RestoreService:
         node_ctx = ctx.node_ctx
         async with node_ctx.backups.open_store(backup.store) as visit:
             found = await read_manifest(visit, backup)
-            spec = replace(_decode_spec(found), user_data=await _decrypt_user_data(node_ctx, request, found))
+            spec = replace(
+                _decode_spec(found), user_data=await _decrypt_user_data(node_ctx, request, found)
+            )
             labels = relabelled(spec.labels, request.new_labels, request.drop_labels)
             spec = replace(spec, labels=labels)
             _check_same_target(node_ctx, request, target)
@@ -95,7 +99,9 @@ class RestoreService:
             unpacking = RestoreWriter(node_ctx, visit, found.body, progress)
             await unpacking.check()
             if request.dry_run:
-                vm = replace(views.vm(foreseen, node_ctx.state), uuid="" if back.is_new else back.uuid)
+                vm = replace(
+                    views.vm(foreseen, node_ctx.state), uuid="" if back.is_new else back.uuid
+                )
                 return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=back.warnings)
             async with self._import_tracker.track_import():
                 outcome = await _write_and_commit(ctx, back, unpacking)
@@ -103,14 +109,22 @@ class RestoreService:
         return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=back.warnings)
 
 
-async def _write_and_commit(ctx: CallContext, restore_plan: RestorePlan, writer: RestoreWriter) -> Outcome:
+async def _write_and_commit(
+    ctx: CallContext, restore_plan: RestorePlan, writer: RestoreWriter
+) -> Outcome:
     node_ctx = ctx.node_ctx
     stored = await writer.import_image()
-    async with node_ctx.image_ports.image_replicas.hold_imported(stored.sha256), stage_restore(node_ctx, restore_plan.staging_id) as stage:
+    async with (
+        node_ctx.image_ports.image_replicas.hold_imported(stored.sha256),
+        stage_restore(node_ctx, restore_plan.staging_id) as stage,
+    ):
         await writer.write_disks(stage.staging, restore_plan.volume_uuids, restore_plan.spec)
         memo = restore_plan.backup.id.encode()
         outcome = await stage.commit(
-            partial(ctx.commit, lambda state: Decision(body=restore_plan.decide(state, stored), memo=memo))
+            partial(
+                ctx.commit,
+                lambda state: Decision(body=restore_plan.decide(state, stored), memo=memo),
+            )
         )
     assert outcome is not None, "a restore always proposes a command"
     return outcome
@@ -136,7 +150,9 @@ def _label_warnings(
     )
 
 
-def _check_same_target(node_ctx: NodeContext, request: r.RestoreVmRequest, target: VmRecord | None) -> None:
+def _check_same_target(
+    node_ctx: NodeContext, request: r.RestoreVmRequest, target: VmRecord | None
+) -> None:
     """Check that no other VM took the name since the backup was selected for `target`."""
     current = node_ctx.state.vm(request.new_name or request.name) if request.replace else None
     if current is not None and (target is None or target.uuid != current.uuid):
@@ -152,13 +168,17 @@ def _decode_spec(manifest: Manifest) -> VmSpec:
     try:
         spec = msgspec.convert(manifest.body.spec, VmSpec)
     except msgspec.ValidationError as error:
-        raise CorruptDataError(f"contains a VM spec from a newer version: {shown(str(error))}") from error
+        raise CorruptDataError(
+            f"contains a VM spec from a newer version: {shown(str(error))}"
+        ) from error
     if tuple(disk.volume for disk in spec.disks) != manifest.backup.volumes:
         raise CorruptDataError("contains volumes that do not match its VM spec")
     return spec
 
 
-async def _decrypt_user_data(node_ctx: NodeContext, request: r.RestoreVmRequest, manifest: Manifest) -> str:
+async def _decrypt_user_data(
+    node_ctx: NodeContext, request: r.RestoreVmRequest, manifest: Manifest
+) -> str:
     sealed = manifest.body.user_data
     if sealed is None or request.without_user_data:
         return ""
@@ -166,7 +186,9 @@ async def _decrypt_user_data(node_ctx: NodeContext, request: r.RestoreVmRequest,
     why_not = ""
     if sealed.key_id != node_ctx.secrets.key_id:
         try:
-            box = await in_thread(partial(secretbox.find_box, node_ctx.backups.old_keys, sealed.key_id))
+            box = await in_thread(
+                partial(secretbox.find_box, node_ctx.backups.old_keys, sealed.key_id)
+            )
         except BlixardError as error:
             box, why_not = None, f" (the keys configured there could not be used: {error.message})"
     if box is None:

@@ -14,10 +14,10 @@ from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.backups import contents
+from blixard.backups.concurrency import run_concurrently
 from blixard.backups.manifest import LIST_SPAN_BYTES, ManifestBody, StoredContent
 from blixard.backups.packs import CorruptDataError
-from blixard.backups.together import run_concurrently
-from blixard.backups.visit import OpenStore, StoreHandle
+from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import READ_BYTES_MAX
 from blixard.hypervisor.disks.staging import STALE_SECONDS, Staging, find_stale
@@ -43,9 +43,17 @@ _restores_in_progress: set[str] = set()
 
 
 class RestoreWriter:
-    """Writes the content of a backup to this node's disk. Methods may also raise `CorruptDataError`."""
+    """Writes the content of a backup to this node's disk. Methods may also raise
+    `CorruptDataError`.
+    """
 
-    def __init__(self, node_ctx: NodeContext, handle: StoreHandle, body: ManifestBody, progress: ProgressListener) -> None:
+    def __init__(
+        self,
+        node_ctx: NodeContext,
+        handle: StoreHandle,
+        body: ManifestBody,
+        progress: ProgressListener,
+    ) -> None:
         self._node_ctx, self._handle, self._body, self._progress = node_ctx, handle, body, progress
         self._done_bytes = self._total_bytes = 0
 
@@ -84,7 +92,9 @@ class RestoreWriter:
         )
         async with upload:
             for place in range(-(-image.content.size_bytes // LIST_SPAN_BYTES)):
-                data = await self._handle.run(partial(_read_span, content=image.content, index=place))
+                data = await self._handle.run(
+                    partial(_read_span, content=image.content, index=place)
+                )
                 await upload.write(data)
                 self._add_progress(len(data))
             return await upload.commit()
@@ -105,7 +115,9 @@ class RestoreWriter:
         if tpm_in(tpm) != tpm:
             raise CorruptDataError("contains a TPM state that swtpm did not write")
         state = BootState(variables=variables, tpm=tpm if spec.tpm else b"")
-        await _run_file_io(partial(nvram_tpm.write, staging.files, state, secure_boot=spec.secure_boot))
+        await _run_file_io(
+            partial(nvram_tpm.write, staging.files, state, secure_boot=spec.secure_boot)
+        )
 
     async def write_volume(self, staging: Staging, uuid: str, content: StoredContent) -> None:
         """Write one of the backup's volumes, as the volume with that UUID."""

@@ -6,7 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.backups.manifest import Manifest
-from blixard.foreign_vms import fitting
+from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import command as c
 from blixard.model import requests as r
@@ -78,7 +78,9 @@ class RestorePlan:
             self.spec,
             self._name,
             # On another node, the VM keeps only the addresses that are valid there.
-            replaced_vm=old if lost is None else addresses.drop_unusable_addresses(state, replace(lost, node=node_ctx.node)),
+            replaced_vm=old
+            if lost is None
+            else addresses.drop_unusable_addresses(state, replace(lost, node=node_ctx.node)),
             keep_identity=self.uuid == self.backup.uuid,
             discs=self._body.discs,
             used_volume_names=frozenset(node_ctx.state_machine.state.volumes),
@@ -98,7 +100,8 @@ class RestorePlan:
             uuid=self.uuid,
             disk_bytes=self._body.root.size_bytes,
             spec=replace(
-                spec, network_config=nics.replace_macs(spec.network_config, self.spec.nics, spec.nics)
+                spec,
+                network_config=nics.replace_macs(spec.network_config, self.spec.nics, spec.nics),
             ),
             tenant=stored_tenant(self._tenant),
             restoring=Restoring(
@@ -122,7 +125,11 @@ class RestorePlan:
         )
 
     def _resolve_tenant(self) -> str:
-        asked, tenants, old = self._request.tenant, self._ctx.call.principal.tenants, self._original_vm
+        asked, tenants, old = (
+            self._request.tenant,
+            self._ctx.call.principal.tenants,
+            self._original_vm,
+        )
         if asked and tenants and asked not in tenants:
             message = f"{self._ctx.call.principal.describe()} may act only for {', '.join(tenants)}"
             denial = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
@@ -205,7 +212,7 @@ class RestorePlan:
     def _desired_vm(self, spec: VmSpec, image: ImageRecord) -> DesiredVm:
         spec = replace(spec, image=image.key)
         if self._request.networks:
-            spec = replace(spec, nics=fitting.assign_networks(spec.nics, self._request.networks))
+            spec = replace(spec, nics=conversion.assign_networks(spec.nics, self._request.networks))
         running = self._request.power is Power.RUNNING
         return DesiredVm(
             spec=spec,

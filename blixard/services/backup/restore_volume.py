@@ -25,8 +25,8 @@ from blixard.model.vm_backup_commands import NoteVmBackups
 from blixard.model.volume import MIB, Volume, VolumeRecord
 from blixard.services.audit.service import record_denied
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore
-from blixard.services.backup.selection import read_manifest, select_backup, damaged_backup_error
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.orphan_sweep import ImportTracker
@@ -35,7 +35,9 @@ from blixard.services.views import records as views
 
 
 class VolumeRestoreService:
-    """The handler. A root disk needs its image, which `import_tracker` protects while it is read."""
+    """The handler. A root disk needs its image, which `import_tracker` protects while it is
+    read.
+    """
 
     def __init__(self, import_tracker: ImportTracker) -> None:
         self._import_tracker = import_tracker
@@ -50,7 +52,9 @@ class VolumeRestoreService:
             )
             return
         ctx.check_level(c.INTEGRITY_LEVEL)
-        ctx, backup, warnings = await select_backup(ctx, request.store, request.name, request.backup)
+        ctx, backup, warnings = await select_backup(
+            ctx, request.store, request.name, request.backup
+        )
         restore = partial(self._restore, _with_volume_tenant(ctx, request, backup), request, backup)
         items = run_with_progress(restore, name=f"restore a disk of {backup.name}", total_bytes=0)
         try:
@@ -66,7 +70,11 @@ class VolumeRestoreService:
             raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
 
     async def _restore(
-        self, ctx: CallContext, request: r.RestoreVmDiskRequest, backup: VmBackup, progress: ProgressListener
+        self,
+        ctx: CallContext,
+        request: r.RestoreVmDiskRequest,
+        backup: VmBackup,
+        progress: ProgressListener,
     ) -> Volume:
         node_ctx = ctx.node_ctx
         async with node_ctx.backups.open_store(backup.store) as visit:
@@ -92,7 +100,9 @@ class VolumeRestoreService:
                 else:
                     async with self._import_tracker.track_import():
                         await unpacking.write_root_as_volume(stage.staging, record.uuid)
-                    await self._import_tracker.on_record_deleted()  # the volume does not depend on the image
+                    await (
+                        self._import_tracker.on_record_deleted()
+                    )  # the volume does not depend on the image
                 await stage.commit(partial(_commit, ctx, record, backup))
                 await stage.keep_only_volumes()
         return _volume_view(node_ctx, record.name)
@@ -113,7 +123,9 @@ async def _commit(ctx: CallContext, record: VolumeRecord, backup: VmBackup) -> O
     return await ctx.commit(lambda _: decision)
 
 
-def _with_volume_tenant(ctx: CallContext, request: r.RestoreVmDiskRequest, backup: VmBackup) -> CallContext:
+def _with_volume_tenant(
+    ctx: CallContext, request: r.RestoreVmDiskRequest, backup: VmBackup
+) -> CallContext:
     """Return a context in which a new volume gets the requested tenant, or else the backup's."""
     tenant, principal = request.tenant or backup.tenant, ctx.call.principal
     validate.tenant(tenant)

@@ -26,10 +26,14 @@ RPCS = (
     Rpc(r.BackupVmRequest, service.backup_vm, {**NAME, **_STORE}),
     Rpc(r.ListVmBackupsRequest, service.list_vm_backups, {**_BACKUP_FILTER, **OWNER, **PAGE_RULES}),
     Rpc(
-        r.VerifyVmBackupsRequest, service.verify_vm_backups, {**_BACKUP_FILTER, "backups": BACKUP_IDS}
+        r.VerifyVmBackupsRequest,
+        service.verify_vm_backups,
+        {**_BACKUP_FILTER, "backups": BACKUP_IDS},
     ),
     Rpc(
-        r.DeleteVmBackupsRequest, service.delete_vm_backups, {**_BACKUP_FILTER, "backups": BACKUP_IDS}
+        r.DeleteVmBackupsRequest,
+        service.delete_vm_backups,
+        {**_BACKUP_FILTER, "backups": BACKUP_IDS},
     ),
     Rpc(r.ListVmBackupStoresRequest, service.list_vm_backup_stores, NODE),
     Rpc(r.InitVmBackupStoreRequest, service.init_vm_backup_store, {**_STORE, **NODE}),

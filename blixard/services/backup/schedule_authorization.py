@@ -16,7 +16,7 @@ from blixard.security.principal import Principal
 from blixard.services.authz.actions import DELETE_BACKUPS, TAKE_BACKUP
 from blixard.services.authz.authorizer import Authorizer
 from blixard.services.base.node_context import NodeContext
-from blixard.services.base.resources import resource_of, backup_resource
+from blixard.services.base.resources import backup_resource, resource_of
 
 
 class SchedulePolicies:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.backups.catalog import list_backups, delete_backups
+from blixard.backups.catalog import delete_backups, list_backups
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.command import INTEGRITY_LEVEL
@@ -26,18 +26,22 @@ from blixard.model.schedule import (
     ScheduleRecord,
 )
 from blixard.model.vm_backup import VmBackup, VmBackupStore
-from blixard.reconcile.backup.scheduled_runs import deletion_audit_command, apply_retention, redact_reclaim_blocker
+from blixard.reconcile.backup.scheduled_runs import (
+    apply_retention,
+    deletion_audit_command,
+    redact_reclaim_blocker,
+)
 from blixard.scheduler.backup.due import next_scheduled_ms, schedule_statuses
 from blixard.services.audit.service import record_denied
 from blixard.services.authz.actions import DELETE_BACKUPS
 from blixard.services.backup.access import check_local_node
 from blixard.services.backup.schedule_authorization import author_of
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
-from blixard.services.base.resources import new_owner, resource_of, backup_resource
-from blixard.services.validation.schedules import normalize_spec, merge_spec
+from blixard.services.base.resources import backup_resource, new_owner, resource_of
+from blixard.services.validation.schedules import merge_spec, normalize_spec
 from blixard.state.backup.schedules import covered_vms
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -156,7 +160,10 @@ async def prune_backup_schedule(
 
 
 def _check_may_delete(ctx: CallContext, vm: VmRecord, backups: Sequence[VmBackup]) -> None:
-    if any(ctx.is_forbidden(DELETE_BACKUPS, found) for found in {resource_of(vm), *map(backup_resource, backups)}):
+    if any(
+        ctx.is_forbidden(DELETE_BACKUPS, found)
+        for found in {resource_of(vm), *map(backup_resource, backups)}
+    ):
         why = f"a policy denies DeleteVmBackups on VM {vm.name} to {ctx.call.principal.describe()}"
         error = BlixardError(Code.PERMISSION_DENIED, why)
         record_denied(ctx.node_ctx, ctx.call, error)
@@ -174,7 +181,9 @@ def _require_schedule(state: ClusterState, name: str) -> ScheduleRecord:
     return found
 
 
-def _schedule_tenant(ctx: CallContext, request: r.SetBackupScheduleRequest, old: ScheduleRecord | None) -> str:
+def _schedule_tenant(
+    ctx: CallContext, request: r.SetBackupScheduleRequest, old: ScheduleRecord | None
+) -> str:
     """Return the tenant whose VMs the schedule covers; '' for all tenants."""
     name, asked, principal = request.spec.name, request.tenant, ctx.call.principal
     if old is None and name in ctx.node_ctx.state_machine.state.schedules:
@@ -213,7 +222,11 @@ async def _query_stores(node_ctx: NodeContext) -> StoresByNode:
                     found[node] = reply.stores
 
     await asyncio.gather(
-        *(query_node(node) for node in node_ctx.state.nodes if not unreachable_reason(node_ctx.state, node))
+        *(
+            query_node(node)
+            for node in node_ctx.state.nodes
+            if not unreachable_reason(node_ctx.state, node)
+        )
     )
     return found
 

@@ -9,12 +9,18 @@ from msgspec.structs import replace
 
 from blixard.backups.manifest import Manifest, label_of
 from blixard.backups.packs import CorruptDataError
-from blixard.backups.visit import StoreHandle
+from blixard.backups.store_handle import StoreHandle
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.scheduler.backup import choice as backup_choice
-from blixard.services.backup.access import authorize_backups, ambiguous_name_error, backup_not_found_error, resolve_backups, with_unreadable
+from blixard.services.backup.access import (
+    ambiguous_name_error,
+    authorize_backups,
+    backup_not_found_error,
+    resolve_backups,
+    with_unreadable,
+)
 from blixard.services.base.context import CallContext
 
 
@@ -50,7 +56,9 @@ async def select_backup(
     if backup is None and found.backups:
         raise ambiguous_name_error(ctx, name, source, found.backups, field="backup")
     if backup is None:
-        raise backup_not_found_error(ctx, store, name, backup_id, field="backup" if backup_id else "name")
+        raise backup_not_found_error(
+            ctx, store, name, backup_id, field="backup" if backup_id else "name"
+        )
     warnings = _selection_warnings(backup, found.backups, cluster_id, overwrites or source)
     return SelectedBackup(ctx, backup, tuple(warnings))
 
@@ -82,11 +90,13 @@ def _selection_warnings(
     """Yield warnings about a surprising choice. `vm` is the VM the caller may expect to get."""
     if vm is not None and (backup.uuid, backup.cluster_id) != (vm.uuid, cluster_id):
         yield (
-            f"backup {backup.id} was taken of {backup_choice.describe_origin(backup, cluster_id)}, not of "
+            f"backup {backup.id} was taken of "
+            f"{backup_choice.describe_origin(backup, cluster_id)}, not of "
             f"this cluster's VM {vm.name} ({vm.uuid})"
         )
     if (newest := candidates[-1]) != backup:
         yield (
             f"backup {newest.id} is newer, but was taken of "
-            f"{backup_choice.describe_origin(newest, cluster_id)}: to restore that backup, give its ID"
+            f"{backup_choice.describe_origin(newest, cluster_id)}: to restore that backup, give "
+            "its ID"
         )

@@ -16,27 +16,29 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm_backup import VmBackup, backup_id
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups
-from blixard.reconcile.backup.create import VmMigratedError, BackupResult, take_backup
+from blixard.reconcile.backup.create import BackupResult, VmMigratedError, take_backup
 from blixard.reconcile.backup.quota import within_quota
 from blixard.scheduler.backup.choice import choose_for_replacement
 from blixard.services.backup.access import (
-    with_backups,
-    authorize_backups,
-    check_local_node,
-    backup_denials,
-    authorization_key,
     ambiguous_name_error,
+    authorization_key,
+    authorize_backups,
+    backup_denials,
     backup_not_found_error,
+    check_local_node,
     resolve_backups,
+    with_backups,
     with_unreadable,
 )
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.state.cluster import ClusterState
 
 
-async def backup_vm(ctx: CallContext, request: r.BackupVmRequest) -> AsyncIterator[r.BackupVmProgress]:
+async def backup_vm(
+    ctx: CallContext, request: r.BackupVmRequest
+) -> AsyncIterator[r.BackupVmProgress]:
     """Back up a VM, and stream the progress followed by the backup.
 
     The backup ID is derived from the request ID, so that a retry finds the same backup.
@@ -64,7 +66,9 @@ async def backup_vm(ctx: CallContext, request: r.BackupVmRequest) -> AsyncIterat
             )
 
     try:
-        async with aclosing(run_with_progress(take, name=f"back up {vm.name}", total_bytes=0)) as items:
+        async with aclosing(
+            run_with_progress(take, name=f"back up {vm.name}", total_bytes=0)
+        ) as items:
             async for item in items:
                 if not isinstance(item, TaskResult):
                     yield r.BackupVmProgress(done_bytes=item[0], total_bytes=item[1])
@@ -77,7 +81,9 @@ async def backup_vm(ctx: CallContext, request: r.BackupVmRequest) -> AsyncIterat
         yield r.BackupVmProgress(moved_to=moved.node)
 
 
-async def list_vm_backups(ctx: CallContext, request: r.ListVmBackupsRequest) -> r.ListVmBackupsReply:
+async def list_vm_backups(
+    ctx: CallContext, request: r.ListVmBackupsRequest
+) -> r.ListVmBackupsReply:
     """List the backups that the caller may see. A warning counts the backups that policies hide."""
     found, state = await resolve_backups(ctx, request.store, request.name), ctx.node_ctx.state
     matching = [backup for backup in found.backups if request.tenant in {"", backup.tenant}]
@@ -99,7 +105,9 @@ async def list_vm_backups(ctx: CallContext, request: r.ListVmBackupsRequest) -> 
     default = None
     if request.name:
         default = choose_for_replacement(allowed, state.cluster_id, state.vm(request.name), None)
-    backups, token = paginate(allowed, request, lambda backup: ("", backup.created_at_ms, backup.id))
+    backups, token = paginate(
+        allowed, request, lambda backup: ("", backup.created_at_ms, backup.id)
+    )
     backups = await with_damage(ctx.node_ctx.backups, backups, store=request.store)
     return r.ListVmBackupsReply(
         backups=backups,
@@ -156,7 +164,9 @@ async def delete_vm_backups(
     ctx.check_level(BACKUPS_LEVEL)
     store, backups = ctx.node_ctx.backups.resolve_name(request.store), []
     if request.backups:
-        backups = with_unreadable(await resolve_backups(ctx, store, request.name, request.backups), store)
+        backups = with_unreadable(
+            await resolve_backups(ctx, store, request.name, request.backups), store
+        )
     # A retry finds no backups. `commit` recognizes a retry, and authorizes any other call.
     ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
     memo = " ".join(backup.id for backup in backups).encode()

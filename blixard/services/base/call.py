@@ -70,7 +70,9 @@ class Dispatcher(Protocol):
         """
         ...
 
-    def authenticate_certificate(self, certificate: bytes, *, rate_limited: bool = True) -> Principal:
+    def authenticate_certificate(
+        self, certificate: bytes, *, rate_limited: bool = True
+    ) -> Principal:
         """Return the principal of a certificate (DER) that TLS has verified; see `authenticate`.
 
         :raises BlixardError: as `authenticate`.

@@ -20,7 +20,7 @@ from blixard.security.policy import Resource
 from blixard.services.base.call import Call
 from blixard.services.base.generated_values import with_generated_values
 from blixard.services.base.node_context import NodeContext
-from blixard.services.base.resources import default_tenant, policy_labels, new_owner
+from blixard.services.base.resources import default_tenant, new_owner, policy_labels
 from blixard.state import feature_levels
 from blixard.state.access import quotas
 from blixard.state.apply import apply
@@ -54,7 +54,9 @@ class CallAuthorizer(Protocol):
     def reauthorize(self, node_ctx: NodeContext, call: Call) -> None: ...
     def authorize_command(self, node_ctx: NodeContext, call: Call, body: c.Body) -> None: ...
     def authorize_new_vm(self, node_ctx: NodeContext, call: Call, vm: Resource) -> None: ...
-    def is_forbidden(self, node_ctx: NodeContext, call: Call, action: str, resource: Resource) -> bool: ...
+    def is_forbidden(
+        self, node_ctx: NodeContext, call: Call, action: str, resource: Resource
+    ) -> bool: ...
 
 
 class CallContext(Struct, frozen=True, kw_only=True):
@@ -82,7 +84,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
     def authorize_new_vm(self, spec: VmSpec) -> None:
         """Authorize the creation of a VM on this node, before its disk is transferred."""
         tenant, labels = self.new_vm_owner(), policy_labels(spec.labels)
-        vm = Resource(kind="vm", name=spec.name, tenant=tenant, node=self.node_ctx.node, labels=labels)
+        vm = Resource(
+            kind="vm", name=spec.name, tenant=tenant, node=self.node_ctx.node, labels=labels
+        )
         self.authorizer.authorize_new_vm(self.node_ctx, self.call, vm)
 
     def stored_outcome(self) -> Outcome | None:
@@ -109,7 +113,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
             if (known := self.stored_outcome()) is not None:
                 return known
             self.reauthorize()
-            decision = self.node_ctx.pending_placements.decide_with_pending(decide, self.node_ctx.state)
+            decision = self.node_ctx.pending_placements.decide_with_pending(
+                decide, self.node_ctx.state
+            )
             if decision.body is None:
                 return None
             outcome = await self._propose(decision)
@@ -150,7 +156,8 @@ class CallContext(Struct, frozen=True, kw_only=True):
         raise_if_refused(outcome)
 
     def _check_outcome(self, outcome: Outcome) -> Outcome:
-        """Check an outcome like `raise_if_refused`, but hide details about other tenants' resources.
+        """Check an outcome like `raise_if_refused`, but hide details about other tenants'
+        resources.
 
         If another tenant uses a name, the error says only that the name is taken. Mentioning a VM
         that the caller cannot find would be confusing.
@@ -171,7 +178,10 @@ class CallContext(Struct, frozen=True, kw_only=True):
 
     async def _propose(self, decision: Decision) -> Outcome:
         assert decision.body is not None
-        before, made = self.node_ctx.state_machine.state, self._build_command(decision, decision.body)
+        before, made = (
+            self.node_ctx.state_machine.state,
+            self._build_command(decision, decision.body),
+        )
         try:
             quotas.check(self.node_ctx.state_machine.state, made.body, made.level)
         except Refused as refused:
@@ -194,17 +204,25 @@ class CallContext(Struct, frozen=True, kw_only=True):
             else:
                 assert isinstance(outcome, Outcome)
                 if outcome.code is None:
-                    self._add_capacity_warnings(before, self.node_ctx.state_machine.state, proposal.body)
+                    self._add_capacity_warnings(
+                        before, self.node_ctx.state_machine.state, proposal.body
+                    )
                 return outcome
 
-    def _add_capacity_warnings(self, before: ClusterState, after: ClusterState, body: c.Body) -> None:
+    def _add_capacity_warnings(
+        self, before: ClusterState, after: ClusterState, body: c.Body
+    ) -> None:
         found = capacity.warnings(before, after, body)
-        self.warnings.extend(map(capacity.redact_usage, found) if self.call.principal.tenants else found)
+        self.warnings.extend(
+            map(capacity.redact_usage, found) if self.call.principal.tenants else found
+        )
 
     def _build_command(self, decision: Decision, body: c.Body) -> c.Command:
         state = self.node_ctx.state_machine.state
         age_ms, seen_age_ms = self.node_ctx.clocks.command_ages(state, state.level)
-        body = self._assign_tenants(with_generated_values(body, self.node_ctx.secrets, self.node_ctx.random))
+        body = self._assign_tenants(
+            with_generated_values(body, self.node_ctx.secrets, self.node_ctx.random)
+        )
         self.authorizer.authorize_command(self.node_ctx, self.call, body)
         return c.Command(
             level=state.level,
@@ -231,8 +249,14 @@ class CallContext(Struct, frozen=True, kw_only=True):
             return body
         if isinstance(body, c.ImportVm) and body.vm.restoring is not UNSET:
             return body  # the backup determines the tenant
-        if isinstance(body, c.CreateVm) and body.vm.clone_of is not UNSET and not self._requested_tenant:
-            tenant = self.node_ctx.state.vms[body.vm.clone_of].tenant  # inherited from the source VM
+        if (
+            isinstance(body, c.CreateVm)
+            and body.vm.clone_of is not UNSET
+            and not self._requested_tenant
+        ):
+            tenant = self.node_ctx.state.vms[
+                body.vm.clone_of
+            ].tenant  # inherited from the source VM
         else:
             tenant = self.new_owner()
         if tenant is UNSET:

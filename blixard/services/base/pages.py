@@ -38,7 +38,11 @@ class PagedRequest(Protocol):
 
 
 def paginate(
-    items: Iterable[T], request: PagedRequest, sort_key: Callable[[T], SortKey], *, descending: bool = False
+    items: Iterable[T],
+    request: PagedRequest,
+    sort_key: Callable[[T], SortKey],
+    *,
+    descending: bool = False,
 ) -> tuple[tuple[T, ...], str]:
     """Return the requested page and the token for the next page ('' if there is none).
 
@@ -54,7 +58,9 @@ def paginate(
     found = tuple(islice(items, request.page_size + 1))
     if len(found) <= request.page_size:
         return found, ""
-    return found[:-1], base64.urlsafe_b64encode(msgspec.msgpack.encode(sort_key(found[-2]))).decode()
+    return found[:-1], base64.urlsafe_b64encode(
+        msgspec.msgpack.encode(sort_key(found[-2]))
+    ).decode()
 
 
 def _decode_page_token(token: str, field: str) -> SortKey:

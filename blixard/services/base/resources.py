@@ -37,7 +37,9 @@ def call_resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     :param state: the state, scoped to the caller's tenants.
     """
     if call.backups:
-        return tuple(dict.fromkeys(_backup_or_vm_resource(state, backup) for backup in call.backups))
+        return tuple(
+            dict.fromkeys(_backup_or_vm_resource(state, backup) for backup in call.backups)
+        )
     if (node := _call_node(call, state)) is not None:
         return (replace(CLUSTER, node=node),)
     if call.method.resource is ResourceKind.SCHEDULE:
@@ -224,7 +226,9 @@ def _clone_source(state: ClusterState, request: Any) -> VmRecord | None:
     return state.vm(request.clone_of) if isinstance(request, r.ApplyVmRequest) else None
 
 
-def _newly_attached_volumes(state: ClusterState, request: Any, record: Record | None) -> tuple[Resource, ...]:
+def _newly_attached_volumes(
+    state: ClusterState, request: Any, record: Record | None
+) -> tuple[Resource, ...]:
     """Return the existing volumes that the request newly attaches to a VM."""
     spec = getattr(request, "spec", None)
     if not isinstance(spec, VmSpec) or not spec.disks:
@@ -232,7 +236,9 @@ def _newly_attached_volumes(state: ClusterState, request: Any, record: Record | 
     has = {disk.volume for disk in record.spec.disks} if isinstance(record, VmRecord) else set()
     named = {disk.volume: state.volumes.get(disk.volume) for disk in spec.disks}
     return tuple(
-        resource_of(volume) for name, volume in named.items() if volume is not None and name not in has
+        resource_of(volume)
+        for name, volume in named.items()
+        if volume is not None and name not in has
     )
 
 
@@ -259,7 +265,9 @@ def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
 
 
 def named_records(call: Call, state: ClusterState) -> dict[str, Record]:
-    """Return the existing records that a call names, by request field. `SUBJECT_FIELD` is the subject."""
+    """Return the existing records that a call names, by request field. `SUBJECT_FIELD` is the
+    subject.
+    """
     find = _FINDERS.get(call.method.resource)
     if find is None:
         return {}

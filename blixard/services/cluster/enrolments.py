@@ -8,7 +8,7 @@ from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import EnrolmentRecord, MemberRole
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.views.members import enrolment_view
 from blixard.state.cluster import ClusterState
 
@@ -32,7 +32,9 @@ async def create_enrolment(ctx: CallContext, request: r.CreateEnrolmentRequest) 
     return _reply(ctx, request.id)
 
 
-async def list_enrolments(ctx: CallContext, request: r.ListEnrolmentsRequest) -> r.ListEnrolmentsReply:
+async def list_enrolments(
+    ctx: CallContext, request: r.ListEnrolmentsRequest
+) -> r.ListEnrolmentsReply:
     """List all enrolment tokens, oldest first."""
     records = sorted(ctx.node_ctx.state.enrolments.values(), key=lambda e: (e.created_at_ms, e.id))
     return r.ListEnrolmentsReply(enrolments=tuple(map(enrolment_view, records)))

@@ -15,7 +15,7 @@ from blixard.security.certificate_request import read_request
 from blixard.security.issuing import IssuedCredentials
 from blixard.security.node_identity import NodeIdentity
 from blixard.services.audit.service import record_denied
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.ports import ClusterSwitch
 from blixard.services.replication.last_copies import check_before_leaving
@@ -40,7 +40,9 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
     node_ctx = ctx.node_ctx
     try:
         _validate_join(node_ctx, request)
-        await in_thread(partial(node_ctx.cluster_ports.issuer.check, node_ctx.state.cluster_id, _now(node_ctx)))
+        await in_thread(
+            partial(node_ctx.cluster_ports.issuer.check, node_ctx.state.cluster_id, _now(node_ctx))
+        )
     except BlixardError as error:
         record_denied(node_ctx, ctx.call, error)
         raise
@@ -61,7 +63,8 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
         if why := await node_ctx.cluster_ports.check_reachable(request.address, request.shows):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{node_ctx.node} cannot reach {request.name} at its advertised address: {why}. Set "
+                f"{node_ctx.node} cannot reach {request.name} at its advertised address: {why}. "
+                "Set "
                 f"cluster.advertise_address on {request.name} to an address that the other nodes "
                 "can connect to, open that port, and join again",
                 field="address",
@@ -117,7 +120,9 @@ async def enter_cluster(ctx: CallContext, request: r.EnterClusterRequest) -> r.E
     return await join_unchecked(ctx.node_ctx.cluster_ports.cluster_switch, request)
 
 
-async def join_unchecked(cluster_switch: ClusterSwitch, request: r.EnterClusterRequest) -> r.EnterClusterReply:
+async def join_unchecked(
+    cluster_switch: ClusterSwitch, request: r.EnterClusterRequest
+) -> r.EnterClusterReply:
     """Join a cluster without checking for data loss. :raises BlixardError: if joining fails."""
     try:
         identity = await cluster_switch.join(request.addresses, request.enrolment_token)
@@ -136,11 +141,14 @@ async def leave_cluster(ctx: CallContext, request: r.LeaveClusterRequest) -> r.L
     """Make this node, which its cluster has removed, start a new single-node cluster."""
     node_ctx, state = ctx.node_ctx, ctx.node_ctx.state
     if list(state.members) == [node_ctx.node]:
-        raise BlixardError(Code.FAILED_PRECONDITION, f"{node_ctx.node} is the only node of its cluster")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"{node_ctx.node} is the only node of its cluster"
+        )
     if node_ctx.node in state.members and not request.removed:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{node_ctx.node} is still a member according to its own state: first remove it by using "
+            f"{node_ctx.node} is still a member according to its own state: first remove it by "
+            "using "
             "another node",
             field="removed",
         )
@@ -170,12 +178,22 @@ def join_blocker(state: ClusterState, node: str) -> str:
     return ""
 
 
-async def _issue_certificate(node_ctx: NodeContext, certificate_request: str, member: MemberRecord) -> IssuedCredentials:
-    identity = NodeIdentity(cluster_id=node_ctx.state.cluster_id, name=member.name, number=member.id)
+async def _issue_certificate(
+    node_ctx: NodeContext, certificate_request: str, member: MemberRecord
+) -> IssuedCredentials:
+    identity = NodeIdentity(
+        cluster_id=node_ctx.state.cluster_id, name=member.name, number=member.id
+    )
     requested = read_request(certificate_request.encode())
     voter = member.role is MemberRole.VOTER
     return await in_thread(
-        partial(node_ctx.cluster_ports.issuer.issue, requested, identity, voter=voter, now=_now(node_ctx))
+        partial(
+            node_ctx.cluster_ports.issuer.issue,
+            requested,
+            identity,
+            voter=voter,
+            now=_now(node_ctx),
+        )
     )
 
 

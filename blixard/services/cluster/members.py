@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.reconcile.cluster.members import no_quorum_reason
 from blixard.scheduler.placement import replica_warnings
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.cluster.reachability import with_probed_reachability
 from blixard.services.replication.last_copies import check_before_removal
@@ -38,7 +38,9 @@ def require_membership(node_ctx: NodeContext) -> Membership:
 class MemberService:
     """The membership handlers. Requests identify members by name."""
 
-    async def list_members(self, ctx: CallContext, request: r.ListMembersRequest) -> r.ListMembersReply:
+    async def list_members(
+        self, ctx: CallContext, request: r.ListMembersRequest
+    ) -> r.ListMembersReply:
         """List the members by name, as this node sees them. Works without a leader."""
         state, log = ctx.node_ctx.state, require_membership(ctx.node_ctx)
         leader = state.member_by_id(log.status().leader)
@@ -51,7 +53,9 @@ class MemberService:
             level=state.level,
         )
 
-    async def set_member_role(self, ctx: CallContext, request: r.SetMemberRoleRequest) -> r.MemberReply:
+    async def set_member_role(
+        self, ctx: CallContext, request: r.SetMemberRoleRequest
+    ) -> r.MemberReply:
         """Set a member's role to voter, learner or agent. The change takes effect later."""
         role = request.role
         assert role is not None, "validation requires a role"
@@ -68,7 +72,9 @@ class MemberService:
         await ctx.commit(decide)
         return _reply(ctx.node_ctx, request.name)
 
-    async def remove_member(self, ctx: CallContext, request: r.RemoveMemberRequest) -> r.MemberReply:
+    async def remove_member(
+        self, ctx: CallContext, request: r.RemoveMemberRequest
+    ) -> r.MemberReply:
         """Remove a member. A voter is first demoted to learner.
 
         After the removal the other nodes ignore the member. If Raft still counted its vote at that
@@ -92,7 +98,10 @@ class MemberService:
         return r.MemberReply(warnings=tuple(outcome.memo.decode().splitlines()))
 
     async def _demote_for_removal(self, ctx: CallContext, request: r.RemoveMemberRequest) -> None:
-        log, member = require_membership(ctx.node_ctx), require_member(ctx.node_ctx.state, request.name)
+        log, member = (
+            require_membership(ctx.node_ctx),
+            require_member(ctx.node_ctx.state, request.name),
+        )
         demoted = c.ChangeMember(name=member.name, role=MemberRole.LEARNER)
         removed = c.RemoveMember(name=member.name, id=member.id, data_lost=request.data_lost)
         ctx.dry_run(demoted, removed)
@@ -120,7 +129,10 @@ class MemberService:
         self, ctx: CallContext, request: r.TransferLeadershipRequest
     ) -> r.MemberReply:
         """Transfer leadership to a voter, and return once that voter is the leader."""
-        log, member = require_membership(ctx.node_ctx), require_member(ctx.node_ctx.state, request.name)
+        log, member = (
+            require_membership(ctx.node_ctx),
+            require_member(ctx.node_ctx.state, request.name),
+        )
         if member.id not in log.status().configuration.voters:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -139,7 +151,8 @@ class MemberService:
         if member.name == node_ctx.node:
             raise BlixardError(
                 Code.INVALID_ARGUMENT,
-                f"{node_ctx.node} takes its own address from its settings: give it the addresses of "
+                f"{node_ctx.node} takes its own address from its settings: give it the addresses "
+                "of "
                 "the other nodes instead",
                 field="name",
             )
@@ -193,7 +206,9 @@ def _quorum_loss_reason(raft: Membership, member: MemberRecord) -> str:
     standing = raft.status()
     if not standing.is_leader or member.id not in standing.configuration.voters:
         return ""
-    answering = {node for node, seen in raft.member_progress().items() if seen.active} | {standing.node}
+    answering = {node for node, seen in raft.member_progress().items() if seen.active} | {
+        standing.node
+    }
     left = [node for node in standing.configuration.voters if node != member.id]
     return no_quorum_reason(left, answering) if left else ""
 

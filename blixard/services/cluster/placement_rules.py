@@ -9,11 +9,13 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.placement import PlacementRules
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.state.cluster import ClusterState
 from blixard.state.placement import capacity
 
-LIMIT_FIELDS = frozenset({"memory_per_mille", "cpus_per_mille", "host_memory_mib", "free_disk_per_mille"})
+LIMIT_FIELDS = frozenset(
+    {"memory_per_mille", "cpus_per_mille", "host_memory_mib", "free_disk_per_mille"}
+)
 
 
 async def get_placement_rules(

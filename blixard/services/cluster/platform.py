@@ -11,7 +11,7 @@ from blixard.model.platform import Platform
 from blixard.model.record import NodeRecord
 from blixard.scheduler.placement import platform as platforms
 from blixard.scheduler.placement.cpu_baseline import common_machine
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.state.cluster import ClusterState
 
 
@@ -43,7 +43,9 @@ async def raise_platform(ctx: CallContext, request: r.RaisePlatformRequest) -> r
 
 def _reply(state: ClusterState, *, changed: bool) -> r.PlatformReply:
     current, newest = state.platform, platforms.newest_common_platform(state)
-    nothing_new = newest is None or (current is not None and platforms.is_same_hardware(current, newest))
+    nothing_new = newest is None or (
+        current is not None and platforms.is_same_hardware(current, newest)
+    )
     counts = Counter(vm.platform or 0 for vm in state.visible_vms())
     nodes = sorted(state.nodes.values(), key=lambda node: node.name)
     return r.PlatformReply(

@@ -15,7 +15,9 @@ PROBE_TIMEOUT_SECONDS = 3.0
 """The probe timeout, short because the caller is diagnosing a current problem."""
 
 
-async def with_probed_reachability(node_ctx: NodeContext, members: tuple[Member, ...]) -> tuple[Member, ...]:
+async def with_probed_reachability(
+    node_ctx: NodeContext, members: tuple[Member, ...]
+) -> tuple[Member, ...]:
     """Return the members, marking each that does not respond to this node as unreachable."""
 
     async def probe(member: Member) -> Member:

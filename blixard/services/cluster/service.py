@@ -45,7 +45,9 @@ class ClusterService:
             damaged_backups=sum(len(health.damaged_backups) for health in stores),
         )
 
-    async def health_check(self, ctx: CallContext, request: r.HealthCheckRequest) -> r.HealthCheckReply:
+    async def health_check(
+        self, ctx: CallContext, request: r.HealthCheckRequest
+    ) -> r.HealthCheckReply:
         """Report whether this node is ready, with the reason if it is not."""
         reason = self._readiness()
         return r.HealthCheckReply(

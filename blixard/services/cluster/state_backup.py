@@ -13,7 +13,9 @@ from blixard.state.nodes.state_backup import pack
 PART_BYTES = 256 * 1024
 
 
-async def backup_state(ctx: CallContext, request: r.BackupStateRequest) -> AsyncIterator[r.BackupPart]:
+async def backup_state(
+    ctx: CallContext, request: r.BackupStateRequest
+) -> AsyncIterator[r.BackupPart]:
     """Stream a backup file of the current state."""
     content = memoryview(await in_thread(partial(pack, ctx.node_ctx.state)))
     for at in range(0, len(content), PART_BYTES):

@@ -26,7 +26,9 @@ SUBJECT_CHARACTERS_MAX = 256
 _OFF = {VmState.CREATING, VmState.STOPPED, VmState.FAILED, VmState.DELETING}
 
 
-async def exec_in_vm(ctx: CallContext, request: r.ExecInVmRequest) -> AsyncIterator[r.ExecInVmReply]:
+async def exec_in_vm(
+    ctx: CallContext, request: r.ExecInVmRequest
+) -> AsyncIterator[r.ExecInVmReply]:
     """Run a program in the guest, and stream its output followed by its exit status.
 
     :raises BlixardError: see GuestAgentBackend.run_in_guest.
@@ -62,8 +64,8 @@ def exec_item(output: GuestOutput | GuestExit) -> r.ExecInVmReply:
 async def copy_to_vm(ctx: CallContext, request: r.CopyToVmRequest) -> r.CopyToVmReply:
     """Write the call's body to a file in the guest, or unpack it into a directory.
 
-    :raises BlixardError: see GuestAgentBackend.write_to_guest; INVALID_ARGUMENT if the body does not
-        have the declared size or hash.
+    :raises BlixardError: see GuestAgentBackend.write_to_guest; INVALID_ARGUMENT if the body does
+        not have the declared size or hash.
     """
     body = ctx.call.body
     assert body is not None

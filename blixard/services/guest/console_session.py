@@ -69,7 +69,9 @@ class ConsoleSessions:
             )
         async with self._open_session(ctx, record, request.force) as (session, stream):
             # Use a plain task, because a generator must not be suspended inside a TaskGroup.
-            typing = asyncio.get_running_loop().create_task(_forward_input(ctx, request, session, stream))
+            typing = asyncio.get_running_loop().create_task(
+                _forward_input(ctx, request, session, stream)
+            )
             try:
                 async with aclosing(_guest_output(ctx, record, request, stream)) as printed:
                     async for data in printed:
@@ -107,7 +109,9 @@ class ConsoleSessions:
         try:
             if before is not None:
                 await before.hand_over(session.owner)
-            stream = session.stream = await ctx.node_ctx.hypervisor().console(record.uuid, force=force)
+            stream = session.stream = await ctx.node_ctx.hypervisor().console(
+                record.uuid, force=force
+            )
             try:
                 if session.successor:  # taken over while the stream was being opened
                     await stream.close()

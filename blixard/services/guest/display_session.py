@@ -45,7 +45,9 @@ async def relay_display(ctx: CallContext, request: r.DisplayInput) -> AsyncItera
         )
     async with _open_session(ctx, record) as (session, stream):
         # Use a plain task, because a generator must not be suspended inside a TaskGroup.
-        sending = asyncio.get_running_loop().create_task(_forward_input(ctx, request, session, stream))
+        sending = asyncio.get_running_loop().create_task(
+            _forward_input(ctx, request, session, stream)
+        )
         try:
             while data := await stream.read():
                 session.read_bytes += len(data)
@@ -63,7 +65,9 @@ async def relay_display(ctx: CallContext, request: r.DisplayInput) -> AsyncItera
 
 
 @asynccontextmanager
-async def _open_session(ctx: CallContext, record: VmRecord) -> AsyncIterator[tuple[_Session, DisplayStream]]:
+async def _open_session(
+    ctx: CallContext, record: VmRecord
+) -> AsyncIterator[tuple[_Session, DisplayStream]]:
     session = _Session()
     principal = ctx.call.principal.describe()
     log = _log.bind(vm=record.name, principal=principal, wire=ctx.call.transport)

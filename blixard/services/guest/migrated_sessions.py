@@ -52,7 +52,8 @@ async def migration_errors(
 ) -> AsyncIterator[None]:
     """Enclose a guest operation, and report a failure caused by live migration as such.
 
-    :param consequence: the part of the message that tells the caller the consequences and what to do.
+    :param consequence: the part of the message that tells the caller the consequences and what to
+        do.
     :param reason: the reason of the error that is raised.
     """
     try:
@@ -93,5 +94,7 @@ def _may_have_migrated(node_ctx: NodeContext, vm: VmRecord) -> bool:
 
 
 def _latest_migration(node_ctx: NodeContext, uuid: str) -> OperationRecord | None:
-    migrations = [operation for operation in node_ctx.state.operations.values() if operation.vm == uuid]
+    migrations = [
+        operation for operation in node_ctx.state.operations.values() if operation.vm == uuid
+    ]
     return max(migrations, key=lambda operation: operation.created_at_ms, default=None)

@@ -11,7 +11,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
 from blixard.model.record import ImageRecord
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import matching_selector
@@ -40,7 +40,9 @@ async def pin_vm_image(ctx: CallContext, request: r.PinVmImageRequest) -> r.Imag
         old, on = image.placed, set(request.on)
         if request.unpin:
             return replace(old, pins=tuple(sorted(set(old.pins) - on)) if on else ())
-        return replace(old, pins=tuple(sorted({*old.pins, *_check_can_fetch(state, image, request.on)})))
+        return replace(
+            old, pins=tuple(sorted({*old.pins, *_check_can_fetch(state, image, request.on)}))
+        )
 
     return await _change_placement(ctx, request.name, request.version, change)
 
@@ -83,7 +85,9 @@ def merge_placement(
     wanted = given or Placing()
     values = {name: getattr(wanted, name) for name in mask}
     if "pins" in values:
-        values["pins"] = tuple(sorted({*_check_can_fetch(state, image, wanted.pins, "placing.pins")}))
+        values["pins"] = tuple(
+            sorted({*_check_can_fetch(state, image, wanted.pins, "placing.pins")})
+        )
     if "prefetch" in values:
         on = _check_can_fetch(state, image, wanted.prefetch, "placing.prefetch")
         values["prefetch"] = prefetch_selectors(state, image, on)
@@ -92,7 +96,9 @@ def merge_placement(
     return replace(image.placed, **values)
 
 
-def prefetch_selectors(state: ClusterState, image: ImageRecord, node_selectors: Iterable[str]) -> tuple[str, ...]:
+def prefetch_selectors(
+    state: ClusterState, image: ImageRecord, node_selectors: Iterable[str]
+) -> tuple[str, ...]:
     """Return the prefetch selectors, without the nodes that already have the image."""
     return tuple(sorted({*node_selectors} - source_nodes_of_record(state, image)))
 
@@ -109,7 +115,10 @@ def check_replica_count(state: ClusterState, replicas: int, field: str = "replic
 
 
 async def _change_placement(
-    ctx: CallContext, name: str, version: str, change: Callable[[ClusterState, ImageRecord], Placing]
+    ctx: CallContext,
+    name: str,
+    version: str,
+    change: Callable[[ClusterState, ImageRecord], Placing],
 ) -> r.ImageReply:
     key = f"{name}:{version}"
 
@@ -135,7 +144,9 @@ def require_image(state: ClusterState, name: str, version: str) -> ImageRecord:
     return image
 
 
-def _check_selectors(state: ClusterState, on: tuple[str, ...], field: str = "on") -> tuple[str, ...]:
+def _check_selectors(
+    state: ClusterState, on: tuple[str, ...], field: str = "on"
+) -> tuple[str, ...]:
     """Return the selectors after checking that named nodes exist. A label may match no node yet."""
     for selector in on:
         known = (

@@ -14,7 +14,7 @@ from blixard.images.importing.checksums import ImportOptions
 from blixard.images.importing.partial import no_saved_prefix_error
 from blixard.images.importing.resume import SavedPrefix
 from blixard.images.importing.source import open_beneath
-from blixard.images.remote.urls import parse_url, have_same_origin
+from blixard.images.remote.urls import have_same_origin, parse_url
 from blixard.model import checksums
 from blixard.model import command as c
 from blixard.model import requests as r
@@ -28,14 +28,14 @@ from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images import sources as image_sources
 from blixard.services.images.orphan_sweep import ImportTracker
-from blixard.services.images.progress import stream_import, last_item
+from blixard.services.images.progress import last_item, stream_import
 from blixard.services.images.records import (
     ImportRequest,
     check_same_source,
     decide_put,
+    find_same_content,
     image_record,
     matches_checksums,
-    find_same_content,
 )
 from blixard.services.views import records as views
 
@@ -47,7 +47,9 @@ class ImageImportService:
         self._import_tracker = import_tracker
         self._upload_progress: dict[str, r.GetVmImageUploadReply] = {}
 
-    async def upload_vm_image(self, ctx: CallContext, request: r.UploadVmImageRequest) -> r.ImageReply:
+    async def upload_vm_image(
+        self, ctx: CallContext, request: r.UploadVmImageRequest
+    ) -> r.ImageReply:
         """Import the call's body."""
         sums = image_sources.expected_checksums(request)
         if (known := await self._reply_without_transfer(ctx, request, sums)) is not None:
@@ -99,7 +101,10 @@ class ImageImportService:
             yield last_item(known)
             return
         with rename_error_fields(source="path"):
-            async with self._import_tracker.track_import(), open_source(ctx.node_ctx, request.path) as fd:
+            async with (
+                self._import_tracker.track_import(),
+                open_source(ctx.node_ctx, request.path) as fd,
+            ):
                 facts = await in_thread(lambda: os.fstat(fd))  # the mount may hang
                 items = stream_import(
                     lambda progress, stepped: ctx.node_ctx.images.import_fd(
@@ -120,7 +125,9 @@ class ImageImportService:
         self, ctx: CallContext, request: r.FetchVmImageRequest
     ) -> AsyncIterator[r.ImportProgress]:
         """Import an image from a URL, and report progress several times per second."""
-        sums = image_sources.expected_checksums(request, await _fetch_checksum_list(ctx.node_ctx, request))
+        sums = image_sources.expected_checksums(
+            request, await _fetch_checksum_list(ctx.node_ctx, request)
+        )
         if (known := await self._reply_without_transfer(ctx, request, sums)) is not None:
             yield last_item(known)
             return
@@ -206,7 +213,9 @@ class ImageImportService:
             image=views.image(image, ctx.node_ctx.state),
             changed=outcome is not None or healed,
             same_as=same_as,
-            warnings=await _import_warnings(ctx.node_ctx, request, stored) if outcome is not None else (),
+            warnings=await _import_warnings(ctx.node_ctx, request, stored)
+            if outcome is not None
+            else (),
         )
 
     async def _reuse_existing_content(
@@ -227,7 +236,9 @@ class ImageImportService:
         )
 
 
-def _reply_if_on_other_nodes(ctx: CallContext, request: ImportRequest, record: ImageRecord) -> r.ImageReply | None:
+def _reply_if_on_other_nodes(
+    ctx: CallContext, request: ImportRequest, record: ImageRecord
+) -> r.ImageReply | None:
     """Return a no-change reply if other nodes have the image and its checksum came from a URL.
 
     Such a caller could not check with ApplyVmImage first, because only the node reads the checksum
@@ -246,11 +257,15 @@ def _resume_key(ctx: CallContext, kind: str, subject: str) -> str:
     return "\0".join((principal.describe(), *principal.tenants, kind, subject))
 
 
-def _upload_key(ctx: CallContext, request: r.UploadVmImageRequest | r.GetVmImageUploadRequest) -> str:
+def _upload_key(
+    ctx: CallContext, request: r.UploadVmImageRequest | r.GetVmImageUploadRequest
+) -> str:
     return _resume_key(ctx, "upload", f"{request.name}:{request.version}")
 
 
-async def _partial_upload(node_ctx: NodeContext, key: str, request: r.UploadVmImageRequest) -> SavedPrefix | None:
+async def _partial_upload(
+    node_ctx: NodeContext, key: str, request: r.UploadVmImageRequest
+) -> SavedPrefix | None:
     """Return the partial upload to resume. :raises BlixardError: if this node does not have it."""
     if not request.offset_bytes:
         return None
@@ -276,7 +291,9 @@ async def _fetch_checksum_list(node_ctx: NodeContext, request: r.FetchVmImageReq
     return checksums.decoded(data)
 
 
-async def _import_warnings(node_ctx: NodeContext, request: ImportRequest, stored: StoredImage) -> tuple[str, ...]:
+async def _import_warnings(
+    node_ctx: NodeContext, request: ImportRequest, stored: StoredImage
+) -> tuple[str, ...]:
     """Return warnings about options that were honoured but may be unintended."""
     found = []
     if (
@@ -306,7 +323,9 @@ def rename_error_fields(**names: str) -> Iterator[None]:
 @asynccontextmanager
 async def open_source(node_ctx: NodeContext, path: str) -> AsyncIterator[int]:
     """Open a file on this node for import. :raises BlixardError: see `open_beneath`."""
-    fd = await in_thread(lambda: open_beneath(node_ctx.image_ports.import_dirs, path), undo=os.close)
+    fd = await in_thread(
+        lambda: open_beneath(node_ctx.image_ports.import_dirs, path), undo=os.close
+    )
     try:
         yield fd
     finally:

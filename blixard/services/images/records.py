@@ -17,7 +17,7 @@ from blixard.model.image import Placing
 from blixard.model.record import ImageRecord, Outcome
 from blixard.model.tenant import SHARED
 from blixard.services.base import yaml_text
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.images import sources as image_sources
 from blixard.state.cluster import ClusterState
 
@@ -58,7 +58,9 @@ def recorded_manifest(state: ClusterState, stored: StoredImage) -> str | UnsetTy
     return digest or UNSET if state.level >= c.PLACING_LEVEL else UNSET
 
 
-def _record_tenant(ctx: CallContext, request: ImportRequest | r.ApplyVmImageRequest) -> str | UnsetType:
+def _record_tenant(
+    ctx: CallContext, request: ImportRequest | r.ApplyVmImageRequest
+) -> str | UnsetType:
     """Return the tenant for the record, or UNSET to keep its current tenant."""
     exists = f"{request.name}:{request.version}" in ctx.node_ctx.state.images
     if exists and not request.tenant:
@@ -93,7 +95,10 @@ def is_shared_image_unchanged(request: r.ApplyVmImageRequest, state: ClusterStat
     return (
         request.tenant in {"", SHARED}
         and request.metadata in ({}, existing.metadata)
-        and all(_is_equal_unordered(getattr(wanted, f), getattr(placed, f)) for f in request.placing_mask)
+        and all(
+            _is_equal_unordered(getattr(wanted, f), getattr(placed, f))
+            for f in request.placing_mask
+        )
     )
 
 

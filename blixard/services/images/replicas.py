@@ -9,9 +9,14 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import ImageRecord
-from blixard.reconcile.images.plan import explicit_demand, records_by_sha256, predict_images, describe_vm
+from blixard.reconcile.images.plan import (
+    describe_vm,
+    explicit_demand,
+    predict_images,
+    records_by_sha256,
+)
 from blixard.services.base.context import CallContext
-from blixard.services.base.node_context import PeerCaller, NodeContext
+from blixard.services.base.node_context import NodeContext, PeerCaller
 from blixard.services.images.distribution import require_image
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
@@ -48,7 +53,9 @@ async def drop_vm_image_copy(ctx: CallContext, request: r.DropVmImageCopyRequest
     return r.ImageReply(image=views.image(image, node_ctx.state), changed=present)
 
 
-async def nodes_with_intact_replica(call_peer: PeerCaller, sha256: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
+async def nodes_with_intact_replica(
+    call_peer: PeerCaller, sha256: str, nodes: tuple[str, ...]
+) -> tuple[str, ...]:
     """Return the subset of `nodes` that report an intact replica of the content."""
 
     async def confirms(node: str) -> bool:
@@ -76,11 +83,15 @@ def check_local_node(node_ctx: NodeContext, node: str) -> None:
             Code.NOT_FOUND, f"there is no node {node} (nodes: {names})", field="node"
         )
     raise BlixardError(
-        Code.UNAVAILABLE, f"the request for {node} reached {node_ctx.node}: try again", retry_after=0.1
+        Code.UNAVAILABLE,
+        f"the request for {node} reached {node_ctx.node}: try again",
+        retry_after=0.1,
     )
 
 
-async def _replica_view(node_ctx: NodeContext, image: StoredImage, records: list[ImageRecord]) -> r.ImageCopy:
+async def _replica_view(
+    node_ctx: NodeContext, image: StoredImage, records: list[ImageRecord]
+) -> r.ImageCopy:
     path = node_ctx.images.path(image.sha256)
     try:
         since = await in_thread(lambda: path.stat().st_mtime_ns // 1_000_000)

@@ -65,7 +65,11 @@ RPCS = (
         {**_IMPORT, "size_bytes": SIZE, "offset_bytes": SIZE, "offset_sha256": optional(SHA256)},
         check=image_sources.check_upload,
     ),
-    Rpc(r.GetVmImageUploadRequest, bound(ImageImportService, lambda s: s.get_vm_image_upload), _IMAGE),
+    Rpc(
+        r.GetVmImageUploadRequest,
+        bound(ImageImportService, lambda s: s.get_vm_image_upload),
+        _IMAGE,
+    ),
     Rpc(
         r.FetchVmImageRequest,
         bound(ImageImportService, lambda s: s.fetch_vm_image),

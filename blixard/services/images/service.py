@@ -16,7 +16,7 @@ from blixard.model.record import Outcome
 from blixard.model.tenant import named
 from blixard.security.policy import Resource
 from blixard.services.authz.actions import UPLOAD_IMAGE
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
 from blixard.services.images import sources as image_sources
@@ -29,13 +29,13 @@ from blixard.services.images.records import (
     check_same_source,
     decide_placement,
     decide_put,
-    image_record,
-    matches_checksums,
-    merge_record,
+    declared_image_yaml,
     decode_memo,
     find_same_content,
+    image_record,
     is_shared_image_unchanged,
-    declared_image_yaml,
+    matches_checksums,
+    merge_record,
 )
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
@@ -115,7 +115,10 @@ class ImageService:
             new = replace(new, placing=placing)
         same_as = find_same_content(node_ctx.state, new)
         memo = ApplyMemo(before=before, after=views.image_yaml(new))
-        put, place = decide_put(node_ctx.state, new).body, decide_placement(node_ctx.state, new, memo).body
+        put, place = (
+            decide_put(node_ctx.state, new).body,
+            decide_placement(node_ctx.state, new, memo).body,
+        )
         if request.dry_run:
             ctx.dry_run(put, place)
             return _apply_reply(node_ctx, key, memo, put is not None or place is not None, same_as)
@@ -143,7 +146,9 @@ class ImageService:
         if request.dry_run:
             ctx.dry_run(c.DropImage(name=request.name, version=request.version))
         else:
-            await self._delete_record(ctx, request.name, request.version, msgspec.msgpack.encode(memo))
+            await self._delete_record(
+                ctx, request.name, request.version, msgspec.msgpack.encode(memo)
+            )
         return r.ApplyVmImageReply(changed=True, before=memo.before)
 
     async def get_vm_image(self, ctx: CallContext, request: r.GetVmImageRequest) -> r.ImageReply:
@@ -182,7 +187,9 @@ class ImageService:
         images = tuple(views.image(record, state) for record in shown)
         return r.ListVmImagesReply(images=images, next_page_token=token)
 
-    async def delete_vm_image(self, ctx: CallContext, request: r.DeleteVmImageRequest) -> r.ImageReply:
+    async def delete_vm_image(
+        self, ctx: CallContext, request: r.DeleteVmImageRequest
+    ) -> r.ImageReply:
         """Delete an image record, and its file unless another record has the same content."""
         old = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
         image = Image() if old is None else views.image(old, ctx.node_ctx.state)
@@ -190,7 +197,9 @@ class ImageService:
         outcome = await self._delete_record(ctx, request.name, request.version, memo)
         return r.ImageReply(image=msgspec.msgpack.decode(outcome.memo, type=Image), changed=True)
 
-    async def _delete_record(self, ctx: CallContext, name: str, version: str, memo: bytes) -> Outcome:
+    async def _delete_record(
+        self, ctx: CallContext, name: str, version: str, memo: bytes
+    ) -> Outcome:
         def decide(state: ClusterState) -> Decision:
             key = f"{name}:{version}"
             if key not in state.images:

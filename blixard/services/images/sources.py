@@ -41,7 +41,9 @@ def expected_checksums(request: SourceRequest, checksum_list: str | None = None)
         raise invalid("sha256", "a value with 128 digits is a SHA-512: pass it as checksum")
     if checksum_list is None and checksum_list_url(request):
         return first
-    second = checksums.parse(request.checksum if checksum_list is None else checksum_list or " ", name)
+    second = checksums.parse(
+        request.checksum if checksum_list is None else checksum_list or " ", name
+    )
     if first.sha256 and second.sha256 not in {"", first.sha256}:
         raise invalid(
             "checksum", "is a SHA-256 that differs from sha256: set only one of the two fields"

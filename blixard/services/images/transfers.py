@@ -96,7 +96,9 @@ class _TransferQuery:
     def __init__(self, node_ctx: NodeContext, request: r.ListImageTransfersRequest) -> None:
         if request.node and request.node not in node_ctx.state.nodes:
             check_local_node(node_ctx, request.node)
-        if request.name and not any(map(partial(_matches, request), node_ctx.state.images.values())):
+        if request.name and not any(
+            map(partial(_matches, request), node_ctx.state.images.values())
+        ):
             wanted = ":".join(filter(None, (request.name, request.version)))
             raise BlixardError(Code.NOT_FOUND, f"there is no image {wanted}", field="name")
         self._node_ctx = node_ctx
@@ -141,10 +143,16 @@ class _TransferQuery:
         busy = {self._node_ctx.node, *due, *self._previously_pending}
         self._previously_pending = due
         busy.update(name for name, transfers in self._transfers_by_node.items() if transfers)
-        asked = nodes if self._poll_count % IDLE_NODE_POLL_RATIO == 0 else [name for name in nodes if name in busy]
+        asked = (
+            nodes
+            if self._poll_count % IDLE_NODE_POLL_RATIO == 0
+            else [name for name in nodes if name in busy]
+        )
         self._poll_count += 1
         known = dict(zip(asked, await asyncio.gather(*map(self._query_node, asked)), strict=True))
-        self._transfers_by_node = {name: known.get(name, self._transfers_by_node.get(name, ())) for name in nodes}
+        self._transfers_by_node = {
+            name: known.get(name, self._transfers_by_node.get(name, ())) for name in nodes
+        }
         return self._transfers_by_node
 
     async def _refresh_pending(self, state: ClusterState, nodes: list[str]) -> None:
@@ -154,7 +162,9 @@ class _TransferQuery:
             return
         self._tables = tables
         self._pending = await asyncio.to_thread(
-            lambda: {(node, want.sha256): want for node in nodes for want in wanted_images(state, node)}
+            lambda: {
+                (node, want.sha256): want for node in nodes for want in wanted_images(state, node)
+            }
         )
 
     async def _query_node(self, node: str) -> tuple[r.ImageTransfer, ...] | None:

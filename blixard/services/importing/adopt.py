@@ -15,7 +15,7 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.foreign_vms import fitting
+from blixard.foreign_vms import conversion
 from blixard.foreign_vms.machine import Machine
 from blixard.hypervisor.contract.adoption import require_discardable
 from blixard.hypervisor.disks.volume_files import remove_volume
@@ -55,10 +55,14 @@ async def discard_foreign_domain(
 ) -> r.DiscardForeignDomainReply:
     """Remove an orphaned domain or volume, which the cluster no longer has a record of."""
     if request.domain.startswith(orphans.VOLUME_PREFIX):
-        volume = require_discardable(await in_thread(partial(orphans.orphaned_volumes, ctx.node_ctx)), request.domain)
+        volume = require_discardable(
+            await in_thread(partial(orphans.orphaned_volumes, ctx.node_ctx)), request.domain
+        )
         await in_thread(partial(remove_volume, Path(volume.disk_path)))
     else:
-        await ctx.node_ctx.hypervisor().discard_foreign(request.domain, orphans.orphan_predicate(ctx.node_ctx))
+        await ctx.node_ctx.hypervisor().discard_foreign(
+            request.domain, orphans.orphan_predicate(ctx.node_ctx)
+        )
     _log.warning(
         "removed orphaned domain or volume", domain=request.domain, by=ctx.call.principal.name
     )
@@ -75,9 +79,14 @@ def adopt_vm(
         if (known := ctx.stored_outcome()) is not None:
             yield r.AdoptProgress(vm=created_vm(node_ctx, known, request.spec.name))
             return
-        domain, machine = await node_ctx.hypervisor().describe_foreign(request.domain, orphans.orphan_predicate(node_ctx))
-        own = fitting.spec_for(machine, request.spec.name, node_ctx.state.macs)
-        spec, volumes = _spec_with_overrides(machine, own, request), [disk.volume for disk in own.disks]
+        domain, machine = await node_ctx.hypervisor().describe_foreign(
+            request.domain, orphans.orphan_predicate(node_ctx)
+        )
+        own = conversion.spec_for(machine, request.spec.name, node_ctx.state.macs)
+        spec, volumes = (
+            _spec_with_overrides(machine, own, request),
+            [disk.volume for disk in own.disks],
+        )
         landing = VmRegistration(ctx, spec, request.power, volumes=volumes)
         vm: Vm | None = None
         async with import_tracker.track_import(), stage_extra_disks(node_ctx) as cargo:
@@ -96,21 +105,25 @@ def adopt_vm(
                         else:
                             yield r.AdoptProgress(done_bytes=item[0], total_bytes=item[1])
         made = vm.spec if vm and vm.node else spec
-        differences = fitting.differences(machine, made, cargo.boot_state)
+        differences = conversion.differences(machine, made, cargo.boot_state)
         yield r.AdoptProgress(vm=vm, warnings=differences)
 
     return handle
 
 
-def _spec_with_overrides(machine: Machine, domain_spec: VmSpec, request: r.AdoptVmRequest) -> VmSpec:
+def _spec_with_overrides(
+    machine: Machine, domain_spec: VmSpec, request: r.AdoptVmRequest
+) -> VmSpec:
     """Return the domain's spec with the caller's overrides. The caller's volumes are appended."""
     given = given_fields(request.spec, request.update_mask)
-    spec = fitting.with_overrides(domain_spec, {name: getattr(request.spec, name) for name in given})
+    spec = conversion.with_overrides(
+        domain_spec, {name: getattr(request.spec, name) for name in given}
+    )
     disks = domain_spec.disks + (request.spec.disks if "disks" in given else ())
     networks = request.networks
     if "nics" not in given:
-        networks = fitting.connected_networks(machine, networks)
-    return replace(spec, disks=disks, nics=fitting.assign_networks(spec.nics, networks))
+        networks = conversion.connected_networks(machine, networks)
+    return replace(spec, disks=disks, nics=conversion.assign_networks(spec.nics, networks))
 
 
 async def _read_boot_state(
@@ -126,7 +139,11 @@ async def _read_boot_state(
 
 
 async def _copy_disks(
-    node_ctx: NodeContext, domain: str, volumes: Sequence[str], extra_disks: ExtraDisks, progress: ProgressListener
+    node_ctx: NodeContext,
+    domain: str,
+    volumes: Sequence[str],
+    extra_disks: ExtraDisks,
+    progress: ProgressListener,
 ) -> StoredImage:
     """Copy the first disk to the image store and the others to `extra_disks`. Return the image."""
     task = asyncio.current_task()
@@ -138,7 +155,9 @@ async def _copy_disks(
 
     async def copy_disk(disk: int, fd: int) -> ImageFormat:
         export = node_ctx.hypervisor().export_foreign
-        format_ = await export(domain, fd, on_progress, orphans.orphan_predicate(node_ctx), disk=disk)
+        format_ = await export(
+            domain, fd, on_progress, orphans.orphan_predicate(node_ctx), disk=disk
+        )
         if format_ is None:
             raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
         return format_

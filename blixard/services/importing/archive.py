@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
-from blixard.foreign_vms import fitting
+from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.importing.prepare import CONCURRENCY
 from blixard.model import requests as r
@@ -50,7 +50,9 @@ def import_vm(
         ):
             if description is None:
                 return await _import_archive(ctx, request, reader, cargo)
-            await import_tracker.on_record_deleted()  # sweep later: some disks only pass through the store
+            await (
+                import_tracker.on_record_deleted()
+            )  # sweep later: some disks only pass through the store
             return await import_foreign_vm(ctx, request, description, reader, cargo)
 
     return handle
@@ -64,7 +66,9 @@ async def _import_archive(
     if request.root_disk:
         raise invalid("root_disk", "an archive from vm export has only one disk: omit root_disk")
     spec = _with_name(manifest.spec, request.name or manifest.spec.name)
-    spec = replace(spec, nics=fitting.assign_networks(nics.fresh_nics(spec.nics), request.networks))
+    spec = replace(
+        spec, nics=conversion.assign_networks(nics.fresh_nics(spec.nics), request.networks)
+    )
     spec = replace(spec, **import_overrides(request))
     extra_disks.boot_state = manifest.boot_state or extra_disks.boot_state
     landing = VmRegistration(ctx, spec, request.power, original_nics=manifest.spec.nics)
@@ -82,7 +86,9 @@ def _with_name(spec: VmSpec, name: str) -> VmSpec:
 
 async def _store_root_disk(node_ctx: NodeContext, reader: ArchiveReader) -> StoredImage:
     format_: ImageFormat = DISKS[reader.disk_name]
-    with rename_error_fields(**dict.fromkeys(("size", "source", "sha256", "format"), reader.disk_name)):
+    with rename_error_fields(
+        **dict.fromkeys(("size", "source", "sha256", "format"), reader.disk_name)
+    ):
         upload = await node_ctx.images.begin(
             size=reader.disk_bytes,
             declared_format=format_.value,

@@ -32,8 +32,9 @@ PADDING_BYTES_MAX = 4 << 20
 class ArchiveReader:
     """A sequential reader for tar archives.
 
-    For a Blixard archive, call `read_manifest`, `read_disk` and `check_end`, once each and in this order. For another
-    hypervisor's archive, call `next_member` and then `read_member` or `stream_member` per file, and finally `skip_trailer`.
+    For a Blixard archive, call `read_manifest`, `read_disk` and `check_end`, once each and in this
+    order. For another hypervisor's archive, call `next_member` and then `read_member` or
+    `stream_member` per file, and finally `skip_trailer`.
 
     Every method raises INVALID_ARGUMENT for unexpected content.
     """
@@ -82,7 +83,9 @@ class ArchiveReader:
         """Return the next file's name and size, or None at the end. Skips directories and links."""
         # Some exporters leave out the blocks of zeros that end an archive.
         while any(await self.peek(BLOCK_BYTES)):
-            kind, name, size = self._headers.parse(await self._read_exactly(BLOCK_BYTES, "a header"))
+            kind, name, size = self._headers.parse(
+                await self._read_exactly(BLOCK_BYTES, "a header")
+            )
             if kind is Kind.FILE:
                 return name, size
             if kind is Kind.EXTENSION:

@@ -19,7 +19,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.host import nvram_tpm
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.read import ExtentReader
-from blixard.images.blobs.verify import ProgressListener, FileHasher
+from blixard.images.blobs.verify import FileHasher, ProgressListener
 from blixard.model import requests as r
 from blixard.model import vm_archive as archive
 from blixard.model.boot_state import BootState
@@ -33,7 +33,7 @@ from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.state.vm.clones import OFF_STATES, disk_in_use_blocker
-from blixard.state.vm.permits import busy_reason, busy_message
+from blixard.state.vm.permits import busy_message, busy_reason
 
 
 async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterator[r.VmArchivePart]:
@@ -77,7 +77,9 @@ def _unnamed_file(directory: Path) -> BinaryIO:
 async def scratch_file(node_ctx: NodeContext) -> AsyncIterator[BinaryIO]:
     """Provide an empty, unnamed file in the directory that holds the VMs' disks."""
     with storage_errors(node_ctx.files.vms, "create a temporary file for the export"):
-        file = await in_thread(partial(_unnamed_file, node_ctx.files.vms), undo=lambda made: made.close())
+        file = await in_thread(
+            partial(_unnamed_file, node_ctx.files.vms), undo=lambda made: made.close()
+        )
     try:
         yield file
     finally:
@@ -112,7 +114,11 @@ async def _flatten_disk(
 
 
 async def _archive_parts(
-    node_ctx: NodeContext, head: Callable[[int, str, str], bytes], fd: int, format_: ImageFormat, sha256: str
+    node_ctx: NodeContext,
+    head: Callable[[int, str, str], bytes],
+    fd: int,
+    format_: ImageFormat,
+    sha256: str,
 ) -> AsyncGenerator[r.VmArchivePart, None]:
     """Yield the parts of the archive. The last part carries the archive's SHA-256."""
     now_ms, size = node_ctx.now_ms(), os.fstat(fd).st_size

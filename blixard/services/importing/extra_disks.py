@@ -84,7 +84,9 @@ class ExtraDisks:
         )
         return replace(body, vm=replace(body.vm, uuid=self._uuid), volumes=volumes)
 
-    async def publish_and_commit(self, spec: VmSpec, commit: Callable[[], Awaitable[Outcome]]) -> Outcome:
+    async def publish_and_commit(
+        self, spec: VmSpec, commit: Callable[[], Awaitable[Outcome]]
+    ) -> Outcome:
         """Put the files in place and commit. Remove them if the VM was certainly not created."""
         try:
             with storage_errors(self._node_ctx.files.vms, f"store the files of {spec.name}"):

@@ -15,7 +15,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.foreign_vms import fitting, manifest, reading, upload
+from blixard.foreign_vms import conversion, detect, manifest, upload
 from blixard.foreign_vms.machine import Machine, MachineFile, base_name, sanitize
 from blixard.foreign_vms.manifest import Digests, Manifest
 from blixard.foreign_vms.upload import DiskSample
@@ -53,11 +53,13 @@ async def import_foreign_vm(
 ) -> r.VmReply:
     """Import the VM and warn about differences. A dry run checks the disks but stores nothing."""
     node_ctx = ctx.node_ctx
-    machine = await in_thread(partial(reading.read, description.data, request.root_disk))
-    spec = fitting.spec_for(machine, request.name or fitting.name_for(machine), node_ctx.state.macs)
-    networks = fitting.connected_networks(machine, request.networks)
-    spec = replace(spec, nics=fitting.assign_networks(spec.nics, networks))
-    spec = fitting.with_overrides(spec, import_overrides(request))
+    machine = await in_thread(partial(detect.read, description.data, request.root_disk))
+    spec = conversion.spec_for(
+        machine, request.name or conversion.name_for(machine), node_ctx.state.macs
+    )
+    networks = conversion.connected_networks(machine, request.networks)
+    spec = replace(spec, nics=conversion.assign_networks(spec.nics, networks))
+    spec = conversion.with_overrides(spec, import_overrides(request))
     landing = VmRegistration(ctx, spec, request.power, volumes=[disk.volume for disk in spec.disks])
     landing.check(extra_disks, machine.disks[0].size_bytes)
     checksums = _ChecksumVerifier(machine, description)
@@ -68,7 +70,9 @@ async def import_foreign_vm(
     else:
         vm = created_vm(node_ctx, await landing.commit(files.root_disk(), extra_disks), spec.name)
     spec = vm.spec if vm.node else spec
-    differences = await in_thread(partial(fitting.differences, machine, spec, extra_disks.boot_state))
+    differences = await in_thread(
+        partial(conversion.differences, machine, spec, extra_disks.boot_state)
+    )
     return r.VmReply(vm=vm, warnings=(*files.warnings(), *checksums.warnings(), *differences))
 
 
@@ -85,7 +89,9 @@ class _ChecksumVerifier:
 
     async def read_manifest(self, reader: ArchiveReader, name: str, size: int) -> None:
         """Read the manifest whose header the reader has just read."""
-        data = await reader.read_member(sanitize(name), size, manifest.BYTES_MAX - self._manifest_bytes)
+        data = await reader.read_member(
+            sanitize(name), size, manifest.BYTES_MAX - self._manifest_bytes
+        )
         self._manifest_bytes += size
         await in_thread(partial(self._manifest.add, data))
 
@@ -118,7 +124,9 @@ class _ChecksumVerifier:
         """Yield a warning for each disk that the manifest does not cover."""
         for part in self._machine.parts if self._manifest.present else ():
             if not self._manifest.algorithms(part.file_names):
-                yield f"{_describe_part(part)} was not verified: the .mf file has no checksum for it"
+                yield (
+                    f"{_describe_part(part)} was not verified: the .mf file has no checksum for it"
+                )
 
 
 class _ArchiveFiles:
@@ -133,7 +141,12 @@ class _ArchiveFiles:
         extra_disks: ExtraDisks,
         checksums: _ChecksumVerifier,
     ) -> None:
-        self._node_ctx, self._machine, self._reader, self._extra_disks = node_ctx, machine, reader, extra_disks
+        self._node_ctx, self._machine, self._reader, self._extra_disks = (
+            node_ctx,
+            machine,
+            reader,
+            extra_disks,
+        )
         self._checksums = checksums
         self._volumes = dict(zip(machine.disks[1:], spec.disks, strict=True))
         self._expected = dict(enumerate(machine.parts))
@@ -169,7 +182,9 @@ class _ArchiveFiles:
             if part not in self._machine.disks:
                 continue
             if not dry_run or self._sizes:
-                raise refused(f"is missing {sanitize(part.file_name)}, the file of disk {part.label}")
+                raise refused(
+                    f"is missing {sanitize(part.file_name)}, the file of disk {part.label}"
+                )
             if part.backing_file:
                 raise _backing_file_error(part)
 
@@ -250,7 +265,9 @@ class _ArchiveFiles:
 
     async def _store_disk(self, part: MachineFile, size: int) -> None:
         head = await self._reader.peek(min(size, HEADER_BYTES))
-        stored = await foreign_disks.store_disk(self._node_ctx, part, size, head, self._verified_content(part, size))
+        stored = await foreign_disks.store_disk(
+            self._node_ctx, part, size, head, self._verified_content(part, size)
+        )
         self._record_disk_info(part, head, stored.virtual_size_bytes)
         if part is self._machine.disks[0]:
             self._root = stored
@@ -272,7 +289,9 @@ class _ArchiveFiles:
             if stored.virtual_size_bytes > STATE_FILE_BYTES_MAX:
                 raise too_large
             async with scratch_file(self._node_ctx) as file:
-                await foreign_disks.copy_to_file(self._node_ctx, stored, file.fileno(), ImageFormat.RAW)
+                await foreign_disks.copy_to_file(
+                    self._node_ctx, stored, file.fileno(), ImageFormat.RAW
+                )
                 data = await in_thread(partial(os.pread, file.fileno(), STATE_FILE_BYTES_MAX, 0))
         state = self._extra_disks.boot_state
         if part is self._machine.variables:
@@ -288,6 +307,7 @@ def _describe_part(part: MachineFile) -> str:
 def _backing_file_error(part: MachineFile) -> BlixardError:
     return invalid(
         "",
-        f"{_describe_part(part)} has the backing file {part.backing_file}; {FLATTEN_HINT}, and pass that file "
+        f"{_describe_part(part)} has the backing file {part.backing_file}; {FLATTEN_HINT}, and "
+        "pass that file "
         f"with --file {part.label}=PATH",
     )

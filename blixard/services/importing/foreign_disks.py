@@ -54,11 +54,21 @@ async def store_disk(
             return await upload.commit()
 
 
-async def copy_to_file(node_ctx: NodeContext, stored: StoredImage, fd: int, target_format: ImageFormat) -> None:
+async def copy_to_file(
+    node_ctx: NodeContext, stored: StoredImage, fd: int, target_format: ImageFormat
+) -> None:
     """Write a stored image to an empty file."""
     size, format_ = stored.virtual_size_bytes, stored.format.value
     async with node_ctx.images.hold(stored.sha256) as path:
-        await flatten(path, size, fd, on_progress=_always_continue, format_=format_, is_own_disk=True, target_format=target_format.value)
+        await flatten(
+            path,
+            size,
+            fd,
+            on_progress=_always_continue,
+            format_=format_,
+            is_own_disk=True,
+            target_format=target_format.value,
+        )
 
 
 def inspect_disk(part: MachineFile, sample: DiskSample) -> int:
@@ -75,10 +85,14 @@ def inspect_disk(part: MachineFile, sample: DiskSample) -> int:
         if form is SourceFormat.RAW and foreign.is_fixed_vhd(sample.tail, sample.size):
             return sample.size - foreign.SECTOR_BYTES
         if form in containers.STORED:
-            return formats.probe(head, sample.size, declared=_declared_format(part)).virtual_size_bytes
+            return formats.probe(
+                head, sample.size, declared=_declared_format(part)
+            ).virtual_size_bytes
         if form in containers.CONVERTED:
             with suppress(_NotSampled):
-                foreign.check_standalone(form, lambda *where: _read_sample(sample, *where), sample.size)
+                foreign.check_standalone(
+                    form, lambda *where: _read_sample(sample, *where), sample.size
+                )
                 return foreign.vmdk_capacity(head) if form is SourceFormat.VMDK else 0
     return 0
 
@@ -96,7 +110,9 @@ def _read_sample(sample: DiskSample, offset: int, count: int) -> bytes:
     return sample.head[offset : offset + count]
 
 
-async def _store_as_qcow2(node_ctx: NodeContext, size: int, content: AsyncIterator[bytes]) -> StoredImage:
+async def _store_as_qcow2(
+    node_ctx: NodeContext, size: int, content: AsyncIterator[bytes]
+) -> StoredImage:
     """Store a raw disk as qcow2, because the store rejects raw files resembling other formats."""
     async with open_spool(node_ctx) as wrapped:
         async with open_spool(node_ctx) as raw:
@@ -104,7 +120,14 @@ async def _store_as_qcow2(node_ctx: NodeContext, size: int, content: AsyncIterat
             with raw.translate_errors():
                 os.fchmod(raw.fd, _READABLE_MODE)  # for the sandbox; the file has no name
             source = Path(f"/proc/self/fd/{raw.fd}")
-            await flatten(source, size, wrapped.fd, on_progress=_always_continue, format_="raw", is_own_disk=True)
+            await flatten(
+                source,
+                size,
+                wrapped.fd,
+                on_progress=_always_continue,
+                format_="raw",
+                is_own_disk=True,
+            )
         return await node_ctx.images.import_fd(wrapped.fd, declared_format=ImageFormat.QCOW2.value)
 
 

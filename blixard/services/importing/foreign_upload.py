@@ -14,7 +14,7 @@ from functools import partial
 from typing import NamedTuple
 
 from blixard.aiokit.blocking import in_thread
-from blixard.foreign_vms import reading, tar_headers
+from blixard.foreign_vms import detect, tar_headers
 from blixard.foreign_vms.machine import sanitize
 from blixard.images.formats import containers
 from blixard.images.formats.containers import SourceFormat
@@ -56,7 +56,7 @@ async def open_archive(
         member = await reader.next_member()
         assert member is not None, "the prefix contains the description"
         name, size = member
-        data = await reader.read_member(sanitize(name), size, reading.DESCRIPTION_MAX)
+        data = await reader.read_member(sanitize(name), size, detect.DESCRIPTION_MAX)
         yield reader, VmDescription(name, data)
     else:
         async with open_spool(node_ctx) as archive:
@@ -64,7 +64,10 @@ async def open_archive(
                 await archive.fill(reader.read_remaining())
             else:
                 await _unpack(node_ctx, reader, form, archive, unpack_slots)
-            yield ArchiveReader(archive.read_all()), await in_thread(partial(_find_description, archive))
+            yield (
+                ArchiveReader(archive.read_all()),
+                await in_thread(partial(_find_description, archive)),
+            )
 
 
 def _detect_format(start: bytes) -> SourceFormat:
@@ -86,7 +89,7 @@ def _is_export(start: bytes) -> bool:
             f"contains a {form} file, not a tar archive: unpack the file, and import its content"
         )
     if form is not SourceFormat.RAW or start[510:512] == b"\x55\xaa":
-        raise refused(f"is a {form} disk, not a tar archive: {reading.BARE_DISK_REMEDY}")
+        raise refused(f"is a {form} disk, not a tar archive: {detect.BARE_DISK_REMEDY}")
     if b"Envelope" in start or b"<domain" in start:
         raise refused(
             "is only a VM description, not a tar archive: use tar to pack it together with its "
@@ -103,12 +106,16 @@ def _begins_with_description(prefix: bytes) -> bool:
         for name, offset, size in tar_headers.members(read, len(prefix)):
             if name.lower().endswith(".xml"):  # OVAs also contain XML files that describe no VM
                 return any(tag in read(offset, size) for tag in (b"<domain", b"Envelope"))
-            return name.lower().endswith(reading.SUFFIXES)
+            return name.lower().endswith(detect.SUFFIXES)
     return False
 
 
 async def _unpack(
-    node_ctx: NodeContext, reader: ArchiveReader, form: SourceFormat, target: Spool, unpack_slots: asyncio.Semaphore
+    node_ctx: NodeContext,
+    reader: ArchiveReader,
+    form: SourceFormat,
+    target: Spool,
+    unpack_slots: asyncio.Semaphore,
 ) -> None:
     async with open_spool(node_ctx) as packed:
         await packed.fill(reader.read_remaining())
@@ -123,11 +130,11 @@ def _find_description(archive: Spool) -> VmDescription | None:
     if _is_export(archive.read(0, vm_archive.BLOCK_BYTES)):
         return None
     members = list(tar_headers.members(archive.read, archive.size()))
-    for suffix in reading.SUFFIXES:
+    for suffix in detect.SUFFIXES:
         for name, offset, size in members:
             if name.lower().endswith(suffix):
                 return VmDescription(
-                    name, archive.read(offset, min(size, reading.DESCRIPTION_MAX + 1))
+                    name, archive.read(offset, min(size, detect.DESCRIPTION_MAX + 1))
                 )
     names = sanitize(", ".join(member.name for member in members)) or "no files"
     raise refused(

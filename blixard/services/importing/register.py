@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from blixard.foreign_vms import fitting
+from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import command as c
 from blixard.model import validate
@@ -21,9 +21,9 @@ from blixard.model.vm import DesiredState, NicSpec, Power, Vm, VmSpec
 from blixard.model.volume import MIB
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
-from blixard.scheduler.vm.update import VmPlan, DesiredVm, given_fields
+from blixard.scheduler.vm.update import DesiredVm, VmPlan, given_fields
 from blixard.services.authz.forbidden_nodes import forbidden_nodes_for_new_vm
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.records import recorded_manifest
 from blixard.services.importing.extra_disks import ExtraDisks
@@ -56,7 +56,7 @@ class VmRegistration:
         validate.vm_spec(spec, given)
         self._desired = DesiredVm(
             spec=spec,
-            given=given | {"image"} | (fitting.EXPLICIT_FIELDS - {"vcpus", "memory_mib"}),
+            given=given | {"image"} | (conversion.EXPLICIT_FIELDS - {"vcpus", "memory_mib"}),
             state=DesiredState.STARTED if power is Power.RUNNING else DesiredState.STOPPED,
             on_node=ctx.node_ctx.node,
             user_data=ctx.node_ctx.secrets.fingerprint(spec.user_data),
@@ -72,7 +72,9 @@ class VmRegistration:
 
     def preview(self, extra_disks: ExtraDisks, disk_bytes: int = 0) -> Vm:
         """Preview the VM, without details that need its disk. :raises BlixardError: if rejected."""
-        state = self._ctx.dry_run(self._decide(self._ctx.node_ctx.state, _placeholder_image(disk_bytes), extra_disks))
+        state = self._ctx.dry_run(
+            self._decide(self._ctx.node_ctx.state, _placeholder_image(disk_bytes), extra_disks)
+        )
         record = state.vm(self._desired.spec.name)
         assert record is not None, "the dry run would have raised"
         vm = views.vm(record, state)
@@ -105,16 +107,25 @@ class VmRegistration:
                 message = f"volume {volume} already exists: delete it, or choose another name"
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
 
-    def _decide(self, state: ClusterState, stored: StoredImage, extra_disks: ExtraDisks) -> c.ImportVm:
+    def _decide(
+        self, state: ClusterState, stored: StoredImage, extra_disks: ExtraDisks
+    ) -> c.ImportVm:
         self._check_names_free(state)
-        spec = replace(extra_disks.with_actual_sizes(self._desired.spec), image=f"sha256:{stored.sha256}")
+        spec = replace(
+            extra_disks.with_actual_sizes(self._desired.spec), image=f"sha256:{stored.sha256}"
+        )
         image = _image_record(self._ctx.node_ctx, state, spec.name, stored)
         known = replace(state, images=state.images.insert(image.key, image))
         wish = replace(self._desired, spec=spec)
-        made = _plan_placement(known, wish, must_be_local=bool(self._volumes) or not extra_disks.is_empty).body
+        made = _plan_placement(
+            known, wish, must_be_local=bool(self._volumes) or not extra_disks.is_empty
+        ).body
         assert isinstance(made, c.CreateVm)
         spec = made.vm.spec
-        spec = replace(spec, network_config=nics.replace_macs(spec.network_config, self._original_nics, spec.nics))
+        spec = replace(
+            spec,
+            network_config=nics.replace_macs(spec.network_config, self._original_nics, spec.nics),
+        )
         vm = replace(made.vm, spec=spec)
         body = c.ImportVm(image=image, vm=vm, volumes=made.volumes, platform=made.platform)
         return extra_disks.with_uuids(body)
@@ -123,7 +134,9 @@ class VmRegistration:
 def created_vm(node_ctx: NodeContext, outcome: Outcome, name: str) -> Vm:
     """Return the VM that a command created, or a placeholder called `name` if it is deleted."""
     record = node_ctx.state.vms.get(outcome.key)
-    return views.deleted_vm(outcome.key, name) if record is None else views.vm(record, node_ctx.state)
+    return (
+        views.deleted_vm(outcome.key, name) if record is None else views.vm(record, node_ctx.state)
+    )
 
 
 def _placeholder_image(disk_bytes: int) -> StoredImage:
@@ -140,7 +153,8 @@ def _placeholder_image(disk_bytes: int) -> StoredImage:
 def _plan_placement(state: ClusterState, desired: DesiredVm, *, must_be_local: bool) -> VmPlan:
     """Place the VM on this node, which has its disk, or elsewhere if this node cannot run it.
 
-    :param must_be_local: the VM has files that other nodes cannot fetch, so it must stay on this node.
+    :param must_be_local: the VM has files that other nodes cannot fetch, so it must stay on this
+        node.
     """
     try:
         return plan_vm(state, desired)
@@ -150,7 +164,9 @@ def _plan_placement(state: ClusterState, desired: DesiredVm, *, must_be_local: b
         return plan_vm(state, replace(desired, on_node=""))
 
 
-def _image_record(node_ctx: NodeContext, state: ClusterState, name: str, stored: StoredImage) -> ImageRecord:
+def _image_record(
+    node_ctx: NodeContext, state: ClusterState, name: str, stored: StoredImage
+) -> ImageRecord:
     """Return the image record for the disk: an existing record, or a new one named after the VM."""
     old = state.image_by_content(stored.sha256)
     image = ImageRecord(
@@ -170,7 +186,9 @@ def _image_record(node_ctx: NodeContext, state: ClusterState, name: str, stored:
             "spec.name",
             f"image {image.key} already exists with different content: choose another name",
         )
-    if image.key in node_ctx.state_machine.state.images:  # belongs to a tenant outside the caller's scope
+    if (
+        image.key in node_ctx.state_machine.state.images
+    ):  # belongs to a tenant outside the caller's scope
         raise BlixardError(
             Code.ALREADY_EXISTS,
             f"image {image.key} already exists and belongs to another tenant: choose another name",

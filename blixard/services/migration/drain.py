@@ -13,11 +13,17 @@ from blixard.model import requests as r
 from blixard.model.operation import OperationKind, OperationRecord, Unmovable
 from blixard.model.record import VmRecord
 from blixard.scheduler.drain.balance_plan import plan_rebalance
-from blixard.scheduler.drain.batch import CONCURRENCY_MAX, VmMeasurement, BatchPlan, BatchOptions, check_node
-from blixard.scheduler.drain.drain import vms_to_drain, plan_drain
-from blixard.scheduler.drain.move_back import vms_to_return, plan_return
+from blixard.scheduler.drain.batch import (
+    CONCURRENCY_MAX,
+    BatchOptions,
+    BatchPlan,
+    VmMeasurement,
+    check_node,
+)
+from blixard.scheduler.drain.drain import plan_drain, vms_to_drain
+from blixard.scheduler.drain.move_back import plan_return, vms_to_return
 from blixard.scheduler.placement import replica_warnings
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.migration.estimate import measure_for_batch
 from blixard.services.migration.operations import forbidden_targets
 from blixard.services.views import records as views
@@ -144,7 +150,9 @@ async def _begin_batch(
         body, warnings = plan(state, terms)
         return Decision(body=body)
 
-    if (request.dry_run or ctx.stored_outcome() is None) and running_operation(node_ctx.state) is None:
+    if (request.dry_run or ctx.stored_outcome() is None) and running_operation(
+        node_ctx.state
+    ) is None:
         terms = await _batch_options(ctx, request, select_vms)
         if request.dry_run:
             ctx.stored_outcome()  # a dry run also rejects an ID that another request has used
@@ -176,14 +184,18 @@ def _dry_run_reply(ctx: CallContext, planned: BatchPlan) -> r.PlanReply:
     )
 
 
-async def _batch_options(ctx: CallContext, request: BatchRequest, select_vms: VmSelector) -> BatchOptions:
+async def _batch_options(
+    ctx: CallContext, request: BatchRequest, select_vms: VmSelector
+) -> BatchOptions:
     """Collect the constraints for the migrations, including each VM's measurements."""
     node_ctx, slots = ctx.node_ctx, asyncio.Semaphore(MEASURE_CONCURRENCY)
     known: dict[str, VmMeasurement] = {}
     forbidden: dict[str, frozenset[str]] = {}
     deadline_ms = 0
     if request.deadline_seconds:
-        deadline_ms = node_ctx.clocks.age_ms(node_ctx.state.age_ms) + int(request.deadline_seconds * 1000)
+        deadline_ms = node_ctx.clocks.age_ms(node_ctx.state.age_ms) + int(
+            request.deadline_seconds * 1000
+        )
     terms = BatchOptions(
         concurrency=request.at_once or CONCURRENCY_MAX,
         deadline_age_ms=deadline_ms,
@@ -210,7 +222,9 @@ async def _batch_options(ctx: CallContext, request: BatchRequest, select_vms: Vm
     return replace(terms, explain=request.dry_run and few)
 
 
-def _node_reply(ctx: CallContext, name: str, *, changed: bool, warnings: tuple[str, ...] = ()) -> r.NodeReply:
+def _node_reply(
+    ctx: CallContext, name: str, *, changed: bool, warnings: tuple[str, ...] = ()
+) -> r.NodeReply:
     state = ctx.node_ctx.state
     record = state.nodes.get(name)
     node = None if record is None else views.node(record, state)

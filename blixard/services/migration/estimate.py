@@ -23,7 +23,9 @@ MEASURE_TIMEOUT_SECONDS = 5.0
 _BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
 
 
-async def measure_for_migration(node_ctx: NodeContext, migration: OperationRecord) -> r.MeasureVmReply | None:
+async def measure_for_migration(
+    node_ctx: NodeContext, migration: OperationRecord
+) -> r.MeasureVmReply | None:
     """Measure the VM of a planned migration. Return None if its node does not respond.
 
     :raises BlixardError: FAILED_PRECONDITION if a live migration is planned but impossible, or if
@@ -105,7 +107,9 @@ async def measure_vm(ctx: CallContext, request: r.MeasureVmRequest) -> r.Measure
 
 
 async def _measure_local_vm(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmReply:
-    volumes = [node_ctx.files.volume(node_ctx.state.volumes[disk.volume].uuid) for disk in vm.spec.disks]
+    volumes = [
+        node_ctx.files.volume(node_ctx.state.volumes[disk.volume].uuid) for disk in vm.spec.disks
+    ]
     size = await asyncio.to_thread(_allocated_bytes, node_ctx.files.vm(vm.uuid).directory, volumes)
     return r.MeasureVmReply(
         disk_bytes=size, why_not_live=await node_ctx.hypervisor().live_migration_blocker(vm.uuid)

@@ -17,11 +17,11 @@ from blixard.model.record import VmRecord
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
 from blixard.security.policy import Resource
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
 from blixard.services.base.resources import resource_of
-from blixard.services.migration.estimate import with_estimate, measure_for_migration
+from blixard.services.migration.estimate import measure_for_migration, with_estimate
 from blixard.services.views.operations import operation_view
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -41,7 +41,9 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
         offline=request.offline,
         force=request.force,
         mib_per_second=request.mib_per_second,
-        excluded_nodes=frozenset() if vm is None or request.target_node_id else forbidden_targets(ctx, vm),
+        excluded_nodes=frozenset()
+        if vm is None or request.target_node_id
+        else forbidden_targets(ctx, vm),
     )
     files = 0
     if request.dry_run or ctx.stored_outcome() is None:
@@ -53,32 +55,51 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
         if request.dry_run:
             expected, seconds = with_estimate(ctx.node_ctx.state, planned.operation, seen)
             return r.MigrateVmReply(
-                operation=replace(operation_view(expected, ctx.node_ctx.state), seconds_left=seconds)
+                operation=replace(
+                    operation_view(expected, ctx.node_ctx.state), seconds_left=seconds
+                )
             )
-    outcome = await ctx.commit(lambda state: Decision(body=_plan_with_disk_space(state, move, files)))
+    outcome = await ctx.commit(
+        lambda state: Decision(body=_plan_with_disk_space(state, move, files))
+    )
     assert outcome is not None, "a migration always proposes a command"
     found = ctx.node_ctx.state.operations.get(outcome.key)
-    return r.MigrateVmReply(operation=None if found is None else operation_view(found, ctx.node_ctx.state))
+    return r.MigrateVmReply(
+        operation=None if found is None else operation_view(found, ctx.node_ctx.state)
+    )
 
 
-def _plan_with_disk_space(state: ClusterState, migration_request: MigrationRequest, disk_bytes: int) -> c.BeginMigration:
+def _plan_with_disk_space(
+    state: ClusterState, migration_request: MigrationRequest, disk_bytes: int
+) -> c.BeginMigration:
     """Return the command for a migration to a node with disk space for `disk_bytes` bytes.
 
     :raises BlixardError: as plan_move.
     """
     vm = state.vm(migration_request.vm)
     if vm is not None and disk_bytes and state.placement_rules.enforced:
-        full = {node: capacity.disk_space_blocker(state, node, vm, extra_bytes=disk_bytes) for node in state.rooms}
+        full = {
+            node: capacity.disk_space_blocker(state, node, vm, extra_bytes=disk_bytes)
+            for node in state.rooms
+        }
         full = {node: why for node, why in full.items() if why}
         if migration_request.target in full:
             why = full[migration_request.target]
             raise BlixardError(Code.FAILED_PRECONDITION, why, field="target_node_id")
-        migration_request = dataclasses.replace(migration_request, excluded_nodes=dict.fromkeys(migration_request.excluded_nodes, FORBIDDEN_BY_POLICY) | full)
+        migration_request = dataclasses.replace(
+            migration_request,
+            excluded_nodes=dict.fromkeys(migration_request.excluded_nodes, FORBIDDEN_BY_POLICY)
+            | full,
+        )
     body = plan_migration(state, migration_request)
-    return replace(body, operation=replace(body.operation, progress=Progress(bytes_total=disk_bytes)))
+    return replace(
+        body, operation=replace(body.operation, progress=Progress(bytes_total=disk_bytes))
+    )
 
 
-async def list_operations(ctx: CallContext, request: r.ListOperationsRequest) -> r.ListOperationsReply:
+async def list_operations(
+    ctx: CallContext, request: r.ListOperationsRequest
+) -> r.ListOperationsReply:
     """List the operations that match every filter, newest first.
 
     An existing VM is matched by its current name, a deleted VM by the name in the operation.
@@ -94,7 +115,10 @@ async def list_operations(ctx: CallContext, request: r.ListOperationsRequest) ->
         and not (request.running and operation.ended)
     )
     shown, token = paginate(
-        found, request, lambda operation: ("", operation.created_at_ms, operation.id), descending=True
+        found,
+        request,
+        lambda operation: ("", operation.created_at_ms, operation.id),
+        descending=True,
     )
     operations = tuple(operation_view(operation, state) for operation in shown)
     return r.ListOperationsReply(operations=operations, next_page_token=token)
@@ -128,7 +152,9 @@ async def follow_operation(
     last: Operation | None = None
     async for _ in ctx.node_ctx.consensus.watch():
         now = _require_operation(ctx.node_ctx.state, request.id)
-        if (seen := operation_view(now, ctx.node_ctx.state)) != last:  # the view includes child migrations
+        if (
+            seen := operation_view(now, ctx.node_ctx.state)
+        ) != last:  # the view includes child migrations
             yield r.OperationReply(operation=seen)
             last = seen
         if now.ended:
@@ -146,7 +172,9 @@ async def cancel_operation(ctx: CallContext, request: r.CancelOperationRequest) 
     return _reply(ctx.node_ctx.state, request.id)
 
 
-async def resolve_operation(ctx: CallContext, request: r.ResolveOperationRequest) -> r.OperationReply:
+async def resolve_operation(
+    ctx: CallContext, request: r.ResolveOperationRequest
+) -> r.OperationReply:
     """Finish a migration whose source is down by resuming the VM on the target."""
 
     def decide(state: ClusterState) -> Decision:
@@ -157,7 +185,9 @@ async def resolve_operation(ctx: CallContext, request: r.ResolveOperationRequest
     return _reply(ctx.node_ctx.state, request.id)
 
 
-async def admit_migration(ctx: CallContext, request: r.AdmitMigrationRequest) -> r.AdmitMigrationReply:
+async def admit_migration(
+    ctx: CallContext, request: r.AdmitMigrationRequest
+) -> r.AdmitMigrationReply:
     """Admit an incoming migration and return how to connect. Only the source node may call."""
     found = _require_operation(ctx.node_ctx.state, request.id)
     if found.source != ctx.call.entry_node or found.target != ctx.node_ctx.node:
@@ -196,7 +226,9 @@ async def _wait_for_cleanup(node_ctx: NodeContext, request: r.MigrateVmRequest) 
 
 
 def _reply(state: ClusterState, operation_id: str) -> r.OperationReply:
-    return r.OperationReply(operation=operation_view(_require_operation(state, operation_id), state))
+    return r.OperationReply(
+        operation=operation_view(_require_operation(state, operation_id), state)
+    )
 
 
 def _require_operation(state: ClusterState, operation_id: str) -> OperationRecord:
@@ -216,8 +248,14 @@ def forbidden_targets(ctx: CallContext, vm: VmRecord) -> frozenset[str]:
     state = ctx.node_ctx.state
     if not state.policies:
         return frozenset()
-    return frozenset(node for node in state.nodes if _is_target_forbidden(ctx, replace(resource_of(vm), node=node)))
+    return frozenset(
+        node
+        for node in state.nodes
+        if _is_target_forbidden(ctx, replace(resource_of(vm), node=node))
+    )
 
 
 def _is_target_forbidden(ctx: CallContext, vm_on_target: Resource) -> bool:
-    return any(ctx.is_forbidden(f"VmService/{way}Vm", vm_on_target) for way in ("Migrate", "Create"))
+    return any(
+        ctx.is_forbidden(f"VmService/{way}Vm", vm_on_target) for way in ("Migrate", "Create")
+    )

@@ -17,9 +17,9 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
-from blixard.scheduler.replication.failover import FailoverPlan, plan_failover, failover_summary
+from blixard.scheduler.replication.failover import FailoverPlan, failover_summary, plan_failover
 from blixard.services.backup.fencing import fencing_required_error, wait_until_unreachable
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
 from blixard.services.views import records as views
@@ -39,9 +39,15 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
     node_ctx = ctx.node_ctx
     ctx.check_level(RECOVERY_LEVEL)
     if not request.dry_run and (known := ctx.stored_outcome()) is not None:
-        return _reply(node_ctx, node_ctx.vm(request.name), _memo_decoder.decode(known.memo), changed=True)
+        return _reply(
+            node_ctx, node_ctx.vm(request.name), _memo_decoder.decode(known.memo), changed=True
+        )
     vm = node_ctx.vm(request.name)
-    if request.from_node and request.from_node not in node_ctx.state.nodes and not _has_failed_over_from(vm, request):
+    if (
+        request.from_node
+        and request.from_node not in node_ctx.state.nodes
+        and not _has_failed_over_from(vm, request)
+    ):
         raise BlixardError(
             Code.NOT_FOUND, f"there is no node {request.from_node}", field="from_node"
         )
@@ -82,11 +88,17 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
             stays_off=stays_off,
         )
         notes = (*filter(None, [lost]), *found.summary.notes)
-        if backup and backup.created_at_ms > found.summary.copy_at_ms and not found.summary.off_since:
+        if (
+            backup
+            and backup.created_at_ms > found.summary.copy_at_ms
+            and not found.summary.off_since
+        ):
             notes = (*notes, newer_backup_note(now, backup))
         if not lost and not request.host_is_off:
             notes = (*notes, f"node {now.node} is unreachable: the failover requires host_is_off")
-        return FailoverPlan(found.body, replace(found.summary, at_ms=node_ctx.now_ms(), notes=notes))
+        return FailoverPlan(
+            found.body, replace(found.summary, at_ms=node_ctx.now_ms(), notes=notes)
+        )
 
     planned = plan(node_ctx.state)
     ctx.dry_run(planned.body)
@@ -103,7 +115,12 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
 
     outcome = await ctx.commit(decide)
     assert outcome is not None, "a failover always proposes a command"
-    return _reply(node_ctx, node_ctx.state.vms.get(vm.uuid, vm), _memo_decoder.decode(outcome.memo), changed=True)
+    return _reply(
+        node_ctx,
+        node_ctx.state.vms.get(vm.uuid, vm),
+        _memo_decoder.decode(outcome.memo),
+        changed=True,
+    )
 
 
 def _has_failed_over_from(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
@@ -135,7 +152,9 @@ def _reply(
     return r.RecoverVmReply(vm=views.vm(vm, node_ctx.state), recovery=recovery, changed=changed)
 
 
-async def _disk_loss(node_ctx: NodeContext, vm: VmRecord, request: r.RecoverVmRequest) -> str | None:
+async def _disk_loss(
+    node_ctx: NodeContext, vm: VmRecord, request: r.RecoverVmRequest
+) -> str | None:
     """Describe the disks that the VM's node has lost; '' for none, None if it is unreachable.
 
     An unreachable node requires `host_is_off`, except in a dry run, which starts no guest.
@@ -156,7 +175,9 @@ async def _disk_loss(node_ctx: NodeContext, vm: VmRecord, request: r.RecoverVmRe
 
 
 async def lost_disks(node_ctx: NodeContext, vm: VmRecord) -> str:
-    """Return the disk loss that the VM's node reports, or ''. :raises BlixardError: as `_request_disk_check`."""
+    """Return the disk loss that the VM's node reports, or ''. :raises BlixardError: as
+    `_request_disk_check`.
+    """
     return await _request_disk_check(node_ctx, vm, power_off=False)
 
 
@@ -184,7 +205,9 @@ async def check_vm_disks(ctx: CallContext, request: r.CheckVmDisksRequest) -> r.
     return await _check_local_disks(ctx.node_ctx, request)
 
 
-async def _check_local_disks(node_ctx: NodeContext, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
+async def _check_local_disks(
+    node_ctx: NodeContext, request: r.CheckVmDisksRequest
+) -> r.CheckVmDisksReply:
     """Check a local VM's disks, and power off the guest on request if a disk is lost.
 
     A guest keeps running after its disk file is removed. Once off, it cannot start without it.
@@ -204,7 +227,9 @@ async def _check_local_disks(node_ctx: NodeContext, request: r.CheckVmDisksReque
         await node_ctx.guest_ports().power_off(vm.uuid)
         gone = await in_thread(find_missing)  # a step in progress may have created the file
     if not gone:
-        return r.CheckVmDisksReply(lost=await describe_disk_damage(node_ctx, vm, power_off=request.end_guest))
+        return r.CheckVmDisksReply(
+            lost=await describe_disk_damage(node_ctx, vm, power_off=request.end_guest)
+        )
     return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(gone)}")
 
 

@@ -11,7 +11,11 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.failover import lost_disks
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
-from blixard.state.replication.last_copies import has_equal_replica, vms_with_last_replica_on, vms_replicated_on
+from blixard.state.replication.last_copies import (
+    has_equal_replica,
+    vms_replicated_on,
+    vms_with_last_replica_on,
+)
 
 CHECK_CONCURRENCY = 16
 
@@ -62,7 +66,8 @@ def _raise_if_in_doubt(state: ClusterState, node: str, doubts: Mapping[str, str]
     if doubts:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{node} has {removal.describe_data_loss(state, node, doubts)}. First repair each of these VMs "
+            f"{node} has {removal.describe_data_loss(state, node, doubts)}. First repair each of "
+            "these VMs "
             "or fail it over with 'blixard vm recover', or confirm the data loss with data_lost",
             field="data_lost",
         )

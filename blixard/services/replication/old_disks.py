@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from blixard.model import requests as r
 from blixard.model.vm_recovery import DeleteOldDisk, OldDisk, OldDiskRecord
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -32,7 +32,9 @@ async def list_old_disks(ctx: CallContext, request: r.ListOldDisksRequest) -> r.
     return r.ListOldDisksReply(old_disks=disks, next_page_token=token)
 
 
-async def delete_old_disk(ctx: CallContext, request: r.DeleteOldDiskRequest) -> r.DeleteOldDiskReply:
+async def delete_old_disk(
+    ctx: CallContext, request: r.DeleteOldDiskRequest
+) -> r.DeleteOldDiskReply:
     """Request deletion of an old disk, and wait briefly for it to complete."""
     node_ctx = ctx.node_ctx
     await ctx.commit(lambda _: Decision(body=DeleteOldDisk(id=request.id)))
@@ -43,7 +45,9 @@ async def delete_old_disk(ctx: CallContext, request: r.DeleteOldDiskRequest) -> 
                 if disk is None or unreachable_reason(node_ctx.state, disk.node):
                     break
     disk = node_ctx.state.old_disks.get(request.id)
-    return r.DeleteOldDiskReply(old_disk=None if disk is None else _old_disk_view(disk, node_ctx.state))
+    return r.DeleteOldDiskReply(
+        old_disk=None if disk is None else _old_disk_view(disk, node_ctx.state)
+    )
 
 
 def _sort_key(disk: OldDiskRecord) -> tuple[str, int, str]:

@@ -58,10 +58,16 @@ def _check_directory_path(value: str, field: str) -> None:
 
 
 COMMAND = Rule(_check_command, {"minItems": 1}, required=True)
-ENVIRONMENT = Rule(_check_environment, {"propertyNames": {"pattern": f"^{_VARIABLE_NAME.pattern}$"}})
+ENVIRONMENT = Rule(
+    _check_environment, {"propertyNames": {"pattern": f"^{_VARIABLE_NAME.pattern}$"}}
+)
 STDIN = Rule(_check_stdin, {"maxLength": -(-STDIN_BYTES_MAX // 3) * 4})  # in base64
 MODE = Rule(_check_mode, {"minimum": 0, "maximum": MODE_MAX})
-FILE = Rule(_check_file_path, {"not": {"pattern": r"/\.{0,2}$"}, **v.absolute(PATH_BYTES_MAX)}, required=True)
+FILE = Rule(
+    _check_file_path,
+    {"not": {"pattern": r"/\.{0,2}$"}, **v.absolute(PATH_BYTES_MAX)},
+    required=True,
+)
 PATH_RULES = {
     "path": optional(FILE),
     "directory": optional(Rule(_check_directory_path, v.absolute(PATH_BYTES_MAX))),

@@ -73,7 +73,9 @@ def mask_rule(fields: tuple[str, ...]) -> Rule:
     return Rule(check, {"items": {"type": "string", "enum": list(fields)}})
 
 
-METADATA = Rule(lambda value, field: check_metadata(value), v.string_maps(METADATA_ENTRIES_MAX).keywords)
+METADATA = Rule(
+    lambda value, field: check_metadata(value), v.string_maps(METADATA_ENTRIES_MAX).keywords
+)
 SELECTORS = Rule(check_selectors, {"maxItems": SELECTORS_MAX})
 REPLICA_COUNT = count_rule(REPLICAS_MAX)
 PLACEMENT_FIELDS = {"pins": SELECTORS, "prefetch": SELECTORS, "replicas": REPLICA_COUNT}
@@ -95,7 +97,9 @@ def check_has_selectors(request: r.PrefetchVmImageRequest | r.PinVmImageRequest)
         raise invalid("on", "missing: a node name, a label as KEY=VALUE, or * for all nodes")
 
 
-def check_transfer_filter(request: r.ListImageTransfersRequest | r.WatchImageTransfersRequest) -> None:
+def check_transfer_filter(
+    request: r.ListImageTransfersRequest | r.WatchImageTransfersRequest,
+) -> None:
     """Reject a version without an image name."""
     if request.version and not request.name:
         raise invalid("name", "missing: an image name is required when a version is given")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from blixard.config.forms import FORMATS
+from blixard.config.formats import FORMATS
 from blixard.model import validate as v
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.rule import Rule

@@ -49,7 +49,11 @@ def _clock_view(clocks: Clocks, member_id: int) -> MemberClock | None:
 
 
 def _member_state(
-    record: MemberRecord, status: RaftStatus, progress: MemberProgress | None, *, is_registered: bool
+    record: MemberRecord,
+    status: RaftStatus,
+    progress: MemberProgress | None,
+    *,
+    is_registered: bool,
 ) -> MemberState:
     number = record.id
     if number == status.node:

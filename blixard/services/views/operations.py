@@ -33,7 +33,11 @@ def operation_view(record: OperationRecord, state: ClusterState) -> Operation:
     progress, left = _combined_progress(record.plan.steps, steps, state), 0
     if not record.ended and (missing := progress.bytes_total - progress.bytes_done) > 0:
         rate = progress.bytes_per_second
-        left = -(-missing // rate) if rate else migration_estimate.estimate_migration(state, record, missing).seconds
+        left = (
+            -(-missing // rate)
+            if rate
+            else migration_estimate.estimate_migration(state, record, missing).seconds
+        )
     return replace(operation, tenant="", steps=steps, progress=progress, seconds_left=left)
 
 

@@ -27,7 +27,7 @@ from blixard.services.base.yaml_text import dump
 from blixard.services.views.replication import replication_status
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import replica_nodes_of, source_nodes_of
-from blixard.state.liveness import unreachable_since, unreachable_reason
+from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
@@ -42,7 +42,12 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
     """Return a VM's status. The state is UNKNOWN while the VM's node is unreachable."""
     report = record.report
     split_brain = split_brains.describe(state, record.uuid)
-    known = _migration_message(record, state), drain_shutdown_message(state, record), report.message, split_brain
+    known = (
+        _migration_message(record, state),
+        drain_shutdown_message(state, record),
+        report.message,
+        split_brain,
+    )
     seen = VmStatus(
         state=record.state,
         message="; ".join(filter(None, (*known, placement_violation(state, record)))),
@@ -243,7 +248,9 @@ def image_yaml(record: ImageRecord) -> str:
 
 def volume(record: VolumeRecord, attached_vm: VmRecord | None) -> Volume:
     """Return the API view of a volume. `attached_vm` is the VM to which it is attached."""
-    damage = "" if attached_vm is None else disk_damage.describe_volume_damage(attached_vm, record.name)
+    damage = (
+        "" if attached_vm is None else disk_damage.describe_volume_damage(attached_vm, record.name)
+    )
     return Volume(
         name=record.name,
         uuid=record.uuid,

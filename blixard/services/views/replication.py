@@ -9,7 +9,7 @@ from blixard.reconcile.replication.plan import is_current, lacks_image
 from blixard.scheduler.placement.replica_warnings import cordoned_replica_notes
 from blixard.scheduler.replication.targets import replica_placement_warning
 from blixard.state.cluster import ClusterState
-from blixard.state.liveness import unreachable_since, unreachable_reason
+from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.vm.disk_damage import known_damage
 
 SLACK_SECONDS = 30
@@ -29,14 +29,20 @@ def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protec
         taken_at_ms=max((replica.taken_at_ms for replica in copies), default=0),
         age_seconds=replication_lag_seconds(vm, state, now_ms),
         late=is_lagging(vm, state, now_ms),
-        message="; ".join(filter(None, (*notes, replica_placement_warning(state, vm) if wanted else ""))),
+        message="; ".join(
+            filter(None, (*notes, replica_placement_warning(state, vm) if wanted else ""))
+        ),
     )
 
 
 def replication_lag_seconds(vm: VmRecord, state: ClusterState, now_ms: int) -> int:
     """Return the replication lag: the age of the newest complete replica, or 0 without any."""
     return min(
-        (_replica_lag_seconds(vm, replica, state, now_ms) for replica in vm.kept_standbys if replica.is_whole),
+        (
+            _replica_lag_seconds(vm, replica, state, now_ms)
+            for replica in vm.kept_standbys
+            if replica.is_whole
+        ),
         default=0,
     )
 
@@ -49,20 +55,28 @@ def is_lagging(vm: VmRecord, state: ClusterState, now_ms: int) -> bool:
     )
 
 
-def _replica_lag_seconds(vm: VmRecord, replica: StandbyRecord, state: ClusterState, now_ms: int) -> int:
+def _replica_lag_seconds(
+    vm: VmRecord, replica: StandbyRecord, state: ClusterState, now_ms: int
+) -> int:
     # A replica on an unreachable node cannot be confirmed as current, so its lag keeps growing.
-    if not replica.is_whole or (is_current(vm, replica) and not unreachable_since(state, replica.node)):
+    if not replica.is_whole or (
+        is_current(vm, replica) and not unreachable_since(state, replica.node)
+    ):
         return 0
     return max(now_ms - replica.taken_at_ms, 0) // 1000
 
 
-def _is_replica_lagging(vm: VmRecord, replica: StandbyRecord, state: ClusterState, now_ms: int) -> bool:
+def _is_replica_lagging(
+    vm: VmRecord, replica: StandbyRecord, state: ClusterState, now_ms: int
+) -> bool:
     limit = 2 * vm.spec.protect.every_seconds + SLACK_SECONDS
     usable = replica.is_whole and not unreachable_since(state, replica.node)
     return not usable or _replica_lag_seconds(vm, replica, state, now_ms) > limit
 
 
-def _replica_view(vm: VmRecord, replica: StandbyRecord, state: ClusterState, now_ms: int) -> Standby:
+def _replica_view(
+    vm: VmRecord, replica: StandbyRecord, state: ClusterState, now_ms: int
+) -> Standby:
     late = _is_replica_lagging(vm, replica, state, now_ms)
     return Standby(
         node=replica.node,
@@ -75,7 +89,9 @@ def _replica_view(vm: VmRecord, replica: StandbyRecord, state: ClusterState, now
     )
 
 
-def _replica_message(vm: VmRecord, replica: StandbyRecord, state: ClusterState, *, late: bool) -> str:
+def _replica_message(
+    vm: VmRecord, replica: StandbyRecord, state: ClusterState, *, late: bool
+) -> str:
     if replica.is_damaged:
         return replica.error
     if why := unreachable_reason(state, replica.node):

@@ -15,9 +15,9 @@ from blixard.model.placement import ANY_NODE
 from blixard.model.record import Outcome, VmRecord
 from blixard.model.vm import DesiredState, Power, PowerAction, Vm, VmSpec, VmState
 from blixard.scheduler.plan import current_name, plan_vm
-from blixard.scheduler.vm.update import VmPlan, DesiredVm, given_fields, name_in_use_error
+from blixard.scheduler.vm.update import DesiredVm, VmPlan, given_fields, name_in_use_error
 from blixard.services.authz.forbidden_nodes import forbidden_nodes_for_new_vm
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
 from blixard.services.guest import display_session
@@ -163,7 +163,9 @@ class VmService:
             planned = plan_vm(node_ctx.state, desired)
             after = ctx.dry_run(planned.body)
             record = node_ctx.state.vm(current_name(node_ctx.state, desired))
-            reply = _apply_reply(node_ctx, record, _build_memo(planned), changed=planned.body is not None)
+            reply = _apply_reply(
+                node_ctx, record, _build_memo(planned), changed=planned.body is not None
+            )
             if isinstance(planned.body, c.CreateVm) and (new := after.vm(planned.body.vm.name)):
                 reply = replace(reply, planned=replace(views.vm(new, node_ctx.state), uuid=""))
             return replace(reply, warnings=planned.warnings, nodes=planned.nodes)

@@ -12,7 +12,7 @@ from blixard.model.record import VmRecord
 from blixard.model.snapshot import SnapshotRecord
 from blixard.model.vm import SnapshotState
 from blixard.scheduler.vm.update import revert_pending_error
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
@@ -192,7 +192,11 @@ async def _commit(
         uuid = require_undeleted_vm(ctx.node_ctx.state, request.name).uuid
         return _reply(ctx.node_ctx, uuid, request.snapshot, changed=body is not None)
     outcome = await ctx.commit(lambda state: Decision(body=decide(state)))
-    uuid = require_undeleted_vm(ctx.node_ctx.state, request.name).uuid if outcome is None else outcome.key
+    uuid = (
+        require_undeleted_vm(ctx.node_ctx.state, request.name).uuid
+        if outcome is None
+        else outcome.key
+    )
     return _reply(ctx.node_ctx, uuid, request.snapshot, changed=outcome is not None)
 
 

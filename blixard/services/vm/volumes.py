@@ -11,7 +11,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import Volume, VolumeRecord
 from blixard.scheduler.vm.disks import VolumePlan, plan_volume
-from blixard.services.base.context import Decision, CallContext
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
 from blixard.services.views import records as views
@@ -29,7 +29,9 @@ class _ApplyMemo(Value, frozen=True):
 class VolumeService:
     """The volume handlers. Each method takes the call's context and a validated request."""
 
-    async def create_volume(self, ctx: CallContext, request: r.CreateVolumeRequest) -> r.VolumeReply:
+    async def create_volume(
+        self, ctx: CallContext, request: r.CreateVolumeRequest
+    ) -> r.VolumeReply:
         """Create a volume. Fails with ALREADY_EXISTS if the name is taken."""
 
         def make_plan(state: ClusterState) -> VolumePlan:
@@ -43,7 +45,9 @@ class VolumeService:
         await ctx.commit(lambda state: Decision(body=make_plan(state).body))
         return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
 
-    async def resize_volume(self, ctx: CallContext, request: r.ResizeVolumeRequest) -> r.VolumeReply:
+    async def resize_volume(
+        self, ctx: CallContext, request: r.ResizeVolumeRequest
+    ) -> r.VolumeReply:
         """Grow a volume."""
 
         def make_plan(state: ClusterState) -> VolumePlan:
@@ -53,7 +57,9 @@ class VolumeService:
         await ctx.commit(lambda state: Decision(body=make_plan(state).body))
         return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
 
-    async def delete_volume(self, ctx: CallContext, request: r.DeleteVolumeRequest) -> r.VolumeReply:
+    async def delete_volume(
+        self, ctx: CallContext, request: r.DeleteVolumeRequest
+    ) -> r.VolumeReply:
         """Request deletion of a volume and its data."""
 
         def make_plan(state: ClusterState) -> VolumePlan:
@@ -63,7 +69,9 @@ class VolumeService:
         await ctx.commit(lambda state: Decision(body=make_plan(state).body))
         return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
 
-    async def apply_volume(self, ctx: CallContext, request: r.ApplyVolumeRequest) -> r.ApplyVolumeReply:
+    async def apply_volume(
+        self, ctx: CallContext, request: r.ApplyVolumeRequest
+    ) -> r.ApplyVolumeReply:
         """Bring a volume to the declared state. A dry run plans but proposes nothing."""
         node_ctx = ctx.node_ctx
 
@@ -93,7 +101,9 @@ class VolumeService:
         _require_volume(ctx.node_ctx.state, request.name)
         return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
 
-    async def list_volumes(self, ctx: CallContext, request: r.ListVolumesRequest) -> r.ListVolumesReply:
+    async def list_volumes(
+        self, ctx: CallContext, request: r.ListVolumesRequest
+    ) -> r.ListVolumesReply:
         """List the volumes that match every filter, sorted by name."""
         state = ctx.node_ctx.state
         holders = state.vms_by_volume()
@@ -161,7 +171,9 @@ def _build_memo(plan: VolumePlan) -> _ApplyMemo:
     )
 
 
-def _apply_reply(node_ctx: NodeContext, name: str, changed: bool, memo: _ApplyMemo) -> r.ApplyVolumeReply:
+def _apply_reply(
+    node_ctx: NodeContext, name: str, changed: bool, memo: _ApplyMemo
+) -> r.ApplyVolumeReply:
     return r.ApplyVolumeReply(
         changed=changed,
         before=memo.before,

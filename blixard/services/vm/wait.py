@@ -168,7 +168,9 @@ class _Waiter:
         )
 
 
-async def _watch_changes(node_ctx: NodeContext, directory: Path | None) -> AsyncGenerator[None, None]:
+async def _watch_changes(
+    node_ctx: NodeContext, directory: Path | None
+) -> AsyncGenerator[None, None]:
     """Yield immediately, and then after each change to the state or to a file in `directory`."""
     wake = asyncio.Event()
     failures: list[BaseException] = []

@@ -77,10 +77,14 @@ async def _guest_warnings(state: ClusterState, request: Any, vm: Vm | None) -> t
     subject = _subject_vm(state, request, spec, vm)
     if spec.user_data or spec.network_config or subject.network_config:
         return await asyncio.to_thread(_collect_warnings, state, request, spec, subject)
-    return _collect_warnings(state, request, spec, subject)  # no text to parse: a thread would cost more
+    return _collect_warnings(
+        state, request, spec, subject
+    )  # no text to parse: a thread would cost more
 
 
-def _collect_warnings(state: ClusterState, request: Any, spec: VmSpec, subject: SubjectVm) -> tuple[str, ...]:
+def _collect_warnings(
+    state: ClusterState, request: Any, spec: VmSpec, subject: SubjectVm
+) -> tuple[str, ...]:
     given = getattr(request, "update_mask", ()) or ("user_data", "network_config", "nics")
     found = []
     if spec.user_data and "user_data" in given:

@@ -175,7 +175,9 @@ def _added_replica_mib(state: ClusterState, body: c.Body) -> int:
             return 0
 
 
-def _added_usage_without_replicas(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
+def _added_usage_without_replicas(
+    state: ClusterState, body: c.Body, level: int
+) -> tuple[str, Amounts]:
     match body:
         case c.CreateVm():
             return body.vm.owner, _new_vm_usage(state, body.vm, body.volumes)
@@ -183,7 +185,9 @@ def _added_usage_without_replicas(state: ClusterState, body: c.Body, level: int)
             images = 0 if body.image.key in state.images else 1
             asked = replace(_new_vm_usage(state, body.vm, body.volumes), images=images)
             was = restores.replaced_vm(state, body)
-            return body.vm.owner, asked if was is None else _restore_usage(state, was, body, images, level)
+            return body.vm.owner, asked if was is None else _restore_usage(
+                state, was, body, images, level
+            )
         case c.ChangeVm() if body.uuid in state.vms and body.tenant is not UNSET:
             return body.tenant, _transfer_usage(state, state.vms[body.uuid], body, level)
         case c.ChangeVm() if (vm := state.vms.get(body.uuid)) is not None:
@@ -219,7 +223,9 @@ def _vm_resources(vm: VmRecord, level: int) -> Taken:
     return taken(vm) if level >= c.TAKEN_LEVEL else Taken(vm.spec.vcpus, vm.spec.memory_mib)
 
 
-def _new_vm_usage(state: ClusterState, vm: VmRecord, new_volumes: Iterable[VolumeRecord]) -> Amounts:
+def _new_vm_usage(
+    state: ClusterState, vm: VmRecord, new_volumes: Iterable[VolumeRecord]
+) -> Amounts:
     return Amounts(
         vms=1,
         vcpus=vm.spec.vcpus,
@@ -234,11 +240,15 @@ def _restore_usage(
     """Return the usage that a restored VM adds, compared with the VM that it replaces."""
     new, had = body.vm, _vm_resources(old, level)
     existing = (state.volumes.get(volume.name) for volume in body.volumes)
-    going = sum(volume.size_mib for volume in existing if volume is not None) + _ceil_mib(old.disk_bytes)
+    going = sum(volume.size_mib for volume in existing if volume is not None) + _ceil_mib(
+        old.disk_bytes
+    )
     return Amounts(
         vcpus=new.spec.vcpus - had.vcpus,
         memory_mib=new.spec.memory_mib - had.memory_mib,
-        disk_mib=_ceil_mib(new.disk_bytes) + sum(volume.size_mib for volume in body.volumes) - going,
+        disk_mib=_ceil_mib(new.disk_bytes)
+        + sum(volume.size_mib for volume in body.volumes)
+        - going,
         images=images,
     )
 
@@ -264,7 +274,9 @@ def _transfer_usage(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: 
     )
 
 
-def _added_volume_mib(state: ClusterState, disks: Iterable[DiskSpec], new_volumes: Iterable[VolumeRecord]) -> int:
+def _added_volume_mib(
+    state: ClusterState, disks: Iterable[DiskSpec], new_volumes: Iterable[VolumeRecord]
+) -> int:
     """Return the MiB of the new volumes plus the growth of existing volumes."""
     grown = 0
     for disk in disks:

@@ -23,7 +23,9 @@ def import_vm(
     exists = body.image.key in state.images
     image = replace(body.image, tenant=UNSET) if exists else body.image
     old = restores.replaced_vm(state, body)
-    state, _ = images.put(restores.remove_replaced_vm(state, body), command, c.PutImage(image=image))
+    state, _ = images.put(
+        restores.remove_replaced_vm(state, body), command, c.PutImage(image=image)
+    )
     state, key = vms.create(
         state, command, c.CreateVm(vm=body.vm, volumes=body.volumes, platform=body.platform)
     )
@@ -35,5 +37,9 @@ def audit_fields(before: ClusterState, command: c.Command, body: c.ImportVm) -> 
     how = body.vm.restoring
     if how is UNSET:
         return audit_descriptions.creation_fields(before, command, body)
-    source = (f"store={how.store}", f"backup={how.backup}", *restores.fencing_audit_fields(before, body))
+    source = (
+        f"store={how.store}",
+        f"backup={how.backup}",
+        *restores.fencing_audit_fields(before, body),
+    )
     return ("replaced" if how.revision else "created", *source)

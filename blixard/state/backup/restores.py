@@ -37,7 +37,9 @@ def replace_blocker(state: ClusterState, vm: VmRecord) -> str:
 
 def replace_reason(vm: VmRecord) -> str:
     """Return the error reason that belongs to the message of `replace_blocker`, or ''."""
-    return permits.busy_reason(vm) or ("" if vm.state in clones.OFF_STATES else Reason.VM_NOT_STOPPED)
+    return permits.busy_reason(vm) or (
+        "" if vm.state in clones.OFF_STATES else Reason.VM_NOT_STOPPED
+    )
 
 
 def takeover_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:

@@ -120,10 +120,15 @@ def end_run(state: ClusterState, command: c.Command, body: EndRun) -> RuleResult
     return _with_run(state, run), body.uuid
 
 
-def put_audit_fields(before: ClusterState, command: c.Command, body: PutSchedule) -> tuple[str, ...]:
+def put_audit_fields(
+    before: ClusterState, command: c.Command, body: PutSchedule
+) -> tuple[str, ...]:
     """Return the audit fields: the schedule's settings that changed."""
     old = before.schedules.get(body.spec.name)
-    had, has = _audit_values(BackupScheduleSpec() if old is None else old.spec), _audit_values(body.spec)
+    had, has = (
+        _audit_values(BackupScheduleSpec() if old is None else old.spec),
+        _audit_values(body.spec),
+    )
     differ = (f"{name}={has[name]}" for name in has if name != "name" and has[name] != had[name])
     return (*(("created",) if old is None else ()), *differ)
 

@@ -14,7 +14,9 @@ from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
 
 
-def check_importing_proposer(state: ClusterState, command: c.Command, body: c.PutImage | c.ImportVm) -> None:
+def check_importing_proposer(
+    state: ClusterState, command: c.Command, body: c.PutImage | c.ImportVm
+) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED if the record claims a replica on another node.

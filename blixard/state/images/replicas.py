@@ -67,7 +67,9 @@ def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
 
 
 def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
-    """Return whether `image_users_on` would include the content. Stops at the first VM that needs it."""
+    """Return whether `image_users_on` would include the content. Stops at the first VM that needs
+    it.
+    """
     uuids = chain(state.vms_by_node.get(node, ()), state.replicas_by_node.get(node, ()))
     return any(needed == sha256 for uuid in uuids for _, needed in state.vms[uuid].images)
 

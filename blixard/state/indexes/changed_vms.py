@@ -25,7 +25,9 @@ class VmWrites:
         """
         if not self.tables or self.tables[-1] is not old:
             return VmWrites((old, new), (uuid,))
-        return VmWrites((*self.tables[-WRITES_TRACKED:], new), (*self.uuids[1 - WRITES_TRACKED :], uuid))
+        return VmWrites(
+            (*self.tables[-WRITES_TRACKED:], new), (*self.uuids[1 - WRITES_TRACKED :], uuid)
+        )
 
     def changed_between(self, old: object, new: object) -> tuple[str, ...] | None:
         """Return the UUIDs of the VMs that may differ between two tables, or None if unknown."""

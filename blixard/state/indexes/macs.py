@@ -28,7 +28,9 @@ def build_index(vms: Iterable[VmRecord]) -> MacIndex:
     return macs
 
 
-def update_index(macs: MacIndex, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]) -> MacIndex:
+def update_index(
+    macs: MacIndex, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]
+) -> MacIndex:
     """Return the index after a VM's interfaces change from `old` to `new`."""
     return update_keys(macs, uuid, {nic.mac for nic in old}, {nic.mac for nic in new})
 

@@ -25,9 +25,9 @@ Operations: TypeAlias = "HashTrieMap[str, OperationRecord]"
 class Load(NamedTuple):
     """The resource usage of one node.
 
-    `reserved_mib` and `reserved_vcpus` are the part that is reserved for guests that will return to the node
-    but are not migrating yet. `stopped_mib` is the memory that the node's stopped VMs would use; it is
-    not reserved.
+    `reserved_mib` and `reserved_vcpus` are the part that is reserved for guests that will return to
+    the node but are not migrating yet. `stopped_mib` is the memory that the node's stopped VMs
+    would use; it is not reserved.
 
     `incoming` holds the UUIDs of VMs whose files have not all arrived yet.
     """
@@ -81,7 +81,9 @@ def loads_of_vm(vm: VmRecord, operations: Operations) -> dict[str, Load]:
         takes = _local_load(vm, on=True)
         found = dict.fromkeys(nodes, takes)
         if vm.home is not UNSET and vm.home not in nodes:
-            found[vm.home] = takes._replace(reserved_mib=takes.memory_mib, reserved_vcpus=takes.vcpus)
+            found[vm.home] = takes._replace(
+                reserved_mib=takes.memory_mib, reserved_vcpus=takes.vcpus
+            )
     for node in waits:
         found[node] = found[node]._replace(incoming=HashTrieSet([vm.uuid]))
     return found
@@ -121,7 +123,9 @@ def _sum(loads: list[Load]) -> Load:
 
 
 def update_index(loads: LoadIndex, old: dict[str, Load], new: dict[str, Load]) -> LoadIndex:
-    """Return the index after a VM's load, as returned by `loads_of_vm`, changes from `old` to `new`."""
+    """Return the index after a VM's load, as returned by `loads_of_vm`, changes from `old` to
+    `new`.
+    """
     if old == new:
         return loads
     for node in old | new:

@@ -38,7 +38,9 @@ def build_index(nodes: Nodes, loads: LoadIndex) -> MemoryUsageIndex:
     return MemoryUsageIndex({name: place for place, name in enumerate(names)}, percent)
 
 
-def update_index(usage: MemoryUsageIndex, nodes: Nodes, loads: LoadIndex, changed_nodes: Iterable[str]) -> MemoryUsageIndex:
+def update_index(
+    usage: MemoryUsageIndex, nodes: Nodes, loads: LoadIndex, changed_nodes: Iterable[str]
+) -> MemoryUsageIndex:
     """Return the index after the loads of the `changed_nodes` nodes have changed."""
     changed = {}
     for name in changed_nodes:

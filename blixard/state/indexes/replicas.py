@@ -23,7 +23,9 @@ def build_index(vms: Iterable[VmRecord]) -> ReplicasByNode:
     return HashTrieMap({node: HashTrieSet(uuids) for node, uuids in by_node.items()})
 
 
-def update_index(by_node: ReplicasByNode, uuid: str, old: VmRecord | None, new: VmRecord | None) -> ReplicasByNode:
+def update_index(
+    by_node: ReplicasByNode, uuid: str, old: VmRecord | None, new: VmRecord | None
+) -> ReplicasByNode:
     """Return the index after a VM changes; the same object if its replica nodes are unchanged."""
     had, has = _replica_nodes(old), _replica_nodes(new)
     for node in had - has:

@@ -31,7 +31,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.legacy_messages import stored_message
 from blixard.state.outcome import Refused
 from blixard.state.placement import cordons
-from blixard.state.tables.operations import put, add
+from blixard.state.tables.operations import add, put
 
 RuleResult = tuple[ClusterState, str]
 _S = OperationState
@@ -99,11 +99,15 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> RuleRes
     return add(state, new), new.id
 
 
-def _cordon_for_drain(state: ClusterState, command: c.Command, operation: OperationRecord) -> ClusterState:
+def _cordon_for_drain(
+    state: ClusterState, command: c.Command, operation: OperationRecord
+) -> ClusterState:
     """Cordon the node to drain. An earlier cordon is kept and outlasts a cancelled drain."""
     if operation.source in state.cordons:
         return state
-    state, _ = cordons.cordon(state, command, c.CordonNode(node=operation.source, reason=operation.message))
+    state, _ = cordons.cordon(
+        state, command, c.CordonNode(node=operation.source, reason=operation.message)
+    )
     cordon = replace(state.cordons[operation.source], operation=operation.id)
     return replace(state, cordons=state.cordons.insert(operation.source, cordon))
 
@@ -119,7 +123,11 @@ def vms_needing_step(state: ClusterState, node: str) -> list[VmRecord]:
 
     The drain only waits for VMs that are already shutting down or being deleted.
     """
-    return [vm for vm in cordons.possibly_running_vms(state, node) if cordons.is_on(vm) and not vm.deleting]
+    return [
+        vm
+        for vm in cordons.possibly_running_vms(state, node)
+        if cordons.is_on(vm) and not vm.deleting
+    ]
 
 
 def with_step_running(state: ClusterState, migration: OperationRecord) -> ClusterState:
@@ -182,7 +190,9 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> Rul
     return put(state, new), new.id
 
 
-def _apply_power_step(state: ClusterState, step: StepRecord, stop_timeout_seconds: int) -> ClusterState:
+def _apply_power_step(
+    state: ClusterState, step: StepRecord, stop_timeout_seconds: int
+) -> ClusterState:
     """Return the state in which the step's VM is set to start or to shut down."""
     vm = state.vms.get(step.vm)
     if vm is None or vm.deleting or vm.moving is not UNSET:
@@ -207,7 +217,9 @@ def remaining_vms(state: ClusterState, operation: OperationRecord) -> list[VmRec
     """
     steps = () if operation.plan is UNSET else operation.plan.steps
     stay = {step.vm for step in steps if step.way is PlannedWay.LEAVE}
-    on_node = [vm for vm in cordons.possibly_running_vms(state, operation.source) if vm.uuid not in stay]
+    on_node = [
+        vm for vm in cordons.possibly_running_vms(state, operation.source) if vm.uuid not in stay
+    ]
     moves = [move for move in state.operations_sorted() if not move.ended]
     coming = [state.vms.get(move.vm) for move in moves if move.target == operation.source]
     return on_node + [vm for vm in coming if vm is not None]

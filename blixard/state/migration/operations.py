@@ -1,9 +1,9 @@
 """Rules for migrations, including the transfer of a VM's run permit.
 
-A VM belongs to one node. A migration changes that node only in `_transfer_to_target`: when the source reports
-that the guest has left, or an operator confirms that the source's host is off. Files that an
-operation left on a node must be removed before the VM may migrate there again. The only other way
-to change a VM's node is in `blixard.state.failover`.
+A VM belongs to one node. A migration changes that node only in `_transfer_to_target`: when the
+source reports that the guest has left, or an operator confirms that the source's host is off. Files
+that an operation left on a node must be removed before the VM may migrate there again. The only
+other way to change a VM's node is in `blixard.state.failover`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from blixard.state.placement import affinity, cordons
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.old_disks import old_files_blocker
 from blixard.state.tables import vms as vm_table
-from blixard.state.tables.operations import leftover_operation, put, add
+from blixard.state.tables.operations import add, leftover_operation, put
 from blixard.state.vm import addresses, permits
 from blixard.state.vm.clones import pending_clone_blocker
 
@@ -123,7 +123,9 @@ def migration_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
     return old_files_blocker(state, vm, target)
 
 
-def check_participant_proposer(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> None:
+def check_participant_proposer(
+    state: ClusterState, command: c.Command, body: c.AdvanceOperation
+) -> None:
     """Check the proposer.
 
     :raises Refused: PERMISSION_DENIED if the node may not propose this transition.
@@ -169,7 +171,11 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
         tried = 0 if old.attempts is UNSET else old.attempts
         new = replace(new, attempts=tried + 1, arrived=UNSET, sending=UNSET)
     if body.state is _S.COMPLETING:
-        return _transfer_to_target(state, new) if old.state is not _S.COMPLETING else (put(state, new), new.id)
+        return (
+            _transfer_to_target(state, new)
+            if old.state is not _S.COMPLETING
+            else (put(state, new), new.id)
+        )
     if body.state in ENDED:
         return _end_operation(state, new), new.id
     return put(state, new), new.id
@@ -216,7 +222,9 @@ def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> 
     return _end_operation(state, new), old.id
 
 
-def expire_audit_fields(before: ClusterState, command: c.Command, body: c.ExpireOperation) -> tuple[str, ...]:
+def expire_audit_fields(
+    before: ClusterState, command: c.Command, body: c.ExpireOperation
+) -> tuple[str, ...]:
     """Return the audit fields: the state in which the migration missed its deadline."""
     return (f"operation={body.id}", f"deadline_missed={body.seen.value}")
 
@@ -329,7 +337,9 @@ def _transfer_to_target(state: ClusterState, operation: OperationRecord) -> Rule
     moved = replace(vm, node=operation.target, epoch=operation.epoch + 1, revision=vm.revision + 1)
     # A replica on the VM's own node protects nothing.
     moved = replica_rules.without_replica(moved, operation.target)
-    state = vm_table.put(replace(state, volumes=volumes), addresses.drop_unusable_addresses(state, moved))
+    state = vm_table.put(
+        replace(state, volumes=volumes), addresses.drop_unusable_addresses(state, moved)
+    )
     return put(state, replace(operation, overdue=UNSET)), operation.id
 
 

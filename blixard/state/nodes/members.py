@@ -51,7 +51,11 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleR
     if state.members:
         state = enrolments.record_use(state, body.enrolment, member.role)
     if member.role is MemberRole.VOTER:
-        if body.enrolment and state.enrolments[body.enrolment].or_agent is True and _has_max_voters(state):
+        if (
+            body.enrolment
+            and state.enrolments[body.enrolment].or_agent is True
+            and _has_max_voters(state)
+        ):
             member = replace(member, role=MemberRole.AGENT)
         else:
             _check_voter_limit(state)

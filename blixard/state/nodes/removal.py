@@ -20,13 +20,18 @@ from blixard.state.tables import vms as vm_table
 NAMES_SHOWN = 5
 
 
-def describe_data_loss(state: ClusterState, node: str, last_replicas: Mapping[str, str] | None = None) -> str:
+def describe_data_loss(
+    state: ClusterState, node: str, last_replicas: Mapping[str, str] | None = None
+) -> str:
     """Return a description of the data that only this node has, or '' if there is none.
 
-    :param last_replicas: replaces the result of `vms_with_last_replica_on`, if the caller knows more than the state.
+    :param last_replicas: replaces the result of `vms_with_last_replica_on`, if the caller knows
+        more than the state.
     """
     if last_replicas is None:
-        last_replicas = vms_with_last_replica_on(state, node) if state.level >= INTEGRITY_LEVEL else {}
+        last_replicas = (
+            vms_with_last_replica_on(state, node) if state.level >= INTEGRITY_LEVEL else {}
+        )
     saved = failover.fail_over_removed_node(state, node)
     stay = [vm.name for vm in state.vms_sorted() if vm.node == node != saved.vms[vm.uuid].node]
     kinds = {
@@ -37,7 +42,8 @@ def describe_data_loss(state: ClusterState, node: str, last_replicas: Mapping[st
     found = [f"the {kind} {_join_truncated(names)}" for kind, names in kinds.items() if names]
     if stay:
         found.append(
-            f"the data that the VMs {_join_truncated(stay)} wrote since their last replication (these VMs "
+            f"the data that the VMs {_join_truncated(stay)} wrote since their last replication "
+            "(these VMs "
             "would fail over to their replicas and stay stopped)"
         )
     if last_replicas:

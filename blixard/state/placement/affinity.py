@@ -69,7 +69,9 @@ def pending_batch_vms(state: ClusterState, parent_operation: str | UnsetType) ->
     return frozenset(step.vm for step in steps if step.state is not StepState.DONE)
 
 
-def allowed_nodes(state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()) -> AllowedNodes:
+def allowed_nodes(
+    state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()
+) -> AllowedNodes:
     """Return the nodes that the VM's placement groups allow."""
     if vm.spec.placement == _UNCONSTRAINED:
         return _ANY_NODE
@@ -79,7 +81,9 @@ def allowed_nodes(state: ClusterState, vm: VmRecord, migrating_vms: Collection[s
         # The group may span many nodes. Only on the VM's own node can the VM be the sole member, so
         # only that node needs a closer check.
         found = set(state.groups.get(group, _NO_MEMBERS))
-        off |= {node for node in found if node != vm.node or _other_members_on(state, vm, group, node)}
+        off |= {
+            node for node in found if node != vm.node or _other_members_on(state, vm, group, node)
+        }
     only: frozenset[str] | None = None
     for tie in _affinity_constraints(state, vm, migrating_vms):
         only = frozenset(tie.others) if only is None else only & tie.others.keys()
@@ -92,7 +96,9 @@ def _other_members_on(state: ClusterState, vm: VmRecord, group: Group, node: str
     return [uuid for uuid in uuids if uuid != vm.uuid]
 
 
-def _affinity_constraints(state: ClusterState, vm: VmRecord, migrating_vms: Collection[str]) -> Iterator[GroupConstraint]:
+def _affinity_constraints(
+    state: ClusterState, vm: VmRecord, migrating_vms: Collection[str]
+) -> Iterator[GroupConstraint]:
     """Yield the VM's affinity groups, with the current and home nodes of their other VMs.
 
     If the VM's own node is cordoned, group members on that node are ignored: they must leave too,
@@ -107,17 +113,23 @@ def _affinity_constraints(state: ClusterState, vm: VmRecord, migrating_vms: Coll
             yield GroupConstraint(tie.group, dict.fromkeys(homes, ()) | others)
 
 
-def accompanying_vms(state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()) -> list[VmRecord]:
+def accompanying_vms(
+    state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()
+) -> list[VmRecord]:
     """Return the VMs on the same node that will follow this VM to another node."""
     emptied = vm.node in state.cordons
     neighbours = {
-        uuid for tie in group_constraints(state, vm, "together") for uuid in tie.others.get(vm.node, ())
+        uuid
+        for tie in group_constraints(state, vm, "together")
+        for uuid in tie.others.get(vm.node, ())
     }
     following = (state.vms.get(uuid) for uuid in neighbours if emptied or uuid in migrating_vms)
     return [member for member in following if member is not None]
 
 
-def affinity_blocker(state: ClusterState, vm: VmRecord, node: str, migrating_vms: Collection[str] = ()) -> str:
+def affinity_blocker(
+    state: ClusterState, vm: VmRecord, node: str, migrating_vms: Collection[str] = ()
+) -> str:
     """Return which group and VMs keep the VM off `node`, or '' if the node is allowed."""
     if vm.spec.placement == _UNCONSTRAINED:
         return ""
@@ -132,37 +144,56 @@ def affinity_blocker(state: ClusterState, vm: VmRecord, node: str, migrating_vms
 
 
 def check(
-    state: ClusterState, command: Command, vm: VmRecord, node: str, migrating_vms: Collection[str] = ()
+    state: ClusterState,
+    command: Command,
+    vm: VmRecord,
+    node: str,
+    migrating_vms: Collection[str] = (),
 ) -> None:
     """Check that the VM's placement groups still allow `node`.
 
     :raises Refused: CONFLICT if another VM was placed meanwhile and now excludes the node.
     """
-    if command.level >= PLACEMENT_LEVEL and (why := affinity_blocker(state, vm, node, migrating_vms)):
+    if command.level >= PLACEMENT_LEVEL and (
+        why := affinity_blocker(state, vm, node, migrating_vms)
+    ):
         raise Refused(Code.CONFLICT, why, field="spec.placement")
 
 
-def no_allowed_node_reason(state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()) -> str:
+def no_allowed_node_reason(
+    state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()
+) -> str:
     """Return why the VM's groups exclude every node, or '' if some node is allowed."""
     off, only = allowed_nodes(state, vm, migrating_vms)
     left = frozenset(state.nodes) if only is None else only
     if left - off or (only is None and not off):
         return ""
-    reasons = [_describe_affinity(state, vm, tie) for tie in _affinity_constraints(state, vm, migrating_vms)]
+    reasons = [
+        _describe_affinity(state, vm, tie)
+        for tie in _affinity_constraints(state, vm, migrating_vms)
+    ]
     for node in sorted(left)[:NAMES_SHOWN]:
-        tie = next(candidate for candidate in group_constraints(state, vm, "apart") if node in candidate.others)
+        tie = next(
+            candidate
+            for candidate in group_constraints(state, vm, "apart")
+            if node in candidate.others
+        )
         reasons.append(_describe_anti_affinity(state, vm, tie, node))
     more = f", and likewise for {len(left)} more nodes" if len(left) > NAMES_SHOWN else ""
     remedy = "add a node, or make it prefer_apart" if only is None else "take it out of one of them"
     return f"{'; '.join(reasons)}{more}: {remedy}"
 
 
-def _describe_anti_affinity(state: ClusterState, vm: VmRecord, constraint: GroupConstraint, node: str) -> str:
+def _describe_anti_affinity(
+    state: ClusterState, vm: VmRecord, constraint: GroupConstraint, node: str
+) -> str:
     return f"{_describe_rule(vm, constraint)} off {_describe_node(state, constraint, node)}"
 
 
 def _describe_affinity(state: ClusterState, vm: VmRecord, constraint: GroupConstraint) -> str:
-    places = [_describe_node(state, constraint, node) for node in sorted(constraint.others)[:NAMES_SHOWN]]
+    places = [
+        _describe_node(state, constraint, node) for node in sorted(constraint.others)[:NAMES_SHOWN]
+    ]
     return f"{_describe_rule(vm, constraint)} on {', or '.join(places)}"
 
 

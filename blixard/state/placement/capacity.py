@@ -46,7 +46,9 @@ def node_capacity(state: ClusterState, node: str) -> NodeLoad:
     )
 
 
-def capacity_blocker(state: ClusterState, node: str, vm: VmRecord, *, on: bool | None = None) -> str:
+def capacity_blocker(
+    state: ClusterState, node: str, vm: VmRecord, *, on: bool | None = None
+) -> str:
     """Return why `node` lacks capacity for the record `vm`, or '' if the VM fits.
 
     Capacity that the node already reserves for this VM counts as available.
@@ -58,7 +60,9 @@ def capacity_blocker(state: ClusterState, node: str, vm: VmRecord, *, on: bool |
 
 
 def compute_blocker(state: ClusterState, node: str, vm: VmRecord) -> str:
-    """Like `capacity_blocker`, but check only memory and CPUs, for a VM whose files are on the node."""
+    """Like `capacity_blocker`, but check only memory and CPUs, for a VM whose files are on the
+    node.
+    """
     found = _shortages(state, node, vm, on=None)
     reason = next((reason for reason, kind in found if kind != "disk"), "")
     return redact_usage(reason) if isinstance(state, ScopedState) else reason
@@ -125,7 +129,9 @@ def _per_mille(part: int, total: int) -> int:
     return -(-part * 1000 // total)
 
 
-def _exceeded_limits(before: ClusterState, after: ClusterState, body: c.Body) -> Iterator[tuple[str, str]]:
+def _exceeded_limits(
+    before: ClusterState, after: ClusterState, body: c.Body
+) -> Iterator[tuple[str, str]]:
     """Yield (reason, resource kind) for each limit that a command's added demand exceeds."""
     match body:
         case c.CreateVm() | c.ImportVm():
@@ -210,7 +216,9 @@ def _shortages(
         yield reason, "disk"
 
 
-def disk_space_blocker(state: ClusterState, node: str, vm: VmRecord, *, extra_bytes: int = 0) -> str:
+def disk_space_blocker(
+    state: ClusterState, node: str, vm: VmRecord, *, extra_bytes: int = 0
+) -> str:
     """Return why the node lacks disk space for the VM's files, or '' if they fit.
 
     :param extra_bytes: bytes to be copied to the node, in addition to the images that it lacks.
@@ -244,7 +252,9 @@ def guest_limits(rules: PlacementRules, node: NodeRecord) -> Taken:
     )
 
 
-def _disk_demand_mib(state: ClusterState, node: str, vm: VmRecord, extra_bytes: int) -> tuple[int, int]:
+def _disk_demand_mib(
+    state: ClusterState, node: str, vm: VmRecord, extra_bytes: int
+) -> tuple[int, int]:
     """Return the MiB of files already bound for `node`, and the additional MiB that `vm` needs.
 
     An image that several VMs wait for is counted once.
@@ -266,7 +276,9 @@ def _disk_demand_mib(state: ClusterState, node: str, vm: VmRecord, extra_bytes: 
             moved += replica.size_bytes
     own = _missing_images(state, node, vm)
     more = sum(size for sha256, size in own.items() if sha256 not in images)
-    return _ceil_mib(sum(images.values()) + moved), _ceil_mib(more + extra_bytes + _remaining_migration_bytes(state, node, vm))
+    return _ceil_mib(sum(images.values()) + moved), _ceil_mib(
+        more + extra_bytes + _remaining_migration_bytes(state, node, vm)
+    )
 
 
 def _missing_images(state: ClusterState, node: str, vm: VmRecord) -> dict[str, int]:

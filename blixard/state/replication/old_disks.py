@@ -28,7 +28,9 @@ RuleResult = tuple[ClusterState, str]
 ID_CHARACTERS = 8
 
 
-def record_old_disk(state: ClusterState, vm: VmRecord, node: str, volumes: Iterable[str]) -> ClusterState:
+def record_old_disk(
+    state: ClusterState, vm: VmRecord, node: str, volumes: Iterable[str]
+) -> ClusterState:
     """Return the state in which `node` must set aside its files of the VM and of the volumes.
 
     :param volumes: the names of the volumes.

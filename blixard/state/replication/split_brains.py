@@ -35,7 +35,9 @@ def audit_resource(before: ClusterState, body: ReportSplitBrain) -> str:
     return f"old-disk/{body.id}" if vm is None else f"vm/{vm.name}"
 
 
-def audit_fields(before: ClusterState, command: c.Command, body: ReportSplitBrain) -> tuple[str, ...]:
+def audit_fields(
+    before: ClusterState, command: c.Command, body: ReportSplitBrain
+) -> tuple[str, ...]:
     """Return the audit fields: where the guest still ran, and since when it had no permit."""
     old = before.old_disks.get(body.id)
     if old is None:

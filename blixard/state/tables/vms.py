@@ -29,12 +29,17 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         "groups": affinity_groups.update_index(state.groups, old, vm, state.operations),
     }
     if not node_load.is_unchanged(old, vm):
-        had, has = node_load.loads_of_vm(old, state.operations), node_load.loads_of_vm(vm, state.operations)
+        had, has = (
+            node_load.loads_of_vm(old, state.operations),
+            node_load.loads_of_vm(vm, state.operations),
+        )
         changed |= _load_fields(state, had, has)
     if vm.name != old.name:
         changed["vm_names"] = state.vm_names.remove(old.name).insert(vm.name, vm.uuid)
     if vm.node != old.node:
-        changed["residents"] = vms_by_node.with_vm(vms_by_node.without_vm(state.vms_by_node, old), vm)
+        changed["residents"] = vms_by_node.with_vm(
+            vms_by_node.without_vm(state.vms_by_node, old), vm
+        )
     if vm.standbys is not old.standbys:
         changed["holdings"] = replica_index.update_index(state.replicas_by_node, vm.uuid, old, vm)
     if vm.clone_of is UNSET and old.clone_of is not UNSET:
@@ -49,19 +54,26 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
 def with_loads(
     state: ClusterState, old_loads: dict[str, node_load.Load], new_loads: dict[str, node_load.Load]
 ) -> ClusterState:
-    """Return the state after a VM's load changes from `old_loads` to `new_loads` while its record does not."""
+    """Return the state after a VM's load changes from `old_loads` to `new_loads` while its record
+    does not.
+    """
     return replace(state, **_load_fields(state, old_loads, new_loads))
 
 
 def _load_fields(
     state: ClusterState, old_loads: dict[str, node_load.Load], new_loads: dict[str, node_load.Load]
 ) -> dict[str, object]:
-    """Return the state fields to replace when a VM's load changes from `old_loads` to `new_loads`."""
+    """Return the state fields to replace when a VM's load changes from `old_loads` to
+    `new_loads`.
+    """
     if old_loads == new_loads:
         return {}
     now = node_load.update_index(state.loads, old_loads, new_loads)
     touched = old_loads.keys() | new_loads.keys()
-    return {"loads": now, "fullness": node_usage.update_index(state.memory_usage, state.nodes, now, touched)}
+    return {
+        "loads": now,
+        "fullness": node_usage.update_index(state.memory_usage, state.nodes, now, touched),
+    }
 
 
 def _insert(state: ClusterState, vm: VmRecord) -> ClusterState:

@@ -61,7 +61,10 @@ def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
             message = f"the subnet of network nat on node {vm.node} has changed"
             raise Refused(Code.CONFLICT, message, field="spec.nics")
         free = is_free_on(state, address, vm.uuid, vm.node)
-        if not free or (any(other_vms_with_address(state, address, vm.uuid)) and not is_subnet_full(state, subnet)):
+        if not free or (
+            any(other_vms_with_address(state, address, vm.uuid))
+            and not is_subnet_full(state, subnet)
+        ):
             message = f"{address} was assigned to another VM concurrently"
             raise Refused(Code.CONFLICT, message, field="spec.nics")
 
@@ -81,7 +84,9 @@ def drop_unusable_addresses(state: ClusterState, vm: VmRecord) -> VmRecord:
         return is_free_on(state, address, vm.uuid, vm.node)
 
     nics = tuple(
-        replace(nic, address="") if nic.network == NAT_NETWORK and not is_usable(nic.address) else nic
+        replace(nic, address="")
+        if nic.network == NAT_NETWORK and not is_usable(nic.address)
+        else nic
         for nic in vm.spec.nics
     )
     return vm if nics == vm.spec.nics else replace(vm, spec=replace(vm.spec, nics=nics))

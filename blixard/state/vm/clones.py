@@ -37,7 +37,9 @@ def _source_disk_blocker(source: VmRecord) -> str:
 
 def cloning_blocker(state: ClusterState, source: VmRecord, cloning: Cloning) -> str:
     """Return why the source's disks cannot be copied as `cloning` specifies, or '' if they can."""
-    if reason := _source_disk_blocker(source) or ("" if cloning.snapshot else saved_memory_blocker(source)):
+    if reason := _source_disk_blocker(source) or (
+        "" if cloning.snapshot else saved_memory_blocker(source)
+    ):
         return reason
     if source.reverting_to is not None:
         return f"VM {source.name} is being reverted to snapshot {source.reverting_to.snapshot}"
@@ -171,7 +173,11 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
     if source is None:
         raise Refused(Code.CONFLICT, "the VM to clone was deleted concurrently", field="clone_of")
     how = clone.cloning
-    if reason := plain_copy_blocker(source) if how is UNSET else cloning_blocker(state, source, how):
+    if (
+        reason := plain_copy_blocker(source)
+        if how is UNSET
+        else cloning_blocker(state, source, how)
+    ):
         raise Refused(Code.CONFLICT, reason, field="clone_of")
     if source.node != clone.node:
         raise Refused(
@@ -190,7 +196,9 @@ def check_not_being_copied(state: ClusterState, vm: VmRecord) -> None:
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
 
 
-def finish_clone(state: ClusterState, command: c.Command, body: c.CloneMade) -> tuple[ClusterState, str]:
+def finish_clone(
+    state: ClusterState, command: c.Command, body: c.CloneMade
+) -> tuple[ClusterState, str]:
     """Record that a clone has its disks, which lifts the limits on its source."""
     vm = permits.require_vm(state, body.uuid)
     state = release_cloned_volumes(state, vm, deleting=False)

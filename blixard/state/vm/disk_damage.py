@@ -27,7 +27,9 @@ def report(
     return vm_table.put(state, replace(vm, disk_damage=body.disks or UNSET)), vm.uuid
 
 
-def audit_fields(before: ClusterState, command: c.Command, body: ReportDiskDamage) -> tuple[str, ...]:
+def audit_fields(
+    before: ClusterState, command: c.Command, body: ReportDiskDamage
+) -> tuple[str, ...]:
     """Return the audit fields: the damaged disks."""
     names = (f"volume/{disk.volume}" if disk.volume else "root" for disk in body.disks)
     return (f"damaged={','.join(names) or 'none'}",)

@@ -273,7 +273,9 @@ def encrypt_user_data(state: ClusterState, command: c.Command, body: c.SealVm) -
     return vm_table.put(state, sealed), vm.uuid
 
 
-def audit_guest_access(state: ClusterState, command: c.Command, body: c.NoteGuestAccess) -> RuleResult:
+def audit_guest_access(
+    state: ClusterState, command: c.Command, body: c.NoteGuestAccess
+) -> RuleResult:
     """Check that the VM exists and change nothing. The command only produces an audit record."""
     vm = _require_undeleted_vm(state, body.uuid)
     return state, vm.uuid

@@ -15,7 +15,11 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
-from blixard.state.vm.clones import check_not_being_copied, check_not_being_read, saved_memory_blocker
+from blixard.state.vm.clones import (
+    check_not_being_copied,
+    check_not_being_read,
+    saved_memory_blocker,
+)
 
 RuleResult = tuple[ClusterState, str]
 

@@ -194,7 +194,9 @@ def _require_volume(state: ClusterState, name: str) -> VolumeRecord:
     return volume
 
 
-def _require_same_volume(state: ClusterState, body: c.RemoveVolume | c.ReportVolume) -> VolumeRecord:
+def _require_same_volume(
+    state: ClusterState, body: c.RemoveVolume | c.ReportVolume
+) -> VolumeRecord:
     """Return the volume that the command refers to, not a later volume with the same name."""
     volume = _require_volume(state, body.name)
     if volume.uuid != body.uuid:

@@ -16,12 +16,17 @@ from blixard.schema import convert
 from blixard.schema.descriptors import PACKAGE, message_class
 from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs
-from blixard.transport.grpc.errors import translate_channel_close, error_of, current_status, most_specific_status
+from blixard.transport.grpc.errors import (
+    current_status,
+    error_of,
+    most_specific_status,
+    translate_channel_close,
+)
 from blixard.transport.grpc.handlers import CALLER_KEY, REQUEST_ID_KEY
 from blixard.transport.grpc.window import WINDOW_OPTIONS
+from blixard.transport.input_sender import CallEnded, InputSender
 from blixard.transport.integers import check_integers
 from blixard.transport.limits import MIB
-from blixard.transport.sending import CallEnded, InputSender
 from blixard.transport.unreachable import probe, unavailable, unreachable
 
 _FRAME_BYTES = MIB // 4
@@ -235,13 +240,17 @@ async def _upload(call: Any, method: Method, request: Value, body: AsyncIterator
     except ExceptionGroup as group:
         # The first failure, of the call or of the body, is the cause of the other.
         first = group.exceptions[0]
-        raise (most_specific_status(ends, first) if isinstance(first, grpc.aio.AioRpcError) else first) from None
+        raise (
+            most_specific_status(ends, first) if isinstance(first, grpc.aio.AioRpcError) else first
+        ) from None
     finally:
         call.cancel()
     return reply
 
 
-async def _send_upload(call: Any, method: Method, request: Value, body: AsyncIterator[bytes]) -> None:
+async def _send_upload(
+    call: Any, method: Method, request: Value, body: AsyncIterator[bytes]
+) -> None:
     frame: Any = message_class(f"{method.name}Frame")  # its fields are known only at run time
     try:
         await call.write(frame(request=convert.to_message(request)).SerializeToString())

@@ -15,15 +15,15 @@ import structlog
 from h2.errors import ErrorCodes
 
 from blixard.aiokit.tasks import spawn
-from blixard.transport.allowance import MemoryBudget
+from blixard.transport.grpc.frame_quota import FrameQuota
 from blixard.transport.grpc.http2.faults import ConnectionFault
-from blixard.transport.grpc.http2.intake import FrameBuffer
+from blixard.transport.grpc.http2.frame_buffer import FrameBuffer
 from blixard.transport.grpc.http2.session import STREAMS_MAX, Session
 from blixard.transport.grpc.http2.stream import Headers, Stream
-from blixard.transport.grpc.serving import Metadata, ServerCall
+from blixard.transport.grpc.server_call import Metadata, ServerCall
 from blixard.transport.grpc.status import NOT_GRPC_RESPONSE
-from blixard.transport.grpc.turns import FrameQuota
 from blixard.transport.limits import MIB, Limits
+from blixard.transport.memory_budget import MemoryBudget
 
 _log = structlog.get_logger(__name__)
 
@@ -65,7 +65,9 @@ class Connection(asyncio.Protocol):
         self._calls: dict[Stream, ServerCall] = {}
         self._tasks: dict[Stream, asyncio.Task[None]] = {}
         self._transport: Any = None
-        self._processing_scheduled = self._flush_scheduled = self._write_paused = self._disconnecting = False
+        self._processing_scheduled = self._flush_scheduled = self._write_paused = (
+            self._disconnecting
+        ) = False
         self._received_data = self._ping_sent = False
         self._last_unsent_bytes: int | None = None
         self._timers: list[asyncio.TimerHandle] = []
@@ -259,7 +261,10 @@ class Connection(asyncio.Protocol):
         if len(self._calls) >= STREAMS_MAX:
             self._session.reset(stream, ErrorCodes.REFUSED_STREAM)
             return
-        handler = self._find_handler(CallDetails(header_values.get(":path", ""), metadata)) or _UNKNOWN_METHOD_HANDLER
+        handler = (
+            self._find_handler(CallDetails(header_values.get(":path", ""), metadata))
+            or _UNKNOWN_METHOD_HANDLER
+        )
         limit = self._limits.max_request_bytes
         call = ServerCall(
             self._session, self.flush, stream, handler, metadata, limit, self._memory, self._host

@@ -39,7 +39,10 @@ def status_of(
     :param status: overrides the status that belongs to the error's code.
     """
     status = status or _STATUS[error.code]
-    message, field = _truncate(error.message, _MESSAGE_BYTES_MAX), _truncate(error.field, _FIELD_BYTES_MAX)
+    message, field = (
+        _truncate(error.message, _MESSAGE_BYTES_MAX),
+        _truncate(error.field, _FIELD_BYTES_MAX),
+    )
     trailing: list[tuple[str, str | bytes]] = [(CODE_KEY, error.code.value)]
     if field:
         trailing.append((FIELD_KEY, quote(field, safe=".[]_-")))

@@ -30,7 +30,7 @@ from blixard.transport.calls import (
 )
 from blixard.transport.grpc.errors import status_of
 from blixard.transport.limits import Limits
-from blixard.transport.pulse import StreamKeepalive
+from blixard.transport.stream_keepalive import StreamKeepalive
 
 TRANSPORT_NAME = "grpc"
 REQUEST_ID_KEY = "blixard-request-id"

@@ -16,11 +16,11 @@ from weakref import WeakValueDictionary
 
 import grpc
 
-from blixard.transport.accepting import Acceptor
-from blixard.transport.allowance import MemoryBudget
-from blixard.transport.grpc.connection import Connection, CallDetails
-from blixard.transport.grpc.turns import FrameQuota
+from blixard.transport.acceptor import Acceptor
+from blixard.transport.grpc.connection import CallDetails, Connection
+from blixard.transport.grpc.frame_quota import FrameQuota
 from blixard.transport.limits import Limits
+from blixard.transport.memory_budget import MemoryBudget
 
 CONNECTIONS_MAX = 8192
 """Maximum number of open connections. At the limit, the oldest idle connection is closed."""
@@ -74,7 +74,9 @@ class Listener:
             idle = (connection for connection in self._connections if connection.is_idle)
             if (oldest := next(idle, None)) is not None:
                 oldest.close()
-        return Connection(self._find_handler, self._limits, memory, self._frame_quota, self._connections, host)
+        return Connection(
+            self._find_handler, self._limits, memory, self._frame_quota, self._connections, host
+        )
 
     def _find_handler(self, details: CallDetails) -> Any:
         for handler in self._handlers:

@@ -57,7 +57,11 @@ class _Descriptors:
         with suppress(KeyError):
             return _find_descriptor("FindFileContainingSymbol", symbol)
         service, _, method = symbol.rpartition(".")
-        return _find_descriptor("FindServiceByName", service).methods_by_name[method].containing_service.file
+        return (
+            _find_descriptor("FindServiceByName", service)
+            .methods_by_name[method]
+            .containing_service.file
+        )
 
     def FindMessageTypeByName(self, name: str) -> Any:  # noqa: N802 - as above
         """Return a message type by name.

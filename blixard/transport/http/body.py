@@ -63,7 +63,11 @@ def read_upload(
         raise invalid("Content-Type", f"the body is a form ({content_type[:40]}): {_RAW_BODY_HINT}")
     loop = asyncio.get_running_loop()
     parts = _read_parts(request, limits, lambda: loop.time() + limits.read_seconds)
-    return _reject_text(parts, content_type) if binary and content_type in _TEXT_CONTENT_TYPES else parts
+    return (
+        _reject_text(parts, content_type)
+        if binary and content_type in _TEXT_CONTENT_TYPES
+        else parts
+    )
 
 
 async def _reject_text(
@@ -80,7 +84,10 @@ async def _reject_text(
             zero = zero or b"\0" in part
             yield part
     if not zero:
-        raise invalid("Content-Type", f"the body is text ({content_type}), as sent by curl -d: {_RAW_BODY_HINT}")
+        raise invalid(
+            "Content-Type",
+            f"the body is text ({content_type}), as sent by curl -d: {_RAW_BODY_HINT}",
+        )
 
 
 def is_incomplete(request: web.BaseRequest) -> bool:

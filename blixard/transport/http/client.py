@@ -19,11 +19,16 @@ from blixard.model.older_form import older_form
 from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs, deadline_after
 from blixard.transport.http.codec import JSON, PREFIX, decode_error, decode_reply
-from blixard.transport.http.conversing import ERROR_LINE, CLOSE_TIMEOUT_SECONDS, InputsFailed, replies
-from blixard.transport.http.dialling import Dialler, DiallingConnector
+from blixard.transport.http.dialler import Dialler, DiallingConnector
+from blixard.transport.http.websocket_client import (
+    CLOSE_TIMEOUT_SECONDS,
+    ERROR_LINE,
+    InputsFailed,
+    replies,
+)
 from blixard.transport.integers import check_integers
 from blixard.transport.limits import MIB
-from blixard.transport.silence import keepalive_socket
+from blixard.transport.tcp_keepalive import keepalive_socket
 from blixard.transport.unreachable import Unreachable, unavailable, unreachable
 
 _CONNECT_SECONDS = 10.0
@@ -187,7 +192,9 @@ class HttpClient:
         check_integers(request)
         upload = None if body is None else _Upload(body)
         try:
-            async with self._request(method, _encode_request(request), request_id, seconds, upload) as reply:
+            async with self._request(
+                method, _encode_request(request), request_id, seconds, upload
+            ) as reply:
                 if reply.status != HTTPStatus.OK:
                     data = await reply.read()
                     raise decode_error(data) or self._not_blixard_error(reply.status)

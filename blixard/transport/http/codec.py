@@ -131,7 +131,9 @@ def _drop_unknown_fields(hint: Any, item: Any) -> Any:
         return [_drop_unknown_fields(typing.get_args(hint)[0], element) for element in item]
     if isinstance(hint, type) and issubclass(hint, Value) and isinstance(item, dict):
         hints = typing.get_type_hints(hint)
-        return {name: _drop_unknown_fields(hints[name], item[name]) for name in item if name in hints}
+        return {
+            name: _drop_unknown_fields(hints[name], item[name]) for name in item if name in hints
+        }
     return item
 
 

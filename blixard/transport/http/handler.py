@@ -30,14 +30,20 @@ from blixard.transport.calls import (
     run_stream,
     run_unary,
 )
-from blixard.transport.http import openapi, repeated_keys, tickets
+from blixard.transport.http import duplicate_keys, openapi, tickets
 from blixard.transport.http.body import read_request, read_upload
 from blixard.transport.http.codec import PREFIX, decode_request, encode_error
-from blixard.transport.http.replies import LineStream, MethodNotAllowedError, error_response, plain_response, send
-from blixard.transport.http.upgrade import WebSocketCall
+from blixard.transport.http.replies import (
+    LineStream,
+    MethodNotAllowedError,
+    error_response,
+    plain_response,
+    send,
+)
+from blixard.transport.http.websocket_server import WebSocketCall
 from blixard.transport.limits import Limits
 from blixard.transport.proxies import FORWARDED_FOR, TrustedProxies
-from blixard.transport.pulse import StreamKeepalive
+from blixard.transport.stream_keepalive import StreamKeepalive
 
 TRANSPORT_NAME = "http"
 _PEERCRED = struct.Struct("3i")  # struct ucred: pid, uid, gid; unix(7), SO_PEERCRED
@@ -91,13 +97,17 @@ class Handler:
             body = read_upload(request, self._limits, binary=_is_unverified_upload(method, message))
             async with aclosing(body):
                 call = self._build_call(request, method, principal, message, body)
-                return await self._serve_unary(request, call, repeated_keys.warning(_query_json(request)))
+                return await self._serve_unary(
+                    request, call, duplicate_keys.warning(_query_json(request))
+                )
         data = await read_request(request, self._limits)
-        message, warning = decode_request(method.request, data), repeated_keys.warning(data)
+        message, warning = decode_request(method.request, data), duplicate_keys.warning(data)
         if method.kind is Kind.SERVER_STREAM:
             lines = LineStream(request, self._limits, _warning_headers(warning))
             return await self._serve_stream(request, method, principal, message, outcome, lines)
-        return await self._serve_unary(request, self._build_call(request, method, principal, message), warning)
+        return await self._serve_unary(
+            request, self._build_call(request, method, principal, message), warning
+        )
 
     async def _serve_page(self, request: web.BaseRequest) -> web.Response:
         """Return the response for a path that is not an API method."""
@@ -160,7 +170,9 @@ class Handler:
     ) -> Call:
         address = request.remote or ""
         if address and self._proxies:
-            address = self._proxies.caller_address(address, request.headers.getall(FORWARDED_FOR, ()))
+            address = self._proxies.caller_address(
+                address, request.headers.getall(FORWARDED_FOR, ())
+            )
         return Call(
             method=method,
             request=message,
@@ -279,7 +291,7 @@ def _query_json(request: web.BaseRequest) -> bytes:
 
 
 def _warning_headers(warning: str) -> dict[str, str]:
-    return {repeated_keys.HEADER: warning} if warning else {}
+    return {duplicate_keys.HEADER: warning} if warning else {}
 
 
 def _is_unverified_upload(method: Method, message: Value) -> bool:

@@ -17,7 +17,7 @@ from blixard.schema.methods import METHODS, Kind, Method
 from blixard.schema.plain_keywords import with_keywords
 from blixard.transport.http import openapi_errors, tickets
 from blixard.transport.http.codec import BYTES, JSON, NDJSON, PREFIX
-from blixard.transport.http.openapi_errors import METHOD_NOT_ALLOWED, errors, error_response
+from blixard.transport.http.openapi_errors import METHOD_NOT_ALLOWED, error_response, errors
 from blixard.transport.http.openapi_rules import ALWAYS_PRESENT, RULES
 from blixard.transport.status import CONTENT_TOO_LARGE, TOO_MANY_REQUESTS
 
@@ -66,7 +66,9 @@ def encoded_document() -> bytes:
 
 def document() -> Json:
     """Return the document. Its version is the API version, not the daemon version."""
-    schemas = components((m.request for m in METHODS), (m.reply for m in METHODS), RULES, ALWAYS_PRESENT)
+    schemas = components(
+        (m.request for m in METHODS), (m.reply for m in METHODS), RULES, ALWAYS_PRESENT
+    )
     methods = {PREFIX + m.key: {_http_method(m): _operation(m, schemas)} for m in METHODS}
     return {
         "openapi": "3.1.0",
@@ -164,7 +166,11 @@ def _upgrade_responses(method: Method) -> Json:
         f"A WebSocket: each message is a JSON object, {method.request.__name__} from the caller "
         f"(`request` is the first), {method.reply.__name__} from the daemon."
     )
-    return {"101": {"description": text}, "426": error_response("Not a WebSocket handshake."), **errors()}
+    return {
+        "101": {"description": text},
+        "426": error_response("Not a WebSocket handshake."),
+        **errors(),
+    }
 
 
 def _success_response(method: Method) -> Json:
@@ -210,7 +216,10 @@ def _page_paths() -> Json:
         "/metrics": {"get": page("metrics", "Get Prometheus metrics", text)},
         PATH: {
             "get": page(
-                "openapi", "Get this OpenAPI document", _json_content({"type": "object"}), TOO_MANY_REQUESTS
+                "openapi",
+                "Get this OpenAPI document",
+                _json_content({"type": "object"}),
+                TOO_MANY_REQUESTS,
             )
         },
         tickets.PATH: {"post": ticket},

@@ -5,7 +5,7 @@ from __future__ import annotations
 from blixard.model.errors import Code, Reason
 from blixard.schema.json_schema import Json, reference
 from blixard.transport.http.codec import JSON
-from blixard.transport.status import HTTP_STATUS, CONTENT_TOO_LARGE, TOO_MANY_REQUESTS
+from blixard.transport.status import CONTENT_TOO_LARGE, HTTP_STATUS, TOO_MANY_REQUESTS
 
 METHOD_NOT_ALLOWED = 405
 
@@ -26,7 +26,9 @@ _CODE_DESCRIPTIONS = {
 _OTHER_STATUS_DESCRIPTIONS = {
     METHOD_NOT_ALLOWED: "`invalid_argument`: use the HTTP method named in `Allow`",
     CONTENT_TOO_LARGE: "`resource_exhausted`: the request is too long",
-    TOO_MANY_REQUESTS: "`resource_exhausted`: rate limit exceeded; retry after the time in `Retry-After`",
+    TOO_MANY_REQUESTS: (
+        "`resource_exhausted`: rate limit exceeded; retry after the time in `Retry-After`"
+    ),
 }
 STATUSES = sorted({*HTTP_STATUS.values(), *_OTHER_STATUS_DESCRIPTIONS})
 
@@ -108,6 +110,10 @@ def error_response(text: str) -> Json:
 
 
 def _status_response(status: int) -> Json:
-    meanings = (f"`{code.value}`: {_CODE_DESCRIPTIONS[code]}" for code in Code if HTTP_STATUS[code] == status)
+    meanings = (
+        f"`{code.value}`: {_CODE_DESCRIPTIONS[code]}"
+        for code in Code
+        if HTTP_STATUS[code] == status
+    )
     found = error_response(_OTHER_STATUS_DESCRIPTIONS.get(status) or "; ".join(meanings))
     return {**found, "headers": _HEADERS[status]} if status in _HEADERS else found

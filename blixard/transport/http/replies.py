@@ -66,7 +66,9 @@ async def send(request: web.BaseRequest, reply: web.Response, limits: Limits) ->
         reply.force_close()
     if isinstance(body := reply.body, bytes) and len(body) >= COMPRESS_BYTES_MIN:
         await compress(request, reply, body)
-    async with nullcontext() if _can_send_immediately(request, body) else write_timeout(request, limits):
+    async with (
+        nullcontext() if _can_send_immediately(request, body) else write_timeout(request, limits)
+    ):
         await reply.prepare(request)
         await reply.write_eof()
     return reply

@@ -17,7 +17,7 @@ from aiohttp.http_exceptions import LineTooLong
 
 from blixard.model.errors import BlixardError, Code
 from blixard.services.base.call import Dispatcher
-from blixard.transport.accepting import Acceptor
+from blixard.transport.acceptor import Acceptor
 from blixard.transport.calls import Observer, null_observer
 from blixard.transport.http.handler import Handler
 from blixard.transport.http.replies import error_response

@@ -16,10 +16,10 @@ from blixard.transport.calls import (
     check_inputs,
     deadline_after,
     find_method,
+    null_observer,
     observe_call,
     run_stream,
     run_unary,
-    null_observer,
 )
 from blixard.transport.integers import check_integers
 

@@ -12,13 +12,13 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema import convert
 from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs
+from blixard.transport.input_sender import CallEnded, InputSender
 from blixard.transport.integers import check_integers
 from blixard.transport.quic import framing
+from blixard.transport.quic.alpn_protocols import ALPNS
 from blixard.transport.quic.connections import ConnectionPool
-from blixard.transport.quic.families import ALPNS
-from blixard.transport.quic.flow import FramedStream
+from blixard.transport.quic.framed_stream import FramedStream
 from blixard.transport.quic.framing import FrameKind, FrameParser, Head
-from blixard.transport.sending import CallEnded, InputSender
 from blixard.transport.unreachable import unavailable
 
 _PART_BYTES = 256 * 1024
@@ -47,7 +47,13 @@ class QuicClient:
         address: str = "",
     ) -> None:
         self._connections = connections
-        self._head_fields = (caller, f"Bearer {token}" if token else "", incarnation, principal, address)
+        self._head_fields = (
+            caller,
+            f"Bearer {token}" if token else "",
+            incarnation,
+            principal,
+            address,
+        )
 
     async def unary(
         self,
@@ -160,7 +166,9 @@ class _Call:
             raise framing.decode_error(frame[1])
         return convert.decode(self._method.reply, frame[1])
 
-    def start_sending(self, items: AsyncIterator[Any], write: Callable[[Any], Awaitable[None]]) -> None:
+    def start_sending(
+        self, items: AsyncIterator[Any], write: Callable[[Any], Awaitable[None]]
+    ) -> None:
         """Start sending `items` in the background while replies are read."""
         self._sender = InputSender(items, write=write, finish=self._finish, abort=self._abort)
 

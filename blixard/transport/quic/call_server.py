@@ -16,25 +16,25 @@ from blixard.model.errors import BlixardError, Code, invalid
 from blixard.schema import convert
 from blixard.schema.methods import BY_KEY, Kind, Method
 from blixard.services.base.call import Call, Dispatcher
-from blixard.transport.allowance import MemoryBudget
 from blixard.transport.calls import (
     UNKNOWN,
     Observer,
     Origin,
     deadline_after,
     find_method,
+    null_observer,
     observe_call,
     run_stream,
     run_unary,
-    null_observer,
 )
 from blixard.transport.limits import Limits
+from blixard.transport.memory_budget import MemoryBudget
 from blixard.transport.quic import framing
-from blixard.transport.quic.crew import TaskPool, Job
-from blixard.transport.quic.families import ALPNS
-from blixard.transport.quic.flow import FramedStream
+from blixard.transport.quic.alpn_protocols import ALPNS
+from blixard.transport.quic.framed_stream import FramedStream
 from blixard.transport.quic.framing import FrameKind, FrameParser, Head
 from blixard.transport.quic.ports import Connection, Reader, Stream
+from blixard.transport.quic.task_pool import Job, TaskPool
 
 TRANSPORT_NAME = "quic"
 T = TypeVar("T")
@@ -110,8 +110,12 @@ class CallServer:
                     raise invalid(
                         "method", f"{method.key} requires the ALPN protocol {ALPNS[method.service]}"
                     )
-                request = convert.decode(method.request, await self._expect_frame(flow, FrameKind.MESSAGE))
-                await self._send_replies(flow, self._build_call(flow, method, head, origin, request))
+                request = convert.decode(
+                    method.request, await self._expect_frame(flow, FrameKind.MESSAGE)
+                )
+                await self._send_replies(
+                    flow, self._build_call(flow, method, head, origin, request)
+                )
         except BlixardError as error:
             flow.end(framing.encode_error(error))
         except ConnectionError:
@@ -126,7 +130,9 @@ class CallServer:
     async def _send_replies(self, flow: FramedStream, call: Call) -> None:
         if call.method.kind in {Kind.UNARY, Kind.UPLOAD}:
             reply = convert.encode(await run_unary(self._dispatcher, call))
-            await flow.send_last(framing.encode_message(reply), timeout_seconds=self._limits.write_seconds)
+            await flow.send_last(
+                framing.encode_message(reply), timeout_seconds=self._limits.write_seconds
+            )
             return
         async with aclosing(run_stream(self._dispatcher, call)) as items:
             async for item in items:
@@ -134,7 +140,9 @@ class CallServer:
                 await flow.send(data, timeout_seconds=self._limits.write_seconds)
         await flow.send_last(timeout_seconds=self._limits.write_seconds)
 
-    def _build_call(self, flow: FramedStream, method: Method, head: Head, origin: Origin, request: Value) -> Call:
+    def _build_call(
+        self, flow: FramedStream, method: Method, head: Head, origin: Origin, request: Value
+    ) -> Call:
         converses = method.kind is Kind.BIDIRECTIONAL
         return Call(
             method=method,
@@ -146,7 +154,9 @@ class CallServer:
             request_id=head.request_id,
             caller=head.caller,
             deadline=deadline_after(head.seconds),
-            body=_CallerInput(partial(self._read_part, flow)) if method.kind is Kind.UPLOAD else None,
+            body=_CallerInput(partial(self._read_part, flow))
+            if method.kind is Kind.UPLOAD
+            else None,
             inputs=_CallerInput(partial(_read_item, flow, method)) if converses else None,
         )
 

@@ -6,7 +6,7 @@ import asyncio
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.quic.flow import FramedStream
+from blixard.transport.quic.framed_stream import FramedStream
 from blixard.transport.quic.ports import Connection, Engine, PeerAddress
 from blixard.transport.unreachable import NotSent, unavailable
 

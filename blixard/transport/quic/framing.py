@@ -148,7 +148,7 @@ class FrameParser:
     :param versioned: whether the first byte is the version.
     """
 
-    __slots__ = ("_offset", "_data", "_limit", "_expects_version", "_needed_bytes")
+    __slots__ = ("_data", "_expects_version", "_limit", "_needed_bytes", "_offset")
 
     def __init__(self, limit: int = _LENGTH_MAX, *, versioned: bool = False) -> None:
         self._limit = limit

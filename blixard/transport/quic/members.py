@@ -12,12 +12,13 @@ from blixard.transport.quic.call_client import QuicClient
 from blixard.transport.quic.connections import ConnectionPool
 from blixard.transport.quic.engine import QuicEngine
 from blixard.transport.quic.framing import Head
-from blixard.transport.quic.lines import QuicPeerStream
+from blixard.transport.quic.peer_streams import QuicPeerStream
 from blixard.transport.quic.ports import PeerAddress
 
 
 class QuicPeers:
-    """Implements `blixard.transport.strategy.peers.PeerTransport` and `blixard.transport.lines.PeerStreams`.
+    """Implements `blixard.transport.strategy.peers.PeerTransport` and
+    `blixard.transport.peer_streams.PeerStreams`.
 
     Nodes have the same address as for gRPC: the UDP port has the same number as the TCP port.
 

@@ -43,8 +43,8 @@ class Stream(Protocol):
     def write(self, data: bytes, *, end: bool = False) -> bool:
         """Send bytes. Return False if the writer should wait for `Reader.on_writable`.
 
-        After the last write, False means that `Reader.on_writable` is called when nearly all data is
-        acknowledged. Data is buffered until it is acknowledged, so ignoring False costs memory.
+        After the last write, False means that `Reader.on_writable` is called when nearly all data
+        is acknowledged. Data is buffered until it is acknowledged, so ignoring False costs memory.
         Writing to a broken stream does nothing.
         """
         ...

@@ -18,11 +18,11 @@ BACKOFF_SECONDS_MAX = 30.0
 class Circuit:
     """The state of a circuit breaker.
 
-    `since` is the time of the last state change. `last_reply_at` is the time of the last reply, or None
-    if there was no reply or a reply is overdue.
+    `since` is the time of the last state change. `last_reply_at` is the time of the last reply, or
+    None if there was no reply or a reply is overdue.
 
-    `failures` counts how often the circuit opened without staying closed for `BACKOFF_SECONDS_MAX` in
-    between. The backoff therefore also grows if probes succeed but calls fail.
+    `failures` counts how often the circuit opened without staying closed for `BACKOFF_SECONDS_MAX`
+    in between. The backoff therefore also grows if probes succeed but calls fail.
     """
 
     state: CircuitState = CircuitState.CLOSED

@@ -12,9 +12,9 @@ from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs
 from blixard.transport.endpoint import Endpoint
 from blixard.transport.integers import check_integers
+from blixard.transport.strategy.attempts import CallAttempts
 from blixard.transport.strategy.links import NodeLinks
-from blixard.transport.strategy.silence import await_while_reachable
-from blixard.transport.strategy.trip import CallAttempts
+from blixard.transport.strategy.liveness import await_while_reachable
 from blixard.transport.unreachable import Unreachable
 
 T = TypeVar("T")
@@ -26,10 +26,13 @@ class FallbackEndpoint:
     If a transport fails during a call, the call is retried on the next transport when that is safe.
     Otherwise the caller gets the error, and the next call uses the other transport.
 
-    :param open_endpoint: returns the endpoint for a transport. Called once per transport that is used.
+    :param open_endpoint: returns the endpoint for a transport. Called once per transport that is
+        used.
     """
 
-    def __init__(self, links: NodeLinks, open_endpoint: Callable[[TransportKind], Endpoint]) -> None:
+    def __init__(
+        self, links: NodeLinks, open_endpoint: Callable[[TransportKind], Endpoint]
+    ) -> None:
         self._links = links
         self._open_endpoint = open_endpoint
         self._endpoints: dict[TransportKind, Endpoint] = {}
@@ -54,7 +57,11 @@ class FallbackEndpoint:
             try:
                 with attempt:
                     reply = endpoint.unary(
-                        method, request, request_id=request_id, timeout=trip.seconds_left(), body=sent
+                        method,
+                        request,
+                        request_id=request_id,
+                        timeout=trip.seconds_left(),
+                        body=sent,
                     )
                     if trip.can_retry(streamed=sent is not None):
                         return await await_while_reachable(attempt.link, reply)
@@ -92,7 +99,9 @@ class FallbackEndpoint:
                             yield item
                 return
             except Unreachable as error:
-                if not trip.should_retry(error, streamed=given or (sent is not None and sent.started)):
+                if not trip.should_retry(
+                    error, streamed=given or (sent is not None and sent.started)
+                ):
                     raise
 
     async def close(self) -> None:

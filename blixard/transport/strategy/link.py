@@ -17,12 +17,12 @@ from blixard.transport.endpoint import Endpoint
 from blixard.transport.strategy.adaptive import RoundTrip, with_sample
 from blixard.transport.strategy.circuit import (
     Circuit,
-    is_probe_due,
     after_failure,
-    after_timeout,
     after_probe,
-    start_probe,
     after_success,
+    after_timeout,
+    is_probe_due,
+    start_probe,
 )
 from blixard.transport.unreachable import Unreachable
 
@@ -97,7 +97,9 @@ class Link:
 
     def record_failure(self, started_at: float, error: BlixardError) -> None:
         """Record that the transport failed for a call started at `started_at`."""
-        self._set_circuit(after_failure(self.circuit, started_at=started_at, now=self._now()), str(error))
+        self._set_circuit(
+            after_failure(self.circuit, started_at=started_at, now=self._now()), str(error)
+        )
 
     def record_unsupported(self, service: str) -> None:
         """Record that the transport works, but the node does not serve `service` over it."""
@@ -154,7 +156,9 @@ class Link:
         try:
             error = await self._health_check_error()
         except Exception as defect:
-            self._set_circuit(after_probe(self.circuit, succeeded=False, now=self._now()), str(defect))
+            self._set_circuit(
+                after_probe(self.circuit, succeeded=False, now=self._now()), str(defect)
+            )
             raise
         now = self._now()
         if not error:
@@ -168,7 +172,9 @@ class Link:
         except BlixardError as unknown:
             return str(unknown)
         try:
-            await endpoint.unary(_HEALTH_CHECK, HealthCheckRequest(), timeout=self.timeouts.probe_seconds)
+            await endpoint.unary(
+                _HEALTH_CHECK, HealthCheckRequest(), timeout=self.timeouts.probe_seconds
+            )
         except BlixardError as error:
             if isinstance(error, Unreachable) or error.code is Code.DEADLINE_EXCEEDED:
                 return str(error)

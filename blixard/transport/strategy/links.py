@@ -16,7 +16,8 @@ class NodeLinks:
     """The health of each transport to one node, kept across calls.
 
     :param node: the other node's name for logs.
-    :param probe_endpoints: for each transport to the node, a factory of endpoints for this node's own calls.
+    :param probe_endpoints: for each transport to the node, a factory of endpoints for this node's
+        own calls.
     """
 
     def __init__(
@@ -61,7 +62,9 @@ class NodeLinks:
             preferred, {kind: self._links[kind].state(service) for kind in preferred}
         )
 
-    def count_selection(self, kind: TransportKind, preferred: TransportOrder, group: ServiceGroup) -> None:
+    def count_selection(
+        self, kind: TransportKind, preferred: TransportOrder, group: ServiceGroup
+    ) -> None:
         """Count the selection of a transport in the metrics."""
         self.metrics.calls.labels(kind.value, group.value).inc()
         if kind is not preferred[0]:

@@ -10,7 +10,7 @@ from blixard.model.base import Value
 from blixard.model.transport import TransportKind, TransportLink
 from blixard.observability.metrics import TransportMetrics
 from blixard.services.base.call import Call
-from blixard.transport import carrying
+from blixard.transport import image_relay
 from blixard.transport.endpoint import Endpoint
 from blixard.transport.strategy.endpoint import FallbackEndpoint
 from blixard.transport.strategy.link import ProbeTimeouts
@@ -56,18 +56,20 @@ class PeerRouter:
 
     async def unary(self, to: int, call: Call) -> Value:
         """As Peers.unary."""
-        return await carrying.unary(self._endpoint(to, call), call)
+        return await image_relay.unary(self._endpoint(to, call), call)
 
     async def stream(self, to: int, call: Call) -> AsyncGenerator[Value, None]:
         """As Peers.stream."""
-        async with aclosing(carrying.stream(self._endpoint(to, call), call)) as items:
+        async with aclosing(image_relay.stream(self._endpoint(to, call), call)) as items:
             async for item in items:
                 yield item
 
     def links(self) -> tuple[TransportLink, ...]:
         """Return the status of each transport to each node that has been called."""
         return tuple(
-            link for number in sorted(self._links, key=self._name_of) for link in self._link_statuses(number)
+            link
+            for number in sorted(self._links, key=self._name_of)
+            for link in self._link_statuses(number)
         )
 
     async def forget(self, member: int) -> None:
@@ -86,14 +88,19 @@ class PeerRouter:
             links = self._links[member] = NodeLinks(
                 self._name_of(member),
                 self.rules,
-                {kind: self._probe_endpoint(wire, member) for kind, wire in self._transports.items()},
+                {
+                    kind: self._probe_endpoint(wire, member)
+                    for kind, wire in self._transports.items()
+                },
                 metrics=self._metrics,
                 timeouts=self._timeouts,
             )
         return links
 
     def _endpoint(self, to: int, call: Call) -> FallbackEndpoint:
-        return FallbackEndpoint(self.links_to(to), lambda kind: self._transports[kind].endpoint(to, call))
+        return FallbackEndpoint(
+            self.links_to(to), lambda kind: self._transports[kind].endpoint(to, call)
+        )
 
     def _probe_endpoint(self, transport: PeerTransport, to: int) -> Callable[[], Endpoint]:
         return lambda: transport.endpoint(to, None)

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from blixard.model.errors import Code
 from blixard.model.transport import CircuitState, ServiceGroup, TransportKind
-from blixard.transport.lines import PeerStream, PeerStreams
+from blixard.transport.peer_streams import PeerStream, PeerStreams
 from blixard.transport.strategy.adaptive import Choice, update_choice
 from blixard.transport.strategy.link import Link
 from blixard.transport.strategy.links import NodeLinks
@@ -21,7 +21,8 @@ _CLOSED = CircuitState.CLOSED
 
 
 class RaftStreams:
-    """Implements `blixard.transport.lines.PeerStreams`. `measure` must run in the background.
+    """Implements `blixard.transport.peer_streams.PeerStreams`. `measure` must run in the
+    background.
 
     Raft cannot wait for a probe. A stream therefore starts on a transport that is known to work,
     and switches once the preferred transport has replied. A switch can duplicate or delay messages,
@@ -31,20 +32,27 @@ class RaftStreams:
     """
 
     def __init__(
-        self, rules: Rules, streams: Mapping[TransportKind, PeerStreams], links: Callable[[int], NodeLinks]
+        self,
+        rules: Rules,
+        streams: Mapping[TransportKind, PeerStreams],
+        links: Callable[[int], NodeLinks],
     ) -> None:
         self._rules = rules
         self._streams = streams
         self._links = links
         self._choices: dict[int, Choice] = {}
 
-    def open(self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None) -> PeerStream:
+    def open(
+        self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None
+    ) -> PeerStream:
         """As Lines.open."""
         links, preferred = self._links(member), self._preferred(member)
         kind = _best_transport(links, preferred)
         line = self._streams[kind].open(member, purpose, on_end=on_end)
         links.count_selection(kind, preferred, ServiceGroup.RAFT)
-        return _TrackedStream(line, links[kind], lambda: _best_transport(links, self._preferred(member)) is kind)
+        return _TrackedStream(
+            line, links[kind], lambda: _best_transport(links, self._preferred(member)) is kind
+        )
 
     def reset_backoff(self, member: int, purpose: str) -> None:
         """As Lines.revive."""

@@ -35,7 +35,9 @@ def enabled_transports(mode: TransportMode) -> TransportOrder:
     return (_GRPC, _IROH) if mode is TransportMode.DUAL else (TransportKind(mode.value),)
 
 
-def transports_for(rules: Rules, group: ServiceGroup, available: Collection[TransportKind]) -> TransportOrder:
+def transports_for(
+    rules: Rules, group: ServiceGroup, available: Collection[TransportKind]
+) -> TransportOrder:
     """Return the transports for a call of `group`, best first, among those `available`.
 
     A node without QUIC is called over gRPC regardless of `fallback_to_grpc`. That setting applies
@@ -47,7 +49,9 @@ def transports_for(rules: Rules, group: ServiceGroup, available: Collection[Tran
     return _with_fallback(rules, _IROH if group in rules.prefer_iroh_for else _GRPC)
 
 
-def raft_transports(rules: Rules, adaptive_choice: TransportKind, available: Collection[TransportKind]) -> TransportOrder:
+def raft_transports(
+    rules: Rules, adaptive_choice: TransportKind, available: Collection[TransportKind]
+) -> TransportOrder:
     """Return the transports for Raft messages, best first.
 
     gRPC is available to Raft in every mode, and is the fallback regardless of `fallback_to_grpc`. A
@@ -71,7 +75,9 @@ def _with_fallback(rules: Rules, first: TransportKind) -> TransportOrder:
     return (_IROH, _GRPC) if rules.fallback_to_grpc else (_IROH,)
 
 
-def healthy_first(transports: TransportOrder, states: Mapping[TransportKind, CircuitState]) -> TransportOrder:
+def healthy_first(
+    transports: TransportOrder, states: Mapping[TransportKind, CircuitState]
+) -> TransportOrder:
     """Return `transports` with working transports before failed transports.
 
     No transport is dropped, so a call is never refused without an attempt.

@@ -21,10 +21,10 @@ from blixard.cli.doctor.facts import (
     NetworkFacts,
     PathFacts,
     Port,
+    Requirements,
     Software,
     Storage,
     System,
-    Requirements,
 )
 from blixard.model.cluster import Member, MemberClock
 from blixard.model.vm_backup import VmBackupStore

@@ -18,7 +18,7 @@ from blixard.config.loader import load
 from blixard.security import pki
 from blixard.security.node_identity import NodeIdentity
 from tests.cli.conftest import Run
-from tests.support.daemon import DaemonProcess
+from tests.support.programs.daemon import DaemonProcess
 
 MOUNTS = """\
 22 1 8:1 / / rw - ext4 /dev/sda1 rw

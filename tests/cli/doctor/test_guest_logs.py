@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from blixard.cli.doctor.facts import GuestLogs, Level
-from blixard.cli.doctor.guest_logs import gather, check_settings
+from blixard.cli.doctor.guest_logs import check_settings, gather
 
 
 def found(tmp_path: Path, *, qemu: str | None = None, virtlogd: str | None = None) -> GuestLogs:

@@ -9,7 +9,7 @@ import pytest
 
 from blixard.transport.http.server import HttpServer
 from tests.support.api_node import ApiNode
-from tests.support.ssh_home import home, start_sshd
+from tests.support.ssh.ssh_home import home, start_sshd
 
 __all__ = ["home", "start_sshd"]
 

@@ -11,8 +11,8 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.client.retry import NEVER
 from blixard.model.errors import BlixardError, Code
-from tests.support.ssh_home import SshHome
-from tests.support.sshd import make_key
+from tests.support.ssh.ssh_home import SshHome
+from tests.support.ssh.sshd import make_key
 
 Add = Callable[[Path], None]
 

@@ -9,7 +9,7 @@ import pytest
 from blixard.client.grammar import read
 from blixard.client.ssh.route import parse_route, route_to
 from blixard.model.errors import BlixardError
-from tests.support.ssh_home import SshHome
+from tests.support.ssh.ssh_home import SshHome
 
 SAID = """\
 user anna

@@ -15,8 +15,8 @@ from blixard.client.retry import NEVER
 from blixard.model.errors import BlixardError, Code
 from tests.client.conftest import QUICK
 from tests.support.api_node import BOOT_LOG, STALL, ApiNode
-from tests.support.ssh_home import SshHome
-from tests.support.sshd import proxy
+from tests.support.ssh.ssh_home import SshHome
+from tests.support.ssh.sshd import proxy
 
 CONTENT = os.urandom(5_000_000)
 FORBIDDEN = ("AllowStreamLocalForwarding no",)

@@ -35,7 +35,7 @@ from ansible_collections.blixard.core.plugins.module_utils import (
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.tests.unit.values import options
-from tests.support.daemon import DaemonProcess, scratch_directory
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
 Task = Callable[..., dict[str, Any]]
 SMALL = {"image": "tiny:1", "memory": 64}

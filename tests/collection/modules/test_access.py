@@ -9,7 +9,7 @@ import pytest
 
 from tests.collection.modules.conftest import SMALL, Task, result_of
 from tests.conftest import Daemons
-from tests.support.daemon import DaemonProcess
+from tests.support.programs.daemon import DaemonProcess
 
 
 @pytest.fixture

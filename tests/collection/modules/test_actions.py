@@ -10,7 +10,7 @@ import pytest
 from ansible.parsing.vault import VaultLib, VaultSecret
 
 from tests.collection.conftest import Play
-from tests.support.daemon import DaemonProcess
+from tests.support.programs.daemon import DaemonProcess
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ import pytest
 
 from blixard.cli.main import main
 from tests.collection.modules.conftest import SMALL, Task, names
-from tests.support.daemon import DaemonProcess
+from tests.support.programs.daemon import DaemonProcess
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ from ansible_collections.blixard.core.plugins.module_utils._operation import GET
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, reply
 from ansible_collections.blixard.core.tests.unit.values import operation, plan
 from tests.collection.modules.conftest import SMALL, Task, result_of
-from tests.support.cluster import Cluster
-from tests.support.daemon import scratch_directory
+from tests.support.clusters.daemons import Cluster
+from tests.support.programs.daemon import scratch_directory
 
 
 def test_only_the_given_rules_change(task: Task) -> None:

@@ -18,7 +18,7 @@ from blixard.cli.vm.cloud_init import build_user_data as by_command
 from blixard.cloud_init.passwords import hashed
 from tests.collection.conftest import Play
 from tests.collection.modules.conftest import SMALL, Task
-from tests.support.public_keys import public_key
+from tests.support.ssh.public_keys import public_key
 
 ANNA, BEN = public_key(1), public_key(2, "Ben, at home")
 OWN = "#cloud-config\ntimezone: UTC\n"

@@ -10,7 +10,7 @@ import pytest
 
 from blixard.model.foreign import ForeignDomain
 from tests.collection.modules.conftest import SMALL, Task, result_of
-from tests.collection.test_rolling_live import Cluster, cluster
+from tests.collection.test_rolling_migration_live import Cluster, cluster
 
 __all__ = ["cluster"]
 pytestmark = pytest.mark.slow

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.collection.modules.conftest import SMALL, Task, names
-from tests.support.daemon import DaemonProcess
+from tests.support.programs.daemon import DaemonProcess
 
 
 def test_one_task_creates_updates_and_then_changes_nothing(task: Task) -> None:

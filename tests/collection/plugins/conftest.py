@@ -9,7 +9,7 @@ import pytest
 
 from blixard.client import Client
 from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
-from tests.support.daemon import DaemonProcess, scratch_directory
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
 
 @pytest.fixture(scope="module")

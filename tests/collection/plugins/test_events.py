@@ -23,7 +23,7 @@ from blixard.model.vm import Power, VmSpec
 from blixard.state import audit
 from blixard.state.cluster import ClusterState
 from tests.collection.plugins.conftest import damage_an_image
-from tests.support.daemon import ROOT, DaemonProcess
+from tests.support.programs.daemon import ROOT, DaemonProcess
 
 EXTENSIONS = ROOT / "ansible_collections/blixard/core/extensions"
 SOURCE = runpy.run_path(str(EXTENSIONS / "eda/plugins/event_source/events.py"))

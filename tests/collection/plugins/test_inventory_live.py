@@ -19,8 +19,8 @@ import yaml
 from blixard.client import Client
 from blixard.model.cluster import Role
 from blixard.model.vm import Power, VmSpec
-from tests.e2e.conftest import ansible_environment
-from tests.support.daemon import DaemonProcess
+from tests.support.programs.daemon import DaemonProcess
+from tests.system.e2e.conftest import ansible_environment
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from blixard.model.vm import Power, VmSpec
 from tests.collection.conftest import Play
 from tests.collection.modules.conftest import result_of
 from tests.collection.plugins.test_inventory_live import Listed, source
-from tests.support.daemon import DaemonProcess
+from tests.support.programs.daemon import DaemonProcess
 
 pytestmark = pytest.mark.slow
 

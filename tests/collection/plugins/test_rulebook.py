@@ -16,9 +16,9 @@ from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Role
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.collection.plugins.conftest import damage_an_image, small_disk
-from tests.e2e.conftest import ansible_environment
-from tests.support.cluster import Cluster
-from tests.support.daemon import ROOT, scratch_directory
+from tests.support.clusters.daemons import Cluster
+from tests.support.programs.daemon import ROOT, scratch_directory
+from tests.system.e2e.conftest import ansible_environment
 
 pytestmark = [
     pytest.mark.long,

@@ -12,7 +12,7 @@ import yaml
 from blixard.client.aio import AsyncClient
 from tests.collection.conftest import ROOT
 from tests.collection.hosts import Hosts
-from tests.collection.test_rolling_live import Cluster, cluster, hosts
+from tests.collection.test_rolling_migration_live import Cluster, cluster, hosts
 from tests.collection.usage.shell import Shell
 
 __all__ = ["cluster", "hosts"]

@@ -22,15 +22,15 @@ from blixard.model.cluster import Role
 from blixard.model.placement import NodeState
 from blixard.services.base.call import Call
 from blixard.services.pipeline import Pipeline
-from tests.collection import test_rolling_live
+from tests.collection import test_rolling_migration_live
 from tests.collection.conftest import ROOT, TIMEOUT_S
 from tests.collection.hosts import Hosts
-from tests.collection.test_rolling_live import Cluster, put_vms, running
+from tests.collection.test_rolling_migration_live import Cluster, put_vms, running
 from tests.collection.usage.awx_api import Awx, Json, Request
 from tests.collection.usage.awx_jobs import Jobs
 from tests.collection.usage.awx_schema import DESCRIPTION, problems
 from tests.collection.usage.shell import Shell
-from tests.support import web
+from tests.support.network import web_server as web
 
 pytestmark = pytest.mark.slow
 TOKEN, SSH_KEY = "secret-api-token", "secret-ssh-key"
@@ -87,13 +87,13 @@ def description() -> Json:
 
 @pytest.fixture(autouse=True)
 def downloads_from_loopback(monkeypatch: pytest.MonkeyPatch) -> None:
-    usual = test_rolling_live.settings
+    usual = test_rolling_migration_live.settings
 
     def settings(root: Path, name: str, **cluster: object) -> Settings:
         made = usual(root, name, **cluster)
         return replace(made, images=replace(made.images, allow_addresses=("127.0.0.1/32",)))
 
-    monkeypatch.setattr(test_rolling_live, "settings", settings)
+    monkeypatch.setattr(test_rolling_migration_live, "settings", settings)
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.model.vm import WaitCondition
 from tests.collection.conftest import ROOT, Play
-from tests.collection.test_rolling_live import Cluster, put_vms, running
+from tests.collection.test_rolling_migration_live import Cluster, put_vms, running
 
 
 @pytest.mark.long

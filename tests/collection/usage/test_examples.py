@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from blixard.config import settings as s
 from blixard.hypervisor.fake import agent
 from blixard.model.foreign import ForeignDomain
-from tests.collection import test_rolling_live
+from tests.collection import test_rolling_migration_live
 from tests.collection.conftest import ROOT, Play
 from tests.collection.modules.conftest import Task, result_of
-from tests.collection.test_rolling_live import Cluster
+from tests.collection.test_rolling_migration_live import Cluster
 
 PLUGINS = ROOT / "ansible_collections/blixard/core/plugins"
 FILES = sorted([*PLUGINS.glob("modules/*.py"), *PLUGINS.glob("lookup/*.py")])
@@ -36,7 +36,7 @@ def examples(file: Path) -> str:
 
 @pytest.fixture(autouse=True)
 def hosts_as_described(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    plain = test_rolling_live.settings
+    plain = test_rolling_migration_live.settings
 
     def settings(root: Path, name: str, **cluster: object) -> s.Settings:
         made = plain(root, name, **cluster)
@@ -47,8 +47,8 @@ def hosts_as_described(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
             images=s.Images(import_dirs=(str(tmp_path),), allow_addresses=("127.0.0.1/32",)),
         )
 
-    monkeypatch.setattr(test_rolling_live, "settings", settings)
-    # Real guests run real programs in tests/e2e.
+    monkeypatch.setattr(test_rolling_migration_live, "settings", settings)
+    # Real guests run real programs in tests/system/e2e.
     for program, like in {"uname": "echo", "sh": "true", "test": "false"}.items():
         monkeypatch.setitem(agent._PROGRAMS, program, agent._PROGRAMS[like])
 

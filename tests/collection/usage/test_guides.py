@@ -19,14 +19,15 @@ import yaml
 from blixard.client.aio import AsyncClient
 from tests.collection.conftest import ROOT
 from tests.collection.hosts import Hosts
-from tests.collection.test_rolling_live import MIB, NAMES, Cluster, running
+from tests.collection.test_rolling_migration_live import MIB, NAMES, Cluster, running
 from tests.collection.usage.shell import Shell
 
 COLLECTION = ROOT / "ansible_collections/blixard/core"
 PAGES = COLLECTION / "docs/docsite/rst"
 GUIDES = ("first_cluster", "day_two", "disaster")
 BLOCK = re.compile(r"^\.\. code-block:: \S+\n(?:   :caption: (\S+)\n)?\n((?:   .*\n|\n)+)", re.M)
-# The stand-in hosts are this machine, where nothing may be installed. tests/lab runs the real role.
+# The stand-in hosts are this machine, where nothing may be installed. tests/system/lab runs the
+# real role.
 NODE_TASKS = [{"ansible.builtin.assert": {"that": "blixard_wheel_path is file"}}]
 
 

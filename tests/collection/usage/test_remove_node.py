@@ -9,7 +9,7 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.model.vm import VmSpec
 from tests.collection.conftest import ROOT
-from tests.collection.test_rolling_live import MIB, NAMES, Cluster, put_vms, running
+from tests.collection.test_rolling_migration_live import MIB, NAMES, Cluster, put_vms, running
 from tests.collection.usage.shell import Shell
 
 pytestmark = pytest.mark.long

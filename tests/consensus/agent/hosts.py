@@ -13,15 +13,15 @@ from pathlib import Path
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.options import Options
-from blixard.consensus.storage.raft.creating import create_for_bootstrap, create_for_join
+from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap, create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.grpc.peer import PeerCallbacks, PeerNetwork
-from tests.consensus.raft.machine import Ledger
-from tests.support.members import CLUSTER, authority, member
-from tests.transport.grpc.peer.rig import free_port
+from tests.consensus.raft.state_machines import Ledger
+from tests.support.security.member_certificates import CLUSTER, authority, member
+from tests.transport.grpc.peer.harness import free_port
 
 SECONDS = 120
 MEMBERS = (1, 2, 3)
@@ -52,7 +52,9 @@ class Hosts:
     def found(self) -> None:
         """Make the files of the members."""
         for number in MEMBERS:
-            create_for_bootstrap(self._directory(number), identity(number), ConfState(voters=MEMBERS), ())
+            create_for_bootstrap(
+                self._directory(number), identity(number), ConfState(voters=MEMBERS), ()
+            )
 
     async def join(self, *numbers: int, known: Iterable[int] = MEMBERS) -> None:
         """Make the files of agents, which know some members, and start them."""

@@ -15,20 +15,20 @@ from functools import partial
 from pathlib import Path
 
 from blixard.consensus.core.messages import ConfState
-from blixard.consensus.etcd.access import ClientConfig
+from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.consensus.etcd.directory import create
 from blixard.consensus.etcd.engine import EtcdEngine
 from blixard.consensus.etcd.options import BATCH_BYTES_MAX, Options
 from blixard.consensus.ports import Consensus, StateMachine
 from blixard.consensus.raft.engine import RaftEngine
-from blixard.consensus.storage.raft.creating import create_for_bootstrap
+from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity, read_identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.consensus.storage.record import PAYLOAD_BYTES_MAX
 from tests.consensus.raft.cluster import QUICK
-from tests.consensus.raft.machine import Recorder
 from tests.consensus.raft.network import Wire, Wires
+from tests.consensus.raft.state_machines import Recorder
 
 
 @dataclass(frozen=True)

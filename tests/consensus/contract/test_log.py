@@ -8,7 +8,7 @@ import pytest
 
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.contract.clusters import Cluster
-from tests.consensus.raft.machine import Recorder
+from tests.consensus.raft.state_machines import Recorder
 from tests.support.tasks import start_task
 
 

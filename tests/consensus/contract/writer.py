@@ -12,7 +12,7 @@ import sys
 
 from blixard.consensus.fatal import exit_process
 from tests.consensus.contract.clusters import attach
-from tests.consensus.raft.machine import Recorder
+from tests.consensus.raft.state_machines import Recorder
 
 
 async def main(kind: str, name: str, *place: str) -> None:

@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import Any
 
 from blixard.consensus.core.messages import ConfState
-from blixard.consensus.etcd.access import ClientConfig
+from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.consensus.etcd.engine import EtcdEngine
 from blixard.consensus.etcd.errors import EtcdError, UncertainOutcome
 from blixard.consensus.etcd.options import Options
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.storage.raft.identity import Identity
 from tests.consensus.contract.clusters import draw, joined
-from tests.consensus.raft.machine import Recorder
+from tests.consensus.raft.state_machines import Recorder
 from tests.support.tasks import start_task
 
 A = ord("a")

@@ -6,8 +6,8 @@ import socket
 
 import pytest
 
-from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.etcd.client import EtcdClient
+from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.consensus.etcd.errors import UncertainOutcome
 
 

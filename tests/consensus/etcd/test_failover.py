@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from blixard.consensus.etcd.access import ClientConfig
+from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.consensus.etcd.directory import create
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.contract.clusters import OnEtcd
 from tests.consensus.etcd.harness import Work, check, make, running
-from tests.support.etcd import Etcd, etcd
+from tests.support.clusters.etcd import Etcd, etcd
 
 ROOT = Path(__file__).parents[3]
 MARKER = re.compile(rb"^[a-z]-\d{6}\.$", re.MULTILINE)
@@ -27,7 +27,9 @@ async def test_an_etcd_that_is_killed_in_the_middle_of_appends_loses_nothing(
     tmp_path: Path,
 ) -> None:
     with etcd(tmp_path) as server:
-        nodes = [make(tmp_path, name, ClientConfig(endpoints=server.endpoints)) for name in ("a", "b")]
+        nodes = [
+            make(tmp_path, name, ClientConfig(endpoints=server.endpoints)) for name in ("a", "b")
+        ]
         async with running(*nodes):
             work = Work(nodes)
             for _ in range(2):
@@ -42,7 +44,9 @@ async def test_an_etcd_that_is_killed_in_the_middle_of_appends_loses_nothing(
 @pytest.mark.slow
 async def test_a_minority_of_etcd_may_end_or_freeze(tmp_path: Path) -> None:
     with etcd(tmp_path, members=3) as server:
-        nodes = [make(tmp_path, name, ClientConfig(endpoints=server.endpoints)) for name in ("a", "b")]
+        nodes = [
+            make(tmp_path, name, ClientConfig(endpoints=server.endpoints)) for name in ("a", "b")
+        ]
         async with running(*nodes):
             work = Work(nodes)
             for member in range(3):

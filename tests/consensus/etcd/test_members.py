@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from blixard.consensus.core.messages import ConfChange, ConfState
-from blixard.consensus.etcd.access import ClientConfig
+from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.etcd.harness import Node, make, running
-from tests.support.etcd import Etcd
+from tests.support.clusters.etcd import Etcd
 
 A, B = ord("a"), ord("b")
 
@@ -48,13 +48,18 @@ async def test_who_has_no_vote_any_more_hands_over(access: ClientConfig, tmp_pat
 async def test_members_of_etcd_are_not_ours_to_change(access: ClientConfig, tmp_path: Path) -> None:
     node = make(tmp_path, "a", access)
     async with running(node):
-        for call in (node.engine.change_configuration(ConfChange()), node.engine.transfer_leadership(B)):
+        for call in (
+            node.engine.change_configuration(ConfChange()),
+            node.engine.transfer_leadership(B),
+        ):
             with pytest.raises(BlixardError, match="managed by who runs it") as caught:
                 await call
             assert caught.value.code is Code.UNSUPPORTED
 
 
-async def test_a_log_that_was_there_is_never_begun_anew(access: ClientConfig, tmp_path: Path) -> None:
+async def test_a_log_that_was_there_is_never_begun_anew(
+    access: ClientConfig, tmp_path: Path
+) -> None:
     def refuse() -> Identity:
         raise BlixardError(Code.FAILED_PRECONDITION, "this node had a log")
 

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from blixard.consensus.etcd.access import ClientConfig
 from blixard.consensus.etcd.client import EtcdClient
+from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.consensus.etcd.errors import DatabaseFull
 from tests.consensus.etcd.harness import Node, Work, check, lose_some_answers, make, running
-from tests.support.etcd import Etcd
+from tests.support.clusters.etcd import Etcd
 
 
 @pytest.fixture

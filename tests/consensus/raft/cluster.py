@@ -13,13 +13,13 @@ from blixard.consensus.core.messages import ConfState
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.options import Options
-from blixard.consensus.storage.raft.creating import create_for_bootstrap, create_for_join
+from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap, create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.model.errors import BlixardError, Code
-from tests.consensus.raft.machine import Ledger
 from tests.consensus.raft.network import Wire, Wires
+from tests.consensus.raft.state_machines import Ledger
 
 SECONDS = 120
 """How long anything may take on a busy machine."""

@@ -15,16 +15,16 @@ import pytest
 
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.fatal import exit_process
-from blixard.consensus.raft.alone import NoNetwork
 from blixard.consensus.raft.engine import RaftEngine
+from blixard.consensus.raft.no_network import NoNetwork
 from blixard.consensus.raft.options import Options
 from blixard.consensus.storage.log import SEGMENT_BYTES
-from blixard.consensus.storage.raft.creating import create_for_bootstrap
+from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.store import RaftStore
-from tests.consensus.raft.machine import Recorder
+from tests.consensus.raft.state_machines import Recorder
 
 IDENTITY = Identity(cluster_id="c", node_id=1, incarnation=1)
 

@@ -12,8 +12,8 @@ from msgspec.msgpack import decode
 
 from blixard.consensus.core.messages import Message
 from blixard.consensus.raft.ports import Inbox, LogPosition
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, SnapshotRef
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.model.errors import BlixardError, Code
 
 

@@ -24,7 +24,7 @@ from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.raft.ports import Inbox
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.raft.cluster import QUICK, SECONDS, Cluster, running
-from tests.consensus.raft.machine import Ledger, event_loop_goes_on
+from tests.consensus.raft.state_machines import Ledger, event_loop_goes_on
 from tests.support.tasks import start_task
 
 
@@ -164,7 +164,12 @@ async def test_members_come_and_go(tmp_path: Path) -> None:
             async with asyncio.timeout(SECONDS):
                 while leader.member_progress()[number].matched < target:
                     await asyncio.sleep(QUICK.tick_seconds)
-            assert number in (await leader.change_configuration(change(ConfChangeOp.ADD_VOTER, number))).voters
+            assert (
+                number
+                in (
+                    await leader.change_configuration(change(ConfChangeOp.ADD_VOTER, number))
+                ).voters
+            )
         await cluster.request("b", "b", at=3)
         assert (await cluster.agree()).texts == ["a", "b"]
         assert cluster.engines[3].members() == ("1", "2", "3")
@@ -183,7 +188,10 @@ async def test_members_come_and_go(tmp_path: Path) -> None:
 async def test_a_change_that_does_not_fit_is_a_conflict(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         leader = cluster.engines[await cluster.leader()]
-        two = [start_task(leader.change_configuration(change(ConfChangeOp.ADD_LEARNER, number))) for number in (4, 5)]
+        two = [
+            start_task(leader.change_configuration(change(ConfChangeOp.ADD_LEARNER, number)))
+            for number in (4, 5)
+        ]
         first, second = await asyncio.gather(*two, return_exceptions=True)
         assert isinstance(first, ConfState)
         assert isinstance(second, BlixardError)

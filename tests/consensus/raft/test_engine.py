@@ -12,7 +12,7 @@ from blixard.consensus.ports import Consensus
 from blixard.consensus.storage.record import PAYLOAD_BYTES_MAX
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.raft.harness import held_syncs, make, running, until
-from tests.consensus.raft.machine import Recorder
+from tests.consensus.raft.state_machines import Recorder
 from tests.support.tasks import start_task
 
 FIRST = 3

@@ -11,7 +11,7 @@ import pytest
 
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.raft.harness import plant, running
-from tests.consensus.raft.machine import Recorder
+from tests.consensus.raft.state_machines import Recorder
 
 
 @pytest.mark.parametrize("step", ["write", "fdatasync"])

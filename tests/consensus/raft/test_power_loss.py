@@ -11,10 +11,10 @@ import pytest
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.model.errors import BlixardError
 from tests.consensus.raft.harness import make
-from tests.consensus.raft.machine import Recorder
-from tests.consensus.storage.raft.losses import lay_out, quick_directory
-from tests.support.log import replay_log
-from tests.support.powerloss import Disk
+from tests.consensus.raft.state_machines import Recorder
+from tests.consensus.storage.raft.power_loss import lay_out, quick_directory
+from tests.support.raft.log_replay import replay_log
+from tests.support.storage.power_loss import Disk
 
 OPTIONS = {"segment_bytes": 1500, "snapshot_entries": 9}
 ROUNDS = 12

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.consensus.raft.machine import Recorder
-from tests.support.durability import check
-from tests.support.log import replay_log
-from tests.support.strace import OPTIONS, require_strace
+from tests.consensus.raft.state_machines import Recorder
+from tests.support.programs.strace import OPTIONS, require_strace
+from tests.support.raft.log_replay import replay_log
+from tests.support.storage.durability import check
 
 ROOT = Path(__file__).parents[3]
 MARKER = re.compile(r"mark-\d{6}\.")

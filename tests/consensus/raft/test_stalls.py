@@ -14,7 +14,7 @@ import pytest
 
 from blixard.consensus.storage.raft.store import RaftStore
 from tests.consensus.raft.cluster import QUICK, SECONDS, running
-from tests.consensus.raft.machine import Ledger
+from tests.consensus.raft.state_machines import Ledger
 from tests.support.tasks import start_task
 
 LONGEST = 2 * QUICK.election_ticks * QUICK.tick_seconds

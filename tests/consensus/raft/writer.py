@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 
 from tests.consensus.raft.harness import make
-from tests.consensus.raft.machine import Recorder
+from tests.consensus.raft.state_machines import Recorder
 
 
 async def main(directory: Path, count: int, clients: int) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from blixard.consensus.storage.log import Log
 from blixard.model.errors import BlixardError
-from tests.support.powerloss import Disk, CrashPoint
+from tests.support.storage.power_loss import CrashPoint, Disk
 
 
 def images(moments: list[CrashPoint], workplace: Path, *, each: int) -> list[list[bytes]]:

@@ -11,8 +11,8 @@ from blixard.consensus.storage.record import (
     SEGMENT_HEADER_BYTES,
     Record,
     ScanResult,
-    SegmentHeader,
     ScanVerdict,
+    SegmentHeader,
     decode_segment_header,
     encode_records,
     encode_segment_header,
@@ -101,7 +101,9 @@ def test_pages_of_one_write_that_arrive_out_of_order_are_torn_not_corrupt() -> N
     data, records = build(header, [[b"synced"], [b"a" * 4096, b"b" * 4096, b"c"]])
     first, second = ends(records)[:2]
     holed = data[:first] + bytes(second - first) + data[second:]
-    assert scan(holed, header) == ScanResult((records[0],), first, ScanVerdict.TORN, "no valid record header")
+    assert scan(holed, header) == ScanResult(
+        (records[0],), first, ScanVerdict.TORN, "no valid record header"
+    )
 
 
 def test_a_payload_that_looks_like_a_later_record_is_no_witness() -> None:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from blixard.consensus.storage.files import StorageError
 from blixard.consensus.storage.snapshot import Snapshot, decode_snapshot, newest_snapshot
 from tests.consensus.storage.raft.samples import failing
-from tests.support.single_node import encode_snapshot, write_snapshot
+from tests.support.raft.legacy_log import encode_snapshot, write_snapshot
 
 
 @given(st.integers(0, 2**63), st.binary(max_size=200), st.data())

@@ -13,11 +13,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 
+from blixard.dataplane.channel.handshake import set_tcp_options
 from blixard.dataplane.channel.link import SocketLink
-from blixard.dataplane.channel.opening import set_tcp_options
 from blixard.dataplane.channel.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, Link, LinkBrokenError
 from blixard.model.transfer import Carrier
-from tests.support.certificates import certificates
+from tests.support.security.certificates import certificates
 
 Pair = tuple[socket.socket, socket.socket]
 

@@ -6,7 +6,12 @@ import pytest
 
 from blixard.dataplane.channel import tickets as module
 from blixard.dataplane.channel.identity import Peer
-from blixard.dataplane.channel.tickets import TICKET_SECONDS, RefusalReason, TicketRefusedError, TicketIssuer
+from blixard.dataplane.channel.tickets import (
+    TICKET_SECONDS,
+    RefusalReason,
+    TicketIssuer,
+    TicketRefusedError,
+)
 
 N2 = Peer(name="n2", uri="blixard://c/n2/2", host="2.c")
 IMAGE, OTHER = "a" * 64, "b" * 64
@@ -19,7 +24,9 @@ class Clock:
         return self.now
 
 
-def refused(tickets: TicketIssuer, ticket: bytes, uri: str = N2.uri, sha256: str = IMAGE) -> RefusalReason:
+def refused(
+    tickets: TicketIssuer, ticket: bytes, uri: str = N2.uri, sha256: str = IMAGE
+) -> RefusalReason:
     with pytest.raises(TicketRefusedError) as caught:
         tickets.redeem(ticket, uri, sha256)
     return caught.value.reason

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.daemon import ROOT
+from tests.support.programs.daemon import ROOT
 
 PROGRAM = """
 import os, sys

@@ -11,8 +11,14 @@ from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
-from tests.support.members import Authority, authority, member
-from tests.support.tunnels import Guest, TunnelHost, open_stream, second_guest_sockets, open_tunnel
+from tests.support.migration.tunnels import (
+    Guest,
+    TunnelHost,
+    open_stream,
+    open_tunnel,
+    second_guest_sockets,
+)
+from tests.support.security.member_certificates import Authority, authority, member
 
 
 async def test_an_offer_is_for_one_node_one_operation_and_once(

@@ -15,8 +15,15 @@ from pathlib import Path
 import pytest
 
 from blixard.daemon.migration import tunnels
-from tests.support.daemon import ROOT
-from tests.support.tunnels import NAMES, Guest, TunnelHost, open_stream, second_guest_sockets, open_tunnel
+from tests.support.migration.tunnels import (
+    NAMES,
+    Guest,
+    TunnelHost,
+    open_stream,
+    open_tunnel,
+    second_guest_sockets,
+)
+from tests.support.programs.daemon import ROOT
 
 
 async def test_a_process_that_was_made_ready_carries(hosts: list[TunnelHost]) -> None:
@@ -164,7 +171,7 @@ async def test_a_killed_daemon_cuts_all_at_both_ends(hosts: list[TunnelHost], gu
     offer = await n2.tunnels.admit("n1", "move-1", n2.sockets)
     known = pickle.dumps((n1.vm.parents[1], n1.members, n1.credentials, offer))
     daemon = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", "from tests.support import tunnels; tunnels.be_source()"),
+        *(sys.executable, "-c", "from tests.support.migration import tunnels; tunnels.be_source()"),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         cwd=ROOT,

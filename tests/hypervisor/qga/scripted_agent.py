@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from blixard.hypervisor.qga import scripts
-from blixard.hypervisor.qga.link import parse_reply
+from blixard.hypervisor.qga.session import parse_reply
 from blixard.model.errors import BlixardError
 
 T = TypeVar("T")

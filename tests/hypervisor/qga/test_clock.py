@@ -5,11 +5,13 @@ from __future__ import annotations
 import pytest
 
 from blixard.hypervisor.qga.clock import SECOND_NS, sync_clock
-from blixard.hypervisor.qga.link import AgentRefusedError
+from blixard.hypervisor.qga.session import AgentRefusedError
 from tests.hypervisor.qga.scripted_agent import ScriptedAgent, ended
 
 NOW = 1_800_000_000 * SECOND_NS
-REFUSED = AgentRefusedError("web1", "guest-set-time", "this feature or command is not currently supported")
+REFUSED = AgentRefusedError(
+    "web1", "guest-set-time", "this feature or command is not currently supported"
+)
 
 
 async def behind(agent: ScriptedAgent) -> float:

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
-from blixard.hypervisor.qga import copying
-from blixard.hypervisor.qga.link import PIECE_BYTES, AgentRefusedError, timeout_error
-from blixard.hypervisor.qga.running import run_command
+from blixard.hypervisor.qga import file_copy
+from blixard.hypervisor.qga.commands import run_command
+from blixard.hypervisor.qga.session import PIECE_BYTES, AgentRefusedError, timeout_error
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.qga.scripted_agent import ScriptedAgent, ended
 
@@ -37,12 +37,12 @@ async def body(*pieces: bytes) -> AsyncIterator[bytes]:
 
 async def write(agent: ScriptedAgent, *pieces: bytes) -> GuestFile:
     async with asyncio.timeout(SECONDS):
-        return await copying.write(agent, "/etc/x", 0o644, body(*pieces), "token")
+        return await file_copy.write(agent, "/etc/x", 0o644, body(*pieces), "token")
 
 
 async def read(agent: ScriptedAgent) -> list[GuestFile | bytes]:
     async with asyncio.timeout(SECONDS):
-        return [part async for part in copying.read(agent, "/etc/x")]
+        return [part async for part in file_copy.read(agent, "/etc/x")]
 
 
 async def test_an_honest_agent_is_believed() -> None:
@@ -89,7 +89,7 @@ async def test_a_signal_or_a_code_out_of_range_is_brought_into_it() -> None:
 
 
 async def test_output_without_end_ends_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("blixard.hypervisor.qga.running.OUTPUT_BYTES_MAX", 100_000)
+    monkeypatch.setattr("blixard.hypervisor.qga.commands.OUTPUT_BYTES_MAX", 100_000)
     flood = {"count": 30_000, "buf-b64": "QUFB" * 10_000, "eof": False}
     agent = ScriptedAgent(RUN={"exited": False}, **{"guest-file-read": flood})
     outputs = await run(agent)
@@ -125,7 +125,9 @@ async def test_an_agent_that_dies_in_a_command_leaves_its_outcome_open() -> None
 
 async def test_a_guest_that_forbids_programs_says_where_that_is_set() -> None:
     reason = "Command guest-exec has been disabled"
-    error = await refusal(ScriptedAgent(**{"guest-exec": AgentRefusedError("web1", "guest-exec", reason)}))
+    error = await refusal(
+        ScriptedAgent(**{"guest-exec": AgentRefusedError("web1", "guest-exec", reason)})
+    )
     assert error.code is Code.FAILED_PRECONDITION
     assert "/etc/qemu/qemu-ga.conf" in error.message
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.hypervisor.qga.interfaces import INTERFACES_COMMAND, Interface, nic_addresses
-from blixard.hypervisor.qga.link import parse_reply
+from blixard.hypervisor.qga.session import parse_reply
 
 # A host of containers, as qemu-ga 7.2 tells it.
 TOLD = """{"return": [

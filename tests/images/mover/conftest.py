@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.movers import MoverHost
+from tests.support.images.movers import MoverHost
 
 
 @pytest.fixture

@@ -13,16 +13,16 @@ from msgspec.structs import replace
 
 from blixard.dataplane.channel.identity import Credentials, Peer
 from blixard.dataplane.channel.ports import Link, LinkBrokenError
-from blixard.dataplane.sidecar import keeper
+from blixard.dataplane.sidecar import supervisor
 from blixard.images.mover import client
 from blixard.images.mover import messages as m
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m_swarm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier, Priority, Transfer, TransferPhase
-from tests.support.bad_peers import BadPeer, ServeFunction
-from tests.support.members import Authority, authority, member
-from tests.support.movers import MoverHost
+from tests.support.images.bad_peers import BadPeer, ServeFunction
+from tests.support.images.movers import MoverHost
+from tests.support.security.member_certificates import Authority, authority, member
 
 
 async def test_an_image_comes_over_lanes(hosts: list[MoverHost], content: bytes) -> None:
@@ -45,7 +45,9 @@ async def test_it_is_carried_where_there_is_no_lane(hosts: list[MoverHost], cont
     assert [one.carrier for one in last.sources] == [Carrier.GRPC]
 
 
-async def test_a_damaged_copy_is_mended_under_its_guests(hosts: list[MoverHost], content: bytes) -> None:
+async def test_a_damaged_copy_is_mended_under_its_guests(
+    hosts: list[MoverHost], content: bytes
+) -> None:
     """The mover has the right to do so, though it has no capabilities."""
     image = await hosts[0].import_image(content)
     await hosts[1].fetch(image, "n1")
@@ -116,7 +118,7 @@ async def _last(host: MoverHost, order: FetchOrder) -> list[Transfer]:
 async def test_a_mover_with_nothing_to_do_ends(
     hosts: list[MoverHost], content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keeper, "KEEP_ALIVE_SECONDS", 0.0)
+    monkeypatch.setattr(supervisor, "KEEP_ALIVE_SECONDS", 0.0)
     for host in hosts:
         host.begin = replace(host.begin, idle_seconds=0.2)
     image = await hosts[0].import_image(content)
@@ -257,7 +259,7 @@ async def test_a_peer_that_says_too_much_is_left(
 async def test_the_next_mover_gets_the_port_of_the_last(
     hosts: list[MoverHost], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keeper, "KEEP_ALIVE_SECONDS", 0.0)
+    monkeypatch.setattr(supervisor, "KEEP_ALIVE_SECONDS", 0.0)
     host = hosts[0]
     host.begin = replace(host.begin, idle_seconds=0.01)
     with socket.create_server(("127.0.0.1", 0)) as free:

@@ -16,9 +16,18 @@ from blixard.images.remote.addresses import parse_networks
 from blixard.images.remote.fetch import Downloader, DownloadLimits
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
-from tests.support.certificates import certificates
-from tests.support.clock import LoopClock
-from tests.support.web import Responder, Request, WebServer, file, head, redirect, raw_response, web_server
+from tests.support.clocks.loop_clock import LoopClock
+from tests.support.network.web_server import (
+    Request,
+    Responder,
+    WebServer,
+    file,
+    head,
+    raw_response,
+    redirect,
+    web_server,
+)
+from tests.support.security.certificates import certificates
 
 CONTENT = bytes(range(256)) * 4096  # 1 MiB
 OTHER = CONTENT[::-1]
@@ -117,7 +126,9 @@ async def test_a_broken_connection_is_made_up_for(
         stored = await take(fetcher(store), server, expected_sha256=expected)
     assert stored.sha256 == SHA
     assert ranges(server) == [None, asked]
-    assert server.requests[1].headers.get("if-range") == ('"one"' if asked and not expected else None)
+    assert server.requests[1].headers.get("if-range") == (
+        '"one"' if asked and not expected else None
+    )
 
 
 async def test_a_stalled_connection_is_given_up_and_resumed(
@@ -183,8 +194,16 @@ async def test_content_that_keeps_changing_is_given_up(store: ImageStore) -> Non
     [
         (file(CONTENT, upto=CUT), Code.FAILED_PRECONDITION, 4),
         (raw_response(b""), Code.FAILED_PRECONDITION, 6),  # aiohttp asks twice by itself
-        (raw_response(head("500 Oops", "Content-Length: 6") + b"SECRET"), Code.FAILED_PRECONDITION, 3),
-        (raw_response(head("403 No", "Content-Length: 6") + b"SECRET"), Code.FAILED_PRECONDITION, 1),
+        (
+            raw_response(head("500 Oops", "Content-Length: 6") + b"SECRET"),
+            Code.FAILED_PRECONDITION,
+            3,
+        ),
+        (
+            raw_response(head("403 No", "Content-Length: 6") + b"SECRET"),
+            Code.FAILED_PRECONDITION,
+            1,
+        ),
         (raw_response(head("404 SECRET", "Content-Length: 6") + b"SECRET"), Code.NOT_FOUND, 1),
         (raw_response(b"HTTP/1.1 SECRET\r\n\r\n"), Code.FAILED_PRECONDITION, 3),
         (raw_response(head("200 OK", f"Content-Length: {1 << 50}")), Code.RESOURCE_EXHAUSTED, 1),

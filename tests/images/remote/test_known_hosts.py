@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.remote.known_hosts import fingerprint, known_keys, format_host
+from blixard.images.remote.known_hosts import fingerprint, format_host, known_keys
 
 ONE, TWO = (base64.b64encode(word).decode() for word in (b"key one", b"key two"))
 ED = "ssh-ed25519"

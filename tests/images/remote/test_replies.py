@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from multidict import CIMultiDict
 
-from blixard.images.remote.replies import Retry, Body, Redirect, Position, classify_response
+from blixard.images.remote.replies import Body, Position, Redirect, Retry, classify_response
 from blixard.model.errors import BlixardError, Code
 
 START = Position()

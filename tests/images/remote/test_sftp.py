@@ -22,8 +22,8 @@ from blixard.images.remote.known_hosts import fingerprint
 from blixard.images.remote.ssh import SftpCredentials
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
-from tests.support.sftp_server import Behaviour, raw_server, sftp_server
-from tests.support.sshd import Sshd, make_key, find_sshd, proxy, sshd
+from tests.support.ssh.sftp_server import Behaviour, raw_server, sftp_server
+from tests.support.ssh.sshd import Sshd, find_sshd, make_key, proxy, sshd
 
 pytestmark = pytest.mark.skipif(find_sshd() is None, reason="sshd is not installed")
 
@@ -198,7 +198,9 @@ async def test_only_another_type_of_key_is_known(
 
 
 async def test_a_revoked_key(place: Place, source: Path) -> None:
-    place.known.write_text(place.server.known_hosts_line() + f"@revoked * {place.server.host_key}\n")
+    place.known.write_text(
+        place.server.known_hosts_line() + f"@revoked * {place.server.host_key}\n"
+    )
     assert "revoked" in await place.refusal(place.url(source))
 
 

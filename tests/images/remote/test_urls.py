@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 from yarl import URL
 
-from blixard.images.remote.urls import parse_url, redirect_target, redact_url
+from blixard.images.remote.urls import parse_url, redact_url, redirect_target
 from blixard.model.errors import BlixardError, Code
 
 SECRET = "hunter2"

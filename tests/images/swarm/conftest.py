@@ -15,7 +15,7 @@ from blixard.images.formats.chunking import Chunker
 from blixard.images.formats.manifest import CHUNK_BYTES, HashKind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm.engine import Swarm
-from tests.support.links import SwarmNetwork
+from tests.support.images.swarm_network import SwarmNetwork
 
 
 class Lab:

@@ -266,7 +266,9 @@ class World:
             return
         lane.queue.extend(asked)
         if lane.server.offers is not None:
-            lane.server.offers.record_received(lane.reader.name, piece_set(got, self.count), self.now)
+            lane.server.offers.record_received(
+                lane.reader.name, piece_set(got, self.count), self.now
+            )
             self._plan_news(lane)
         self._send(lane.server)
 

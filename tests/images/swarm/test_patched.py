@@ -11,7 +11,7 @@ import pytest
 from blixard.dataplane.channel.ports import LinkBrokenError
 from blixard.images.blobs.serving import open_stored
 from blixard.images.store import ImageStore
-from blixard.images.swarm import patched
+from blixard.images.swarm import patch_decoder
 from tests.images.test_store import put
 from tests.support.descriptors import open_files
 
@@ -25,8 +25,8 @@ async def test_a_read_error_in_the_base_image_leaks_no_descriptor(
     base = (await put(store, b"base" * 1000)).sha256
     with closing(open_stored(store.root, base)) as stored:
         manifest = stored.manifest
-    monkeypatch.setattr(patched, "open_delta_source", fail)
-    with closing(patched.PatchDecoder(store.root, manifest, [base])) as patches:
+    monkeypatch.setattr(patch_decoder, "open_delta_source", fail)
+    with closing(patch_decoder.PatchDecoder(store.root, manifest, [base])) as patches:
         with pytest.raises(LinkBrokenError, match=os.strerror(errno.EIO)):
             patches._open(base)
         assert patches.bases == ()

@@ -18,9 +18,9 @@ from blixard.images.formats.chunking import Chunker
 from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m
-from blixard.images.swarm.patches import PatchEncoder
+from blixard.images.swarm.bandwidth import BandwidthEstimator
+from blixard.images.swarm.patch_encoder import PatchEncoder
 from blixard.images.swarm.shared import SharedImage
-from blixard.images.swarm.wire import BandwidthEstimator
 from blixard.model.errors import BlixardError
 from blixard.model.transfer import Transfer
 from tests.images.conftest import QemuImg
@@ -116,7 +116,7 @@ def test_what_is_new_in_a_compressed_image_comes_as_patches(compressed_versions:
 def test_a_node_that_packs_otherwise_gets_compressed_chunks(
     compressed_versions: Versions, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.images.swarm.patched.compress_cluster", zlib.compress)
+    monkeypatch.setattr("blixard.images.swarm.patch_decoder.compress_cluster", zlib.compress)
     transfer = compressed_versions.fetch()
     assert transfer.wire_bytes > compressed_versions.new.size_bytes / 2
     assert transfer.sources[0].problem == ""

@@ -6,12 +6,11 @@ import random
 
 import pytest
 
-from blixard.images.swarm.allowance import TokenBucket
 from blixard.images.swarm.contacts import FIRST_PAUSE_SECONDS, OTHER_LINKS_MAX, Contacts
 from blixard.images.swarm.offers import WINDOW_PIECES_MIN, SuperSeeder
 from blixard.images.swarm.pieces import first_piece, piece_set
 from blixard.images.swarm.planner import FIRST_PIECE_SECONDS, RequestPlanner
-from blixard.images.swarm.precedence import (
+from blixard.images.swarm.priority_gate import (
     DELAY_SECONDS_MAX,
     QUIET_SECONDS,
     URGENT,
@@ -19,6 +18,7 @@ from blixard.images.swarm.precedence import (
     priority_rank,
 )
 from blixard.images.swarm.rarity import RarityCounter
+from blixard.images.swarm.token_bucket import TokenBucket
 from blixard.model.transfer import Priority
 
 
@@ -237,11 +237,15 @@ def test_what_a_silent_neighbour_owes_is_asked_of_others_all_at_once() -> None:
         planner.record_offer(node, (1 << 20) - 1)
     owed = planner.next_requests("frozen", 0.0)
     for at in range(18):  # the other one gives all else, in 3.6 s
-        piece = planner.next_requests("well", at * 0.2)[:1] or [next(iter(planner.neighbours["well"].requested_at))]
+        piece = planner.next_requests("well", at * 0.2)[:1] or [
+            next(iter(planner.neighbours["well"].requested_at))
+        ]
         planner.record_arrival("well", piece[0], at * 0.2 + 0.1)
     assert planner.missing == sum(1 << piece for piece in owed)
     assert planner.next_requests("well", 3.8) == [], "it may still come"
-    assert sorted(planner.next_requests("well", FIRST_PIECE_SECONDS + 0.1, retry_overdue=True)) == sorted(owed)
+    assert sorted(
+        planner.next_requests("well", FIRST_PIECE_SECONDS + 0.1, retry_overdue=True)
+    ) == sorted(owed)
     assert planner.next_requests("frozen", FIRST_PIECE_SECONDS + 0.1) == []
     assert planner.record_arrival("well", owed[0], 5.5) == ["frozen"]
     assert planner.stalled_since("frozen") == 0.0

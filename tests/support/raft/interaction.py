@@ -343,7 +343,9 @@ class Interaction:
             state = status.conf_state
             voter = "Voter" if node in (*state.voters, *state.voters_outgoing) else "Non-Voter"
             soft, hard = status.basic.soft_state, status.basic.hard_state
-            self._write_output(f"{node}: {ROLES[soft.role]} ({voter}) Term:{hard.term} Lead:{soft.leader}")
+            self._write_output(
+                f"{node}: {ROLES[soft.role]} ({voter}) Term:{hard.term} Lead:{soft.leader}"
+            )
 
     def _hard_state(self, directive: Directive) -> None:
         state: HardState = self._member(directive).store.initial_state()[0]

@@ -72,7 +72,9 @@ def _index_by_counting(incoming: list[int], other: list[int], known: dict[int, i
     if not incoming and not other:
         return quorum.UNBOUNDED
     candidates = [0, *known.values()]
-    return max(i for i in candidates if i == 0 or (has_quorum(incoming, i) and has_quorum(other, i)))
+    return max(
+        i for i in candidates if i == 0 or (has_quorum(incoming, i) and has_quorum(other, i))
+    )
 
 
 def _bars(incoming: list[int], other: list[int], known: dict[int, int]) -> Iterator[str]:
@@ -101,7 +103,9 @@ def _index_text(index: int) -> str:
 
 
 class ConfChangeRunner:
-    """Runs ``apply_simple_change``, ``enter-joint`` and ``leave-joint``. Each advances the log by one entry."""
+    """Runs ``apply_simple_change``, ``enter-joint`` and ``leave-joint``. Each advances the log by
+    one entry.
+    """
 
     def __init__(self) -> None:
         self.tracker = Tracker(0, 10, NO_LIMIT)

@@ -9,7 +9,7 @@ import pytest
 
 from blixard.transport.limits import Limits
 from tests.support.unix import short_directory
-from tests.transport.conformance.wires import WIRES, Opened, Setting
+from tests.transport.conformance.transports import WIRES, Opened, Setting
 
 MAX_REQUEST_BYTES = 1024 * 1024
 

@@ -15,9 +15,9 @@ from blixard.schema.methods import method
 from blixard.services.base.call import Call
 from tests.transport.conformance.conftest import MAX_REQUEST_BYTES
 from tests.transport.conformance.test_calls import LIST, nothing
+from tests.transport.conformance.test_deadlines import PATIENCE, observed, struck
 from tests.transport.conformance.test_errors import same
-from tests.transport.conformance.test_time import PATIENCE, observed, struck
-from tests.transport.conformance.wires import Opened, Setting
+from tests.transport.conformance.transports import Opened, Setting
 
 CONSOLE = method("VmService", "OpenVmConsole")
 REQUEST = r.ConsoleInput(name="web1", force=True, data=b"first")

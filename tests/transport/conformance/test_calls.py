@@ -17,9 +17,9 @@ from blixard.model.vm import VmSpec
 from blixard.schema.methods import METHODS, Effect, Kind, Method, method
 from blixard.services.base.call import Call
 from tests.support.samples import sample
-from tests.support.scripted import STREAM_ITEMS
+from tests.support.transport.scripted_dispatcher import STREAM_ITEMS
 from tests.transport.conformance.conftest import MAX_REQUEST_BYTES
-from tests.transport.conformance.wires import Opened, Setting
+from tests.transport.conformance.transports import Opened, Setting
 
 CREATE = method("VmService", "CreateVm")
 LIST = method("VmService", "ListVms")

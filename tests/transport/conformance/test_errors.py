@@ -14,7 +14,7 @@ from blixard.model.vm import NicSpec, VmSpec
 from blixard.schema.methods import Method, method
 from blixard.services.base.call import Call
 from tests.transport.conformance.test_calls import CREATE, LIST, UPLOAD, pieces
-from tests.transport.conformance.wires import Opened, Setting
+from tests.transport.conformance.transports import Opened, Setting
 
 CONSOLE = method("VmService", "ReadVmConsole")
 

@@ -16,7 +16,7 @@ from cryptography import x509
 
 from blixard.security.node_identity import identity_of
 from blixard.transport.grpc.certificate import ServerCertificate
-from tests.support.members import authority, member
+from tests.support.security.member_certificates import authority, member
 
 THREADS = 16
 TIMES = 60

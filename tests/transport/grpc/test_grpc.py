@@ -26,9 +26,9 @@ from blixard.schema.descriptors import message_class
 from blixard.schema.methods import METHODS, method
 from blixard.services.base.call import Call
 from blixard.transport.grpc import GrpcClient, GrpcServer
-from tests.support.certificates import certificates
-from tests.support.scripted import TOKEN, ScriptedDispatcher
+from tests.support.security.certificates import certificates
 from tests.support.tasks import start_task
+from tests.support.transport.scripted_dispatcher import TOKEN, ScriptedDispatcher
 from tests.support.unix import short_directory
 from tests.transport.grpc.http2.raw import connected
 

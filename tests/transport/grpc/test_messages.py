@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.transport.grpc.messages import MessageAssembler, CallRejected, frame_message
+from blixard.transport.grpc.messages import CallRejected, MessageAssembler, frame_message
 
 LIMIT = 100
 
@@ -34,7 +34,9 @@ def packed(data: bytes) -> bytes:
 
 
 def test_packed_ones_are_unpacked_up_to_the_limit() -> None:
-    assert MessageAssembler(LIMIT, "gzip").add(packed(gzip.compress(b"x" * LIMIT))) == [b"x" * LIMIT]
+    assert MessageAssembler(LIMIT, "gzip").add(packed(gzip.compress(b"x" * LIMIT))) == [
+        b"x" * LIMIT
+    ]
     with pytest.raises(CallRejected, match="too long"):
         MessageAssembler(LIMIT, "gzip").add(packed(gzip.compress(bytes(50 * LIMIT))))
 

@@ -11,8 +11,8 @@ import pytest
 
 from blixard.transport.http.server import HttpServer
 from blixard.transport.limits import Limits
-from tests.support.raw_http import RawConnection
-from tests.support.scripted import ScriptedDispatcher
+from tests.support.transport.raw_http import RawConnection
+from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 from tests.support.unix import short_directory
 
 QUICK = Limits(

@@ -16,8 +16,8 @@ from blixard.services.base.call import Call
 from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
 from tests.support.samples import sample
-from tests.support.scripted import ScriptedDispatcher
 from tests.support.tasks import start_task
+from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 
 LIST = method("VmService", "ListVms")
 GRACE_SECONDS = 3.0

@@ -14,9 +14,9 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import method
 from blixard.services.base.call import Call
 from blixard.transport.limits import Limits
-from tests.support.clock import LoopClock
-from tests.support.raw_http import TIMEOUT_SECONDS, RawConnection
-from tests.support.scripted import ScriptedDispatcher
+from tests.support.clocks.loop_clock import LoopClock
+from tests.support.transport.raw_http import TIMEOUT_SECONDS, RawConnection
+from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 from tests.transport.http.conftest import QUICK, Serve
 
 LIST = "/v1/VmService/ListVms"
@@ -154,7 +154,9 @@ async def test_garbage_is_answered_in_json(garbage: bytes, raw: RawConnection) -
     assert await raw.read_until_closed() == b""
 
 
-async def test_garbage_behind_a_good_request(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+async def test_garbage_behind_a_good_request(
+    raw: RawConnection, dispatcher: ScriptedDispatcher
+) -> None:
     running, go = asyncio.Event(), asyncio.Event()
 
     async def answer(call: Call) -> Value:

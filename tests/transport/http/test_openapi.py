@@ -21,8 +21,8 @@ from blixard.transport.http import openapi
 from blixard.transport.http.codec import encode_error
 from blixard.transport.http.openapi_rules import ALWAYS_PRESENT, RULES
 from blixard.transport.status import HTTP_STATUS
-from tests.support.raw_http import RawConnection
 from tests.support.samples import sample
+from tests.support.transport.raw_http import RawConnection
 
 COPY = Path(__file__).parents[3] / "docs" / "openapi.json"
 DOCUMENT = openapi.document()

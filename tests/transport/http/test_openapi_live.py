@@ -19,7 +19,7 @@ from blixard.client import Client
 from blixard.model.cluster import Role
 from blixard.schema.methods import METHODS, Kind
 from blixard.transport.http import openapi
-from tests.support.daemon import DaemonProcess, scratch_directory
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
 pytestmark = pytest.mark.slow
 

@@ -15,8 +15,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import METHODS, Kind, method
 from blixard.services.base.call import Call
 from blixard.transport.status import GRPC_STATUS, HTTP_STATUS
-from tests.support.raw_http import RawConnection
-from tests.support.scripted import ScriptedDispatcher
+from tests.support.transport.raw_http import RawConnection
+from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 
 CREATE = "/v1/VmService/CreateVm"
 LIST = "/v1/VmService/ListVms"
@@ -74,7 +74,9 @@ async def test_a_key_with_two_values_is_named_and_the_last_one_counts(
 
 
 @pytest.mark.parametrize("path", ["/v1/VmService/GetVmStatus", f"/v1/{CONSOLE.key}"])
-async def test_such_a_key_is_named_in_a_header_of_a_stream_too(path: str, raw: RawConnection) -> None:
+async def test_such_a_key_is_named_in_a_header_of_a_stream_too(
+    path: str, raw: RawConnection
+) -> None:
     got = await raw.exchange("POST", path, b'{"name": "a", "name": "b"}')
     assert got.status == 200 and '"name" twice' in got.headers["blixard-warning"]
 
@@ -137,7 +139,13 @@ async def test_bad_timeout(text: str, raw: RawConnection, dispatcher: ScriptedDi
     ],
 )
 async def test_wrong_fields_are_named(
-    target: str, body: str, field: str, message: str, *, raw: RawConnection, dispatcher: ScriptedDispatcher
+    target: str,
+    body: str,
+    field: str,
+    message: str,
+    *,
+    raw: RawConnection,
+    dispatcher: ScriptedDispatcher,
 ) -> None:
     got = await raw.exchange("POST", target, body.encode())
     assert got.status == 400
@@ -156,14 +164,18 @@ async def test_body_that_is_not_utf_8(raw: RawConnection) -> None:
     )
 
 
-async def test_encoded_bodies_are_refused(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+async def test_encoded_bodies_are_refused(
+    raw: RawConnection, dispatcher: ScriptedDispatcher
+) -> None:
     got = await raw.exchange("POST", LIST, b"{}", "Content-Encoding: gzip")
     assert (got.status, got.error["field"]) == (400, "Content-Encoding")
     assert dispatcher.calls == []
 
 
 @pytest.mark.parametrize("verb", ["GET", "PUT", "DELETE", "PATCH"])
-async def test_methods_want_post(verb: str, raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+async def test_methods_want_post(
+    verb: str, raw: RawConnection, dispatcher: ScriptedDispatcher
+) -> None:
     got = await raw.exchange(verb, LIST)
     assert (got.status, got.headers["allow"]) == (405, "POST")
     assert "called with POST" in got.error["message"]

@@ -16,9 +16,9 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import method
 from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
-from tests.support.certificates import certificates
-from tests.support.raw_http import RawConnection
-from tests.support.scripted import TOKEN, ScriptedDispatcher
+from tests.support.security.certificates import certificates
+from tests.support.transport.raw_http import RawConnection
+from tests.support.transport.scripted_dispatcher import TOKEN, ScriptedDispatcher
 
 LIST = method("VmService", "ListVms")
 CONSOLE = method("VmService", "ReadVmConsole")
@@ -28,7 +28,9 @@ HOST = "127.0.0.1"
 async def test_everything_wants_a_token_over_tls() -> None:
     server = HttpServer(ScriptedDispatcher())
     port = await server.listen_tls(HOST, 0, certificates().server_context())
-    raw = RawConnection(*await asyncio.open_connection(HOST, port, ssl=certificates().client_context()))
+    raw = RawConnection(
+        *await asyncio.open_connection(HOST, port, ssl=certificates().client_context())
+    )
     for verb, target in (
         ("GET", "/health"),
         ("GET", "/ready"),

@@ -19,9 +19,9 @@ from blixard.transport.quic import framing
 from blixard.transport.quic.engine import QuicEngine
 from blixard.transport.quic.framing import FrameKind, FrameParser, Head
 from blixard.transport.quic.ports import PeerAddress
-from tests.support.scripted import ScriptedDispatcher
-from tests.transport.quic.engine.rig import Heard, opened
-from tests.transport.quic.rig import HOST, INCARNATION, SERVER, Served, calling, client, serving
+from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
+from tests.transport.quic.engine.harness import Heard, opened
+from tests.transport.quic.harness import HOST, INCARNATION, SERVER, Served, calling, client, serving
 
 PATIENCE = 60.0
 LIST = method("VmService", "ListVms")
@@ -67,9 +67,19 @@ async def answer(engine: QuicEngine, node: Served, data: bytes, *, end: bool) ->
         (b"\x02", False, Code.UNSUPPORTED, "calls of version 2"),
         (b"\x01\x09\0\0\0\0", False, Code.INVALID_ARGUMENT, "no frame of kind 9"),
         (b"\x01\x01\xff\0\0\0", False, Code.RESOURCE_EXHAUSTED, "too many"),
-        (b"\x01" + framing.encode_message(b"x"), False, Code.INVALID_ARGUMENT, "a head has to come"),
+        (
+            b"\x01" + framing.encode_message(b"x"),
+            False,
+            Code.INVALID_ARGUMENT,
+            "a head has to come",
+        ),
         (b"", True, Code.INVALID_ARGUMENT, "a head has to come"),
-        (framing.encode_opening(HEAD, b"request")[:-1], True, Code.INVALID_ARGUMENT, "within a frame"),
+        (
+            framing.encode_opening(HEAD, b"request")[:-1],
+            True,
+            Code.INVALID_ARGUMENT,
+            "within a frame",
+        ),
         (framing.encode_opening(HEAD, b"\xff"), True, Code.INVALID_ARGUMENT, "ListVmsRequest"),
         (framing.encode_opening(HEAD, b"")[:-5], False, Code.DEADLINE_EXCEEDED, "the call stalled"),
         (
@@ -78,7 +88,12 @@ async def answer(engine: QuicEngine, node: Served, data: bytes, *, end: bool) ->
             Code.INVALID_ARGUMENT,
             "is called over blixard/cluster/1",
         ),
-        (framing.encode_opening(Head(LIST.key), b""), True, Code.PERMISSION_DENIED, "incarnation 0"),
+        (
+            framing.encode_opening(Head(LIST.key), b""),
+            True,
+            Code.PERMISSION_DENIED,
+            "incarnation 0",
+        ),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )

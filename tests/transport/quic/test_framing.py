@@ -7,7 +7,7 @@ import pytest
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import METHODS
 from blixard.transport.quic import framing
-from blixard.transport.quic.families import ALPNS
+from blixard.transport.quic.alpn_protocols import ALPNS
 from blixard.transport.quic.framing import FrameKind, FrameParser, Head
 
 HEAD = Head(
@@ -27,7 +27,11 @@ def taken(frames: FrameParser, data: bytes, size: int) -> list[tuple[int, bytes]
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 64, 10_000])
 def test_a_call_in_pieces(size: int) -> None:
-    data = framing.encode_opening(HEAD, b"request") + framing.encode_message(b"") + framing.encode_message(b"x" * 500)
+    data = (
+        framing.encode_opening(HEAD, b"request")
+        + framing.encode_message(b"")
+        + framing.encode_message(b"x" * 500)
+    )
     frames = FrameParser(500, versioned=True)
     head, *rest = taken(frames, data, size)
     assert head[0] == FrameKind.HEAD

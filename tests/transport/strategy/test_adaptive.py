@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from blixard.model.transport import CircuitState, TransportKind
 from blixard.transport.strategy.adaptive import (
-    SWITCH_AFTER_SECONDS,
     SAMPLES_MIN,
+    SWITCH_AFTER_SECONDS,
     Choice,
     RoundTrip,
     update_choice,
@@ -45,8 +45,12 @@ def test_the_other_one_has_to_be_better_for_a_while() -> None:
     choice = update_choice(choice, states=WORKS, round_trips=better, now=SWITCH_AFTER_SECONDS - 1)
     assert choice.transport is GRPC
     worse = better | {IROH: steady(0.009)}
-    interrupted = update_choice(choice, states=WORKS, round_trips=worse, now=SWITCH_AFTER_SECONDS - 1)
-    interrupted = update_choice(interrupted, states=WORKS, round_trips=better, now=SWITCH_AFTER_SECONDS)
+    interrupted = update_choice(
+        choice, states=WORKS, round_trips=worse, now=SWITCH_AFTER_SECONDS - 1
+    )
+    interrupted = update_choice(
+        interrupted, states=WORKS, round_trips=better, now=SWITCH_AFTER_SECONDS
+    )
     assert interrupted.transport is GRPC
     choice = update_choice(choice, states=WORKS, round_trips=better, now=SWITCH_AFTER_SECONDS)
     assert choice == Choice(transport=IROH)
@@ -78,4 +82,6 @@ def test_two_that_are_alike_never_take_turns_quickly(seed: int, base: float, noi
         if after.transport is not choice.transport:
             changes.append(now)
         choice = after
-    assert all(later - earlier >= SWITCH_AFTER_SECONDS for earlier, later in pairwise([0, *changes]))
+    assert all(
+        later - earlier >= SWITCH_AFTER_SECONDS for earlier, later in pairwise([0, *changes])
+    )

@@ -11,12 +11,12 @@ from blixard.transport.strategy.circuit import (
     BACKOFF_SECONDS_MAX,
     BACKOFF_SECONDS_MIN,
     Circuit,
-    is_probe_due,
     after_failure,
-    after_timeout,
     after_probe,
-    start_probe,
     after_success,
+    after_timeout,
+    is_probe_due,
+    start_probe,
 )
 
 CLOSED, OPEN, HALF_OPEN = CircuitState

@@ -22,7 +22,7 @@ from blixard.transport.strategy.link import ProbeTimeouts
 from blixard.transport.unreachable import Unreachable
 from tests.support.samples import sample
 from tests.support.tasks import start_task
-from tests.transport.strategy.rig import GRPC, IROH, OTHER, PATIENCE, WIRE, Node, node
+from tests.transport.strategy.harness import GRPC, IROH, OTHER, PATIENCE, WIRE, Node, node
 
 READ = method("VmService", "ListVms")
 CHANGE = method("VmService", "StartVm")

@@ -16,14 +16,14 @@ from blixard.observability.metrics import Metrics
 from blixard.schema.methods import Method, method
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call
-from blixard.transport.quic.families import alpn
+from blixard.transport.quic.alpn_protocols import alpn
 from blixard.transport.quic.members import QuicPeers
 from blixard.transport.strategy.peers import PeerRouter
 from blixard.transport.strategy.rules import Rules
-from tests.support.members import authority, member
 from tests.support.samples import sample
-from tests.transport.grpc.peer.rig import PATIENCE, Net
-from tests.transport.strategy.rig import GRPC, IROH, SLOW
+from tests.support.security.member_certificates import authority, member
+from tests.transport.grpc.peer.harness import PATIENCE, Net
+from tests.transport.strategy.harness import GRPC, IROH, SLOW
 
 ANNA = Principal(kind="token", name="änna", role=Role.OPERATOR, tenant="t1")
 START = method("VmService", "StartVm")
@@ -111,6 +111,7 @@ async def test_a_member_without_an_address_is_said_to_be_unknown(net: Net) -> No
     async with calling(net) as peers, asyncio.timeout(PATIENCE):
         with pytest.raises(BlixardError, match="address of member 3 is not known") as caught:
             await peers.unary(
-                3, Call(method=NODES, request=r.ListNodesRequest(), principal=ANNA, transport="http")
+                3,
+                Call(method=NODES, request=r.ListNodesRequest(), principal=ANNA, transport="http"),
             )
     assert caught.value.code is Code.UNAVAILABLE

@@ -16,11 +16,11 @@ from blixard.transport.strategy.link import ProbeTimeouts
 from blixard.transport.strategy.peers import PeerRouter
 from blixard.transport.strategy.raft import RaftStreams
 from blixard.transport.strategy.rules import Rules
-from tests.support.members import authority, member
+from tests.support.network.udp_relay import UdpRelay
+from tests.support.security.member_certificates import authority, member
 from tests.support.tasks import start_task
-from tests.support.udp_relay import UdpRelay
+from tests.transport.grpc.peer.harness import PATIENCE, Net, Node
 from tests.transport.grpc.peer.relay import Relay
-from tests.transport.grpc.peer.rig import PATIENCE, Net, Node
 
 GRPC, IROH = TransportKind.GRPC, TransportKind.IROH
 

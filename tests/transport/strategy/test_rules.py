@@ -21,10 +21,10 @@ from blixard.schema.methods import METHODS, Effect, method
 from blixard.transport.strategy.rules import (
     Rules,
     TransportOrder,
-    raft_transports,
-    is_retryable,
-    healthy_first,
     enabled_transports,
+    healthy_first,
+    is_retryable,
+    raft_transports,
     transports_for,
 )
 
@@ -106,7 +106,9 @@ def test_a_node_without_quic_is_reached_over_grpc(fallback: bool) -> None:
         ("adaptive", IROH, True, (IROH, GRPC)),
     ],
 )
-def test_ways_of_raft(raft: str, adapted: TransportKind, fallback: bool, expected: TransportOrder) -> None:
+def test_ways_of_raft(
+    raft: str, adapted: TransportKind, fallback: bool, expected: TransportOrder
+) -> None:
     rules = Rules(
         mode=TransportMode.DUAL,
         raft_transport=RaftTransport(raft),

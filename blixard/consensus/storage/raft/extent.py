@@ -45,7 +45,9 @@ def read_extent(extent: Extent) -> list[Entry]:
     for index, offset in enumerate(extent.offsets, start=extent.first):
         entry = decode_payload(segment.record_at(data, start, offset).payload)
         if not isinstance(entry, Entry) or entry.index != index:
-            raise corruption_error(segment.path, offset, f"entry {index} is not at its recorded offset")
+            raise corruption_error(
+                segment.path, offset, f"entry {index} is not at its recorded offset"
+            )
         found.append(entry)
     return found
 

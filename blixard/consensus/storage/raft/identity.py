@@ -6,10 +6,10 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.consensus.storage.durable import translate_write_errors
+from blixard.consensus.storage.raft.checksummed import read_checksummed, write_checksummed
 from blixard.consensus.storage.raft.layout import IDENTITY
-from blixard.consensus.storage.raft.sealed import read_checksummed, write_checksummed
 from blixard.consensus.storage.segment import RECOVERY_ADVICE
-from blixard.consensus.storage.syncing import translate_write_errors
 from blixard.model.errors import BlixardError, Code
 
 VERSION = 1

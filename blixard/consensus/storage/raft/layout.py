@@ -20,8 +20,8 @@ from contextlib import contextmanager
 from enum import Enum
 from pathlib import Path
 
+from blixard.consensus.storage.durable import atomic_write, sync_directory_entries
 from blixard.consensus.storage.files import write_all
-from blixard.consensus.storage.syncing import atomic_write, sync_directory_entries
 from blixard.model.errors import BlixardError, Code
 
 IDENTITY = "identity"

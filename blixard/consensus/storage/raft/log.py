@@ -85,7 +85,8 @@ class RaftLog:
         if not any(directory.glob("*.log")):
             raise BlixardError(
                 Code.INTERNAL,
-                f"the log is damaged: there is no segment in {directory}, offset 0. {RECOVERY_ADVICE}",
+                f"the log is damaged: there is no segment in {directory}, offset 0. "
+                f"{RECOVERY_ADVICE}",
             )
         view = LogView(log_id, tail_bytes)
 
@@ -125,7 +126,8 @@ class RaftLog:
             raise BlixardError(
                 Code.INTERNAL,
                 f"the log is damaged: {directory}: no readable snapshot covers the entries "
-                f"{newest.index + 1} to {entries.base}, and the log begins after them. {RECOVERY_ADVICE}",
+                f"{newest.index + 1} to {entries.base}, and the log begins after them. "
+                f"{RECOVERY_ADVICE}",
             )
         reset: Reset | None = None
         if newest.index == entries.base:
@@ -205,8 +207,8 @@ class RaftLog:
     ) -> None:
         """Write the changes as one batch with at most one fdatasync. See `RaftStore.save`.
 
-        :param stored_by_quorum: other nodes store this data, so entries, term and vote do not force a
-            sync. A reset is always synced.
+        :param stored_by_quorum: other nodes store this data, so entries, term and vote do not force
+            a sync. A reset is always synced.
 
         Raises ValueError, without writing anything, for changes that a correct core never makes.
         """

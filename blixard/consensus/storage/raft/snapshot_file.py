@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 
 from blixard.consensus.core.messages import Snapshot, SnapshotMeta
+from blixard.consensus.storage.durable import atomic_write, sync_data
 from blixard.consensus.storage.files import write_all
-from blixard.consensus.storage.syncing import atomic_write, sync_data
 
 MAGIC = b"BLXDSNP\n"
 VERSION = 2

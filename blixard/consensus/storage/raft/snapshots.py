@@ -19,6 +19,7 @@ import structlog
 
 from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.messages import SnapshotMeta
+from blixard.consensus.storage.durable import make_directory, sync_directory_entries
 from blixard.consensus.storage.files import remove_temporaries
 from blixard.consensus.storage.raft.snapshot_file import (
     SnapshotFile,
@@ -26,7 +27,6 @@ from blixard.consensus.storage.raft.snapshot_file import (
     write_snapshot,
 )
 from blixard.consensus.storage.segment import RECOVERY_ADVICE
-from blixard.consensus.storage.syncing import make_directory, sync_directory_entries
 from blixard.model.errors import BlixardError, Code
 
 RETAINED_SNAPSHOTS = 2
@@ -47,7 +47,9 @@ class SnapshotDirectory:
         self._lock = Lock()
 
     @classmethod
-    def create(cls, directory: Path, first: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotDirectory:
+    def create(
+        cls, directory: Path, first: SnapshotMeta, chunks: Iterable[bytes]
+    ) -> SnapshotDirectory:
         """Create the directory and write the first snapshot."""
         make_directory(directory)
         return cls(directory, write_snapshot(snapshot_path(directory, first), first, chunks))
@@ -78,7 +80,8 @@ class SnapshotDirectory:
         )
 
     def save(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
-        """Save the state after ``meta.index`` durably and keep only the newest `RETAINED_SNAPSHOTS` snapshots.
+        """Save the state after ``meta.index`` durably and keep only the newest `RETAINED_SNAPSHOTS`
+        snapshots.
 
         Raises like `write_snapshot`, or `Compacted` if a newer snapshot exists by the time the
         write finishes. Existing snapshots are then unchanged.

@@ -2,8 +2,8 @@
 
 The driver writes to the store, and the core reads from it through `LogStorage`. Methods block on
 disk I/O. `RaftStore.save` and `RaftStore.compact` must be called from the log thread.
-`RaftStore.save_snapshot` and a `SnapshotReceiver` may run concurrently in one other thread. `LogStorage`
-reads may come from any thread at any time and see a `save` once it has returned.
+`RaftStore.save_snapshot` and a `SnapshotReceiver` may run concurrently in one other thread.
+`LogStorage` reads may come from any thread at any time and see a `save` once it has returned.
 
 After a `StorageError` from any method, the disk's contents are unknown. The process must exit
 without further disk I/O and without responding to any request.
@@ -24,26 +24,32 @@ from blixard.consensus.core.messages import (
     Snapshot,
     SnapshotMeta,
 )
+from blixard.consensus.storage.durable import make_directory, translate_write_errors
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.raft.identity import (
     Identity,
     check_identity,
     read_identity,
 )
-from blixard.consensus.storage.raft.layout import ENTRIES, INCOMING, STATES, remove_old_files, translate_directory_errors
+from blixard.consensus.storage.raft.layout import (
+    ENTRIES,
+    INCOMING,
+    STATES,
+    remove_old_files,
+    translate_directory_errors,
+)
 from blixard.consensus.storage.raft.log import RaftLog
 from blixard.consensus.storage.raft.options import StoreOptions
-from blixard.consensus.storage.raft.receiving import (
-    SnapshotOffer,
-    SnapshotReceiver,
-    discard_stale,
-    discard_complete,
-    find_received,
-)
 from blixard.consensus.storage.raft.record import Reset
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, SnapshotRef
+from blixard.consensus.storage.raft.snapshot_receiver import (
+    SnapshotOffer,
+    SnapshotReceiver,
+    discard_complete,
+    discard_stale,
+    find_received,
+)
 from blixard.consensus.storage.raft.snapshots import SnapshotDirectory
-from blixard.consensus.storage.syncing import make_directory, translate_write_errors
 from blixard.model.errors import BlixardError, Code
 
 _ref_decoder = msgspec.msgpack.Decoder(SnapshotRef)
@@ -161,8 +167,8 @@ class RaftStore:
     def snapshot(self) -> Snapshot:
         """See `LogStorage`. The data is an encoded `SnapshotRef`, not the state.
 
-        The driver sends the bytes of `newest` separately. The recipient stores them with `receive_snapshot`
-        before it passes the message to its core.
+        The driver sends the bytes of `newest` separately. The recipient stores them with
+        `receive_snapshot` before it passes the message to its core.
         """
         newest = self.newest_snapshot
         if newest is None:
@@ -190,9 +196,10 @@ class RaftStore:
     ) -> None:
         """Store the contents of a `Ready` durably, with one fdatasync of the log.
 
-        ``snapshot``, which must have been stored by `receive_snapshot`, replaces the log first. ``entries``
-        then replace existing entries from their first index onwards; entries that a snapshot covers
-        are skipped. Without ``must_sync``, a change of only the commit index is not synced.
+        ``snapshot``, which must have been stored by `receive_snapshot`, replaces the log first.
+        ``entries`` then replace existing entries from their first index onwards; entries that a
+        snapshot covers are skipped. Without ``must_sync``, a change of only the commit index is not
+        synced.
 
         Any entry size that a record can hold is accepted, because it is too late to reject an entry
         that the cluster may have committed. The driver limits commands to

@@ -35,23 +35,23 @@ from blixard.consensus.core.messages import (
     SnapshotMeta,
     encode_conf_change,
 )
+from blixard.consensus.storage.durable import make_directory, translate_write_errors
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.log import Log
-from blixard.consensus.storage.raft.creating import write_initial_files
+from blixard.consensus.storage.raft.bootstrap import write_initial_files
 from blixard.consensus.storage.raft.identity import Identity, check_identity, read_identity
 from blixard.consensus.storage.raft.layout import (
     OLD_LOG,
     OLD_SNAPSHOTS,
     DirectoryState,
     remove_guard,
-    write_guard,
     remove_old_files,
     state_of,
     translate_directory_errors,
+    write_guard,
 )
 from blixard.consensus.storage.segment import RECOVERY_ADVICE
 from blixard.consensus.storage.snapshot import Snapshot, newest_snapshot
-from blixard.consensus.storage.syncing import make_directory, translate_write_errors
 from blixard.model.errors import BlixardError, Code
 
 TERM = 1

@@ -89,9 +89,13 @@ class LogView:
             self.initialize(checkpoint)
             return ""
         replayed = self.checkpoint()
-        if (checkpoint.last_index, checkpoint.last_term) != (replayed.last_index, replayed.last_term):
+        if (checkpoint.last_index, checkpoint.last_term) != (
+            replayed.last_index,
+            replayed.last_term,
+        ):
             return (
-                f"the checkpoint is {checkpoint}, but replaying the preceding records gives {replayed}"
+                f"the checkpoint is {checkpoint}, but replaying the preceding records gives "
+                f"{replayed}"
             )
         # The checkpoint's hard state may be ahead if unsynced records before it were rolled back.
         if wrong := hard_state_regression(self.hard_state, checkpoint.hard_state):

@@ -24,12 +24,20 @@ import libvirt_qemu
 import structlog
 
 from blixard.hypervisor.contract.clone_source import CloneSource
-from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED, THAW_FAILED, slow_freeze_problem
+from blixard.hypervisor.contract.freeze_backoff import (
+    FREEZE_FAILED,
+    THAW_FAILED,
+    slow_freeze_problem,
+)
 from blixard.hypervisor.disks.clone import missing_snapshot_error
 from blixard.hypervisor.disks.copy import PROBLEM_SAVED, cannot_copy_error
 from blixard.hypervisor.host.files import PARTIAL_SUFFIX, file_errors
 from blixard.hypervisor.libvirt.checkpoints import pull_job
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, qmp_command, power_changed_error
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import (
+    DomainDisks,
+    power_changed_error,
+    qmp_command,
+)
 from blixard.hypervisor.libvirt.connection.errors import (
     is_no_domain,
     is_no_metadata,
@@ -37,7 +45,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
     is_wrong_state,
 )
 from blixard.hypervisor.libvirt.definitions import query_mark
-from blixard.hypervisor.libvirt.domain.lookup import read_persistent_definition, look_up
+from blixard.hypervisor.libvirt.domain.lookup import look_up, read_persistent_definition
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.guest.agent import REPLY_TIMEOUT_SECONDS
 from blixard.hypervisor.libvirt.xml.disks import target
@@ -62,9 +70,9 @@ _log = structlog.get_logger(__name__)
 class SourceState(NamedTuple):
     """The observed state of a domain whose disks are to be copied.
 
-    `domain_id` is the libvirt domain ID, or None if the domain is off. `writable_disks` maps the path of each
-    writable disk, in the guest or the requested snapshot, to its target name. `snapshots` has the
-    names of all of the domain's snapshots.
+    `domain_id` is the libvirt domain ID, or None if the domain is off. `writable_disks` maps the
+    path of each writable disk, in the guest or the requested snapshot, to its target name.
+    `snapshots` has the names of all of the domain's snapshots.
     """
 
     root: str
@@ -119,11 +127,13 @@ def is_active(connect: Any, /, *, uuid: str, owner: str) -> bool:
     return domain is not None and bool(domain.isActive())
 
 
-def begin(connect: Any, /, *, uuid: str, owner: str, domain_id: int, files: Mapping[str, str]) -> FreezeResult:
+def begin(
+    connect: Any, /, *, uuid: str, owner: str, domain_id: int, files: Mapping[str, str]
+) -> FreezeResult:
     """Start copying disks, given by target name, into new standalone files.
 
-    The guest is thawed before this returns if its agent responds, and otherwise by `clean_up`. Raises
-    CONFLICT if the guest has stopped or restarted since it was inspected.
+    The guest is thawed before this returns if its agent responds, and otherwise by `clean_up`.
+    Raises CONFLICT if the guest has stopped or restarted since it was inspected.
     """
     domain = _require_running(connect, uuid, owner, domain_id)
     return _while_frozen(domain, lambda: domain.backupBegin(backup_xml(files), None, 0))
@@ -160,7 +170,9 @@ def take_checkpoint(
     return began
 
 
-def _while_frozen(domain: Any, action: Callable[[], object], *, quiesce: bool = True) -> FreezeResult:
+def _while_frozen(
+    domain: Any, action: Callable[[], object], *, quiesce: bool = True
+) -> FreezeResult:
     """Freeze the guest's file systems, call only `action`, and thaw them."""
     frozen = bool(_read_cleanup_flag(domain))
     freeze = quiesce and not frozen and _is_thawed(domain)
@@ -211,7 +223,9 @@ def progress(connect: Any, /, *, uuid: str, owner: str, domain_id: int) -> tuple
             return job.get("disk_processed", 0), job.get("disk_total", 0)
         job = domain.jobStats(libvirt.VIR_DOMAIN_JOB_STATS_COMPLETED)
     except libvirt.libvirtError:
-        _require_running(connect, uuid, owner, domain_id)  # prefer the clearer error for a stopped guest
+        _require_running(
+            connect, uuid, owner, domain_id
+        )  # prefer the clearer error for a stopped guest
         raise
     is_backup = job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP
     if is_backup and job["type"] == libvirt.VIR_DOMAIN_JOB_COMPLETED:
@@ -239,7 +253,9 @@ def domains_needing_cleanup(connect: Any, /, *, owner: str, directory: Path) -> 
             if mark is None or mark.owner != owner:
                 continue
             uuid = domain.UUIDString()
-            if _read_cleanup_flag(domain) is not None or any(pull_job.scratch_files(directory, uuid)):
+            if _read_cleanup_flag(domain) is not None or any(
+                pull_job.scratch_files(directory, uuid)
+            ):
                 found.append(uuid)
         except libvirt.libvirtError as error:
             if not is_no_domain(error):
@@ -248,7 +264,8 @@ def domains_needing_cleanup(connect: Any, /, *, owner: str, directory: Path) -> 
 
 
 def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directory: Path) -> bool:
-    """Thaw a guest that Blixard froze, and with `abort_job` stop the job. Return whether it is thawed.
+    """Thaw a guest that Blixard froze, and with `abort_job` stop the job. Return whether it is
+    thawed.
 
     Raises UNAVAILABLE if the job does not stop.
     """
@@ -265,7 +282,9 @@ def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directo
     try:
         if abort_job and noted is not None:
             _abort_job(domain)
-            pull_job.tear_down(domain, pull_job.JobPaths(uuid, domain.ID(), domain.name(), directory))
+            pull_job.tear_down(
+                domain, pull_job.JobPaths(uuid, domain.ID(), domain.name(), directory)
+            )
             # A full scratch file may have paused the guest. If the guest's own disk is full
             # instead, the guest pauses again.
             if _read_cleanup_flag(domain, "ran") and domain.state() == _PAUSED_BY_IO_ERROR:

@@ -44,8 +44,8 @@ class ObservedDisk(NamedTuple):
 class DomainDisks(NamedTuple):
     """The observed state of a domain and its disks, root disk first.
 
-    `domain_id` is the libvirt domain ID, or None if the domain is off. `nvram_path` is the path of the
-    firmware variables, or ''.
+    `domain_id` is the libvirt domain ID, or None if the domain is off. `nvram_path` is the path of
+    the firmware variables, or ''.
     """
 
     name: str
@@ -91,7 +91,9 @@ def inspect_disks(connect: Any, /, *, uuid: str, owner: str) -> DomainDisks:
         else:
             size = nodes[node]["image"]["virtual-size"]
             reported = () if read_only else nodes[node].get("dirty-bitmaps", ())
-            bitmaps = {bitmap["name"]: _is_consistent(bitmap) for bitmap in reported if "name" in bitmap}
+            bitmaps = {
+                bitmap["name"]: _is_consistent(bitmap) for bitmap in reported if "name" in bitmap
+            }
         disks.append(ObservedDisk(name, path, node, read_only, size, bitmaps))
     return DomainDisks(
         name=domain.name(),

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.contract.checkpoints import DiskWriter, CheckpointExport, StoredDisk
+from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskWriter, StoredDisk
 from blixard.hypervisor.disks.check import find_damage
 from blixard.hypervisor.disks.checkpoint_names import check_chain
 from blixard.hypervisor.disks.flatten import flatten_into

@@ -11,7 +11,7 @@ from blixard.hypervisor.contract.backend import Domain, Overlay, ProgressCallbac
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.disks import bitmap_files, rewrite
 from blixard.hypervisor.disks import clone as disk_clone
-from blixard.hypervisor.disks.clone import CloneStep, check_free_space, allocated_bytes
+from blixard.hypervisor.disks.clone import CloneStep, allocated_bytes, check_free_space
 from blixard.hypervisor.disks.copy import copy_file
 from blixard.hypervisor.disks.overlay import inspect_overlay
 from blixard.hypervisor.disks.reader_lock import ReaderHold
@@ -37,58 +37,90 @@ class DiskCloner:
         waits. A running source is locked only while it is frozen, and can be stopped afterwards.
     """
 
-    def __init__(self, jobs: BackupJobs, guest_pool: DedicatedPool, serial: KeyedQueue, owner: str) -> None:
+    def __init__(
+        self, jobs: BackupJobs, guest_pool: DedicatedPool, serial: KeyedQueue, owner: str
+    ) -> None:
         self._jobs = jobs
         self._guest_pool = guest_pool
         self._serial = serial
         self._owner = owner
         self._copies = KeyedQueue()
 
-    async def clone(self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback) -> bool:
+    async def clone(
+        self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback
+    ) -> bool:
         """Implement Backend.clone_disks."""
-        return await self._copies.run(clone_source.uuid, self._clone(domain, clone_source, on_progress))
+        return await self._copies.run(
+            clone_source.uuid, self._clone(domain, clone_source, on_progress)
+        )
 
-    async def _clone(self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback) -> bool:
+    async def _clone(
+        self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback
+    ) -> bool:
         if await disk_clone.clone_exists(domain, inspect_overlay):
             return True
         # End any earlier job, which would keep writing to these files.
-        await self._serial.run(clone_source.uuid, self._jobs.clean_up(clone_source.uuid), cancellable=True)
+        await self._serial.run(
+            clone_source.uuid, self._jobs.clean_up(clone_source.uuid), cancellable=True
+        )
         found = await self._inspect_source(clone_source)
         root = Path(found.root)
         await asyncio.to_thread(disk_clone.check_files, root, domain, clone_source, inspect_overlay)
         at_rest = clone_source.snapshot or found.domain_id is None
         copy_disks = partial(
-            self._copy_from_files if at_rest else self._copy_running, domain, clone_source, found, on_progress
+            self._copy_from_files if at_rest else self._copy_running,
+            domain,
+            clone_source,
+            found,
+            on_progress,
         )
         if not at_rest:
             return await disk_clone.create_atomically(domain, clone_source, copy_disks)
-        async with self._jobs.reader_lock.acquire(clone_source.uuid):  # a checkpoint writes to the files
+        async with self._jobs.reader_lock.acquire(
+            clone_source.uuid
+        ):  # a checkpoint writes to the files
             work = disk_clone.create_atomically(domain, clone_source, copy_disks)
-            return await (work if clone_source.snapshot else self._serial.run(clone_source.uuid, work))
+            return await (
+                work if clone_source.snapshot else self._serial.run(clone_source.uuid, work)
+            )
 
     async def _inspect_source(self, clone_source: CloneSource) -> SourceState:
         inspect = partial(backup_job.inspect_source, clone_source=clone_source, owner=self._owner)
-        return await self._guest_pool.call(f"inspect the disks of domain {clone_source.uuid}", inspect)
+        return await self._guest_pool.call(
+            f"inspect the disks of domain {clone_source.uuid}", inspect
+        )
 
     async def _copy_from_files(
-        self, domain: Domain, clone_source: CloneSource, source_state: SourceState, on_progress: ProgressCallback
+        self,
+        domain: Domain,
+        clone_source: CloneSource,
+        source_state: SourceState,
+        on_progress: ProgressCallback,
     ) -> bool:
         """Copy the disks of a stopped domain, or an immutable snapshot from files still in use."""
         scratch = Path(domain.directory, _SCRATCH)
 
         async def check_unchanged() -> None:
             now = await self._inspect_source(clone_source)
-            if now.snapshots != source_state.snapshots or not (clone_source.snapshot or now.domain_id is None):
+            if now.snapshots != source_state.snapshots or not (
+                clone_source.snapshot or now.domain_id is None
+            ):
                 message = f"domain {clone_source.uuid} changed while its disks were being copied"
                 raise BlixardError(Code.CONFLICT, message)
 
-        async def extract(copy: Path, base: Overlay | None, on_step_progress: ProgressCallback) -> bool:
+        async def extract(
+            copy: Path, base: Overlay | None, on_step_progress: ProgressCallback
+        ) -> bool:
             await check_unchanged()
-            return await rewrite.extract(scratch, copy, on_step_progress, snapshot=clone_source.snapshot, base_path=base)
+            return await rewrite.extract(
+                scratch, copy, on_step_progress, snapshot=clone_source.snapshot, base_path=base
+            )
 
         await check_unchanged()
         files = {**clone_source.volumes, source_state.root: domain.overlay.path}
-        sizes = await asyncio.to_thread(lambda: {path: allocated_bytes(Path(path)) for path in files})
+        sizes = await asyncio.to_thread(
+            lambda: {path: allocated_bytes(Path(path)) for path in files}
+        )
         steps: list[tuple[int, CloneStep]] = []
         twice = 0
         for path, copy in files.items():
@@ -96,7 +128,9 @@ class DiskCloner:
             if source_state.snapshots and path in source_state.writable_disks:
                 on = domain.overlay if path == source_state.root else None
                 quiet = not clone_source.snapshot
-                steps.append((size, partial(copy_file, Path(path), scratch, expect_unchanged=quiet)))
+                steps.append(
+                    (size, partial(copy_file, Path(path), scratch, expect_unchanged=quiet))
+                )
                 steps.append((size, partial(extract, Path(copy), on)))
                 twice = max(twice, size)
             else:
@@ -106,16 +140,25 @@ class DiskCloner:
         return await disk_clone.run_steps(steps, on_progress)
 
     async def _copy_running(
-        self, domain: Domain, clone_source: CloneSource, source_state: SourceState, on_progress: ProgressCallback
+        self,
+        domain: Domain,
+        clone_source: CloneSource,
+        source_state: SourceState,
+        on_progress: ProgressCallback,
     ) -> bool:
         """Copy with a backup job. The job flattens the root disk, so it is rebased afterwards."""
         scratch = Path(domain.directory, _SCRATCH)
         paths = (source_state.root, domain.overlay.base_path, *clone_source.volumes)
-        sizes = await asyncio.to_thread(lambda: {path: allocated_bytes(Path(path)) for path in paths})
+        sizes = await asyncio.to_thread(
+            lambda: {path: allocated_bytes(Path(path)) for path in paths}
+        )
         needed = sum(sizes.values()) + sizes[source_state.root]
         await asyncio.to_thread(check_free_space, scratch.parent, needed, clone_source.spare_bytes)
         if source_state.root not in source_state.writable_disks:
-            message = f"domain {clone_source.uuid} is running, but is not using its disk {source_state.root}"
+            message = (
+                f"domain {clone_source.uuid} is running, but is not using its disk "
+                f"{source_state.root}"
+            )
             raise BlixardError(Code.FAILED_PRECONDITION, message)
         files = {source_state.writable_disks[source_state.root]: scratch}
         others: list[tuple[int, CloneStep]] = []
@@ -129,14 +172,21 @@ class DiskCloner:
         steps: list[tuple[int, CloneStep]] = [
             (sum(sizes.values()) - sum(size for size, _ in others), job),
             *others,
-            (sizes[source_state.root], partial(rewrite.create_thin_overlay, scratch, domain.overlay)),
+            (
+                sizes[source_state.root],
+                partial(rewrite.create_thin_overlay, scratch, domain.overlay),
+            ),
         ]
         return await disk_clone.run_steps(steps, on_progress)
 
-    async def _run_backup_job(self, uuid: str, domain_id: int, files: dict[str, Path], on_progress: ProgressCallback) -> bool:
+    async def _run_backup_job(
+        self, uuid: str, domain_id: int, files: dict[str, Path], on_progress: ProgressCallback
+    ) -> bool:
         partials = {name: str(partial_path(path)) for name, path in files.items()}
         operation = f"copy the disks of domain {uuid}"
-        begin = partial(backup_job.begin, uuid=uuid, owner=self._owner, domain_id=domain_id, files=partials)
+        begin = partial(
+            backup_job.begin, uuid=uuid, owner=self._owner, domain_id=domain_id, files=partials
+        )
         progress = partial(backup_job.progress, uuid=uuid, owner=self._owner, domain_id=domain_id)
 
         async def start_locked(hold: ReaderHold) -> None:

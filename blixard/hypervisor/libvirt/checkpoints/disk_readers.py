@@ -33,10 +33,17 @@ class NbdReader:
     """An implementation of blixard.hypervisor.contract.checkpoints.DiskReader.
 
     :param connection: the NBD connection for data and allocation status.
-    :param status_connection: the NBD connection for the bitmap or allocation depth, if `naming` needs one.
+    :param status_connection: the NBD connection for the bitmap or allocation depth, if `naming`
+        needs one.
     """
 
-    def __init__(self, connection: NbdClient, status_connection: NbdClient | None, selection: ExtentSelection, hold: ReaderHold) -> None:
+    def __init__(
+        self,
+        connection: NbdClient,
+        status_connection: NbdClient | None,
+        selection: ExtentSelection,
+        hold: ReaderHold,
+    ) -> None:
         self.connection = connection
         self.size_bytes = connection.size_bytes
         self.incremental = selection in {ExtentSelection.CHANGED, ExtentSelection.NONE}
@@ -91,7 +98,9 @@ class NbdReader:
         return list(parts)
 
 
-def find_unchanged_files(directory: Path, paths: Sequence[str], since: str, checkpoint: str) -> set[str]:
+def find_unchanged_files(
+    directory: Path, paths: Sequence[str], since: str, checkpoint: str
+) -> set[str]:
     """Return the files that are unchanged since `since`, and record their state. Blocks.
 
     This is for read-only volumes, which cannot store a bitmap.

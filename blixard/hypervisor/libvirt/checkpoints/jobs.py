@@ -28,7 +28,12 @@ class BackupJobs:
     """
 
     def __init__(
-        self, connection: Connection, guest_pool: DedicatedPool, serial: KeyedQueue, owner: str, directory: Path
+        self,
+        connection: Connection,
+        guest_pool: DedicatedPool,
+        serial: KeyedQueue,
+        owner: str,
+        directory: Path,
     ) -> None:
         self.reader_lock = ReaderLock()
         self.directory = directory
@@ -72,7 +77,9 @@ class BackupJobs:
         """Start cleaning up the freezes and jobs left by a daemon or libvirtd that exited."""
         self._cleanup_requested = True
         if not self._closed and (self._cleanup_task is None or self._cleanup_task.done()):
-            self._cleanup_task = spawn(self._clean_up_all(), name="thaw", on_failure=_log_unexpected_error)
+            self._cleanup_task = spawn(
+                self._clean_up_all(), name="thaw", on_failure=_log_unexpected_error
+            )
 
     async def _clean_up(self, uuid: str) -> bool:
         settle = partial(
@@ -92,7 +99,9 @@ class BackupJobs:
             self.schedule_cleanup()
 
     async def _clean_up_all(self) -> None:
-        find = partial(backup_job.domains_needing_cleanup, owner=self._owner, directory=self.directory)
+        find = partial(
+            backup_job.domains_needing_cleanup, owner=self._owner, directory=self.directory
+        )
         while self._cleanup_requested:
             self._cleanup_requested = False
             try:

@@ -239,7 +239,9 @@ def _handshake(sock: socket.socket, export: str, context: str) -> int:
     _negotiate_option(sock, _STRUCTURED_REPLY, b"")
     if context:
         request = _length_prefixed(export) + struct.pack(">I", 1) + _length_prefixed(context)
-        if not any(kind == _META_CONTEXT for kind, _ in _negotiate_option(sock, _SET_META_CONTEXT, request)):
+        if not any(
+            kind == _META_CONTEXT for kind, _ in _negotiate_option(sock, _SET_META_CONTEXT, request)
+        ):
             raise EOFError(f"the server does not support the metadata context {context}")
     for kind, payload in _negotiate_option(sock, _GO, _length_prefixed(export) + b"\0\0"):
         if kind == _INFO and payload[:2] == b"\0\0":

@@ -20,7 +20,12 @@ import libvirt
 
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
 from blixard.hypervisor.disks.checkpoint_names import chain_of
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import ObservedDisk, DomainDisks, qmp_command, block_node_name
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import (
+    DomainDisks,
+    ObservedDisk,
+    block_node_name,
+    qmp_command,
+)
 from blixard.hypervisor.libvirt.xml.domain import parse_xml
 from blixard.model.errors import BlixardError, Code
 
@@ -43,8 +48,8 @@ _POLL_SECONDS = 0.01
 class JobPaths(NamedTuple):
     """The paths of a job's files, as QEMU sees them.
 
-    The files are in libvirt's per-domain directory, where AppArmor allows QEMU to write. `libvirt_directory`
-    is the path of ``/var/lib/libvirt`` in this process.
+    The files are in libvirt's per-domain directory, where AppArmor allows QEMU to write.
+    `libvirt_directory` is the path of ``/var/lib/libvirt`` in this process.
     """
 
     uuid: str
@@ -73,13 +78,17 @@ class JobPaths(NamedTuple):
 
 def scratch_files(libvirt_directory: Path, uuid: str) -> Iterator[Path]:
     """Yield a domain's scratch files from any boot, since a host crash leaves them behind."""
-    return (libvirt_directory / _QEMU_STATE_DIRECTORY.name).glob(f"domain-*/{_NAME_PREFIX}{uuid}-*.qcow2")
+    return (libvirt_directory / _QEMU_STATE_DIRECTORY.name).glob(
+        f"domain-*/{_NAME_PREFIX}{uuid}-*.qcow2"
+    )
 
 
 def prepare(domain: Any, domain_disks: DomainDisks, paths: JobPaths) -> None:
     """Open the existing, empty scratch files and start the NBD server before the checkpoint."""
     if domain.jobInfo()[0] != libvirt.VIR_DOMAIN_JOB_NONE:
-        raise BlixardError(Code.CONFLICT, f"another libvirt job is running on domain {domain_disks.name}")
+        raise BlixardError(
+            Code.CONFLICT, f"another libvirt job is running on domain {domain_disks.name}"
+        )
     for disk in domain_disks.writable:
         # AppArmor allows no locks there, and the file need not survive QEMU's exit.
         file = {"driver": "file", "filename": str(paths.scratch(disk.name)), "locking": "off"}
@@ -92,7 +101,9 @@ def prepare(domain: Any, domain_disks: DomainDisks, paths: JobPaths) -> None:
             backing=disk.node,
             cache={"no-flush": True},
         )
-    qmp_command(domain, "nbd-server-start", addr={"type": "unix", "data": {"path": str(paths.socket)}})
+    qmp_command(
+        domain, "nbd-server-start", addr={"type": "unix", "data": {"path": str(paths.socket)}}
+    )
 
 
 def transaction_actions(
@@ -108,11 +119,19 @@ def transaction_actions(
         new = {"node": disk.node, "name": checkpoint, "granularity": BLOCK_BYTES}
         steps.append(("block-dirty-bitmap-add", {**new, "persistent": True}))
         if disk.name in incremental:
-            copy = {"node": scratch, "name": CHANGES_BITMAP, "granularity": BLOCK_BYTES, "disabled": True}
+            copy = {
+                "node": scratch,
+                "name": CHANGES_BITMAP,
+                "granularity": BLOCK_BYTES,
+                "disabled": True,
+            }
             old = [{"node": disk.node, "name": since}]
             steps.append(("block-dirty-bitmap-add", copy))
             steps.append(
-                ("block-dirty-bitmap-merge", {"node": scratch, "target": CHANGES_BITMAP, "bitmaps": old})
+                (
+                    "block-dirty-bitmap-merge",
+                    {"node": scratch, "target": CHANGES_BITMAP, "bitmaps": old},
+                )
             )
         job = {"job-id": f"{scratch}-{checkpoint}", "device": disk.node, "target": scratch}
         steps.append(("blockdev-backup", {**job, "sync": "none"}))
@@ -135,7 +154,9 @@ def export_disks(domain: Any, domain_disks: DomainDisks, incremental: Collection
 
     for disk in domain_disks.disks:
         bitmaps = [CHANGES_BITMAP] if disk.name in incremental else []
-        export(disk.name, disk.node if disk.read_only else _scratch_node_name(disk), bitmaps=bitmaps)
+        export(
+            disk.name, disk.node if disk.read_only else _scratch_node_name(disk), bitmaps=bitmaps
+        )
     if (root := domain_disks.disks[0]).name not in incremental:
         export(OVERLAY_EXPORT, root.node, allocation_depth=True)
 
@@ -146,7 +167,9 @@ def tear_down(domain: Any, paths: JobPaths) -> None:
     Raises UNAVAILABLE if the job does not stop.
     """
     # Stop the server before cancelling the jobs, or it would serve data from after the checkpoint.
-    job_ids = {job["id"] for job in qmp_command(domain, "query-jobs") if job["id"].startswith(_NAME_PREFIX)}
+    job_ids = {
+        job["id"] for job in qmp_command(domain, "query-jobs") if job["id"].startswith(_NAME_PREFIX)
+    }
     if paths.local_path(paths.socket).is_socket():  # any other server belongs to another client
         _qmp_ignoring_errors(domain, "nbd-server-stop")
     until = time.monotonic() + _ABORT_TIMEOUT_SECONDS
@@ -170,7 +193,9 @@ def tear_down(domain: Any, paths: JobPaths) -> None:
         name, bitmaps = node["node-name"], node.get("dirty-bitmaps", ())
         if name not in attached and any(chain_of(bitmap.get("name", "")) for bitmap in bitmaps):
             _qmp_ignoring_errors(domain, "blockdev-del", node_name=name)
-            _qmp_ignoring_errors(domain, "blockdev-del", node_name=name.replace("-format", "-storage"))
+            _qmp_ignoring_errors(
+                domain, "blockdev-del", node_name=name.replace("-format", "-storage")
+            )
 
 
 def _qmp_ignoring_errors(domain: Any, command: str, **arguments: object) -> None:

@@ -37,7 +37,7 @@ from blixard.hypervisor.host.files import (
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient, connect_unix
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import RunResult, Limits, fd_path, image_sandbox
+from blixard.security.sandbox import Limits, RunResult, fd_path, image_sandbox
 
 QEMU_NBD = "qemu-nbd"
 
@@ -90,7 +90,9 @@ async def serve_disk(
 
 
 @asynccontextmanager
-async def open_writer(path: Path, size_bytes: int, base: Overlay | None) -> AsyncIterator[DiskWriter]:
+async def open_writer(
+    path: Path, size_bytes: int, base: Overlay | None
+) -> AsyncIterator[DiskWriter]:
     """Implement Checkpoints.write_disk. Bitmaps in the file record the writes."""
     try:
         await run_uninterrupted(_create_disk(path, size_bytes, base))
@@ -113,7 +115,9 @@ class _Writer:
         await self._connection.write(offset, data)
 
     async def zero(self, offset: int, length: int) -> None:
-        check_range(offset, length, self._connection.size_bytes, max_length=self._connection.size_bytes)
+        check_range(
+            offset, length, self._connection.size_bytes, max_length=self._connection.size_bytes
+        )
         await self._connection.zero(offset, length)
 
 
@@ -187,10 +191,16 @@ def _json_filename(fd: int, base: Sequence[int], base_format: str) -> str:
 
 
 def _start(
-    program: str, extra_arguments: Sequence[str], listener: socket.socket, fds: Sequence[int], size_bytes: int
+    program: str,
+    extra_arguments: Sequence[str],
+    listener: socket.socket,
+    fds: Sequence[int],
+    size_bytes: int,
 ) -> asyncio.Task[RunResult]:
     max_file_bytes = os.fstat(fds[0]).st_size + size_bytes + size_bytes // 64 + METADATA_BYTES
-    limits = Limits(wall_seconds=_TIMEOUT_SECONDS, cpu_seconds=_TIMEOUT_SECONDS, file_bytes=max_file_bytes)
+    limits = Limits(
+        wall_seconds=_TIMEOUT_SECONDS, cpu_seconds=_TIMEOUT_SECONDS, file_bytes=max_file_bytes
+    )
     arguments = ("-c", _SOCKET_ACTIVATION_SCRIPT, program, *extra_arguments)
     run = image_sandbox().run("sh", arguments, fds=fds, limits=limits, stdin=listener.fileno())
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
@@ -207,7 +217,9 @@ async def _stop_server(server: asyncio.Task[RunResult], connections: Sequence[Nb
     await cancel_and_wait(server)
 
 
-async def _stop_and_check(server: asyncio.Task[RunResult], connections: Sequence[NbdClient], fd: int, path: Path) -> None:
+async def _stop_and_check(
+    server: asyncio.Task[RunResult], connections: Sequence[NbdClient], fd: int, path: Path
+) -> None:
     """Stop qemu-nbd, and raise its error if it failed."""
     await run_uninterrupted(_stop_server(server, connections))
     if server.cancelled() or isinstance(server.exception(), TimeoutError):

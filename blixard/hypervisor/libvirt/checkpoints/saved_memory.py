@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from blixard.hypervisor.disks import saved_memory
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import qmp_command, inspect_disks
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import inspect_disks, qmp_command
 from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 

@@ -73,4 +73,6 @@ async def _create_file(path: Path, size_bytes: int) -> None:
 def _spare_bytes(directory: Path) -> int:
     """Return the free space above the reserve; negative if the reserve is being used."""
     stats = os.statvfs(directory)
-    return stats.f_bavail * stats.f_frsize - min(FREE_BYTES_MIN, stats.f_blocks * stats.f_frsize // 4)
+    return stats.f_bavail * stats.f_frsize - min(
+        FREE_BYTES_MIN, stats.f_blocks * stats.f_frsize // 4
+    )

@@ -26,8 +26,12 @@ from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.libvirt.checkpoints import backup_job, bitmaps, nbd, pull_job, qemu_nbd
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import ObservedDisk, DomainDisks
-from blixard.hypervisor.libvirt.checkpoints.disk_readers import ExtentSelection, NbdReader, find_unchanged_files
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, ObservedDisk
+from blixard.hypervisor.libvirt.checkpoints.disk_readers import (
+    ExtentSelection,
+    NbdReader,
+    find_unchanged_files,
+)
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient
 from blixard.hypervisor.libvirt.checkpoints.scratch import make_scratch_files, wait_until_full
@@ -82,7 +86,9 @@ class CheckpointExports:
         """Implement Checkpoints.chains."""
         query = partial(bitmaps.inspect_disks, uuid=uuid, owner=self._owner)
         found = await self._serial.run(
-            uuid, self._guest_pool.call(f"inspect the disks of domain {uuid}", query), cancellable=True
+            uuid,
+            self._guest_pool.call(f"inspect the disks of domain {uuid}", query),
+            cancellable=True,
         )
         return frozenset(chain_of(name) for disk in found.disks for name in disk.bitmaps) - {""}
 
@@ -121,7 +127,9 @@ class CheckpointExports:
         The root disk's bitmaps are dropped first. Without them, the volumes' bitmaps are ignored.
         """
         query = partial(bitmaps.files_in_snapshot, uuid=uuid, owner=self._owner, snapshot=snapshot)
-        written = await self._guest_pool.call(f"inspect snapshot {snapshot!r} of domain {uuid}", query)
+        written = await self._guest_pool.call(
+            f"inspect snapshot {snapshot!r} of domain {uuid}", query
+        )
         if written is None:
             return
         await self._jobs.interrupt(uuid, "the domain is being reverted to a snapshot")
@@ -135,7 +143,9 @@ class CheckpointExports:
             await self._jobs.reader_lock.end(uuid, reason)
 
     async def before_volume_change(self, domain: Domain, *, running: bool) -> None:
-        """End the session if the volumes of a running (`running`) or stopped domain are changing."""
+        """End the session if the volumes of a running (`running`) or stopped domain are
+        changing.
+        """
         found = self._exported_disks.get(domain.uuid)
         if found is None or running != (found.domain_id is not None):
             return
@@ -149,7 +159,10 @@ class CheckpointExports:
                 await self._jobs.reader_lock.end(uuid, "one of the disks is being modified")
 
     async def _drop_bitmaps(
-        self, uuid: str, selector: BitmapSelector, check: Callable[[DomainDisks], Awaitable[None]] | None = None
+        self,
+        uuid: str,
+        selector: BitmapSelector,
+        check: Callable[[DomainDisks], Awaitable[None]] | None = None,
     ) -> DomainDisks:
         drop = partial(bitmaps.drop_live, uuid=uuid, owner=self._owner, selector=selector)
         found = await self._guest_pool.call(f"drop bitmaps of domain {uuid}", drop)
@@ -168,10 +181,14 @@ class CheckpointExports:
         def is_outdated(bitmap: str, consistent: bool) -> bool:
             return chain_of(bitmap) == chain and bitmap not in {since, name}
 
-        hold.cleanup.callback(self._exported_disks.pop, uuid, None)  # runs last, once the files are released
+        hold.cleanup.callback(
+            self._exported_disks.pop, uuid, None
+        )  # runs last, once the files are released
         try:
             await self._jobs.prepare(uuid, hold)
-            found = await self._drop_bitmaps(uuid, bitmap_files.is_inconsistent, partial(_check_stopped_disks, since))
+            found = await self._drop_bitmaps(
+                uuid, bitmap_files.is_inconsistent, partial(_check_stopped_disks, since)
+            )
             if found.saved:
                 raise cannot_copy_error(uuid, PROBLEM_SAVED)
             namings = await asyncio.to_thread(_choose_selections, found, since, name)
@@ -184,7 +201,9 @@ class CheckpointExports:
                 began, readers = await self._export_running(
                     uuid, found, name, since, namings, hold, quiesce=quiesce
                 )
-                await self._drop_bitmaps(uuid, is_outdated)  # only now, so that a failure preserves the chain
+                await self._drop_bitmaps(
+                    uuid, is_outdated
+                )  # only now, so that a failure preserves the chain
             state = await asyncio.to_thread(self._read_boot_state, uuid, found)
         except BaseException:
             await hold.end(
@@ -197,7 +216,11 @@ class CheckpointExports:
         if found.domain_id is not None:
             place = pull_job.JobPaths(uuid, found.domain_id, found.name, self._jobs.directory)
             scratch = place.local_path(place.directory)
-        watch = spawn(_watch_export(hold, readers[0].connection, scratch), name="reading", on_failure=_log_unexpected_error)
+        watch = spawn(
+            _watch_export(hold, readers[0].connection, scratch),
+            name="reading",
+            on_failure=_log_unexpected_error,
+        )
         hold.cleanup.callback(watch.cancel)
         taken = OpenCheckpoint(
             checkpoint=name,
@@ -224,10 +247,14 @@ class CheckpointExports:
         quiesce: bool,
     ) -> tuple[backup_job.FreezeResult, list[NbdReader]]:
         assert domain_disks.domain_id is not None
-        place = pull_job.JobPaths(uuid, domain_disks.domain_id, domain_disks.name, self._jobs.directory)
+        place = pull_job.JobPaths(
+            uuid, domain_disks.domain_id, domain_disks.name, self._jobs.directory
+        )
         await make_scratch_files(domain_disks, place)
         chain = chain_of(name)
-        paused = self._freeze_backoff.suspension_reason(uuid, chain, time.monotonic()) if quiesce else ""
+        paused = (
+            self._freeze_backoff.suspension_reason(uuid, chain, time.monotonic()) if quiesce else ""
+        )
         begin = partial(
             backup_job.take_checkpoint,
             owner=self._owner,
@@ -235,7 +262,9 @@ class CheckpointExports:
             paths=place,
             name=name,
             since=since,
-            incremental={disk for disk, naming in selections.items() if naming is ExtentSelection.CHANGED},
+            incremental={
+                disk for disk, naming in selections.items() if naming is ExtentSelection.CHANGED
+            },
             quiesce=quiesce and not paused,
         )
         began = await self._guest_pool.call(
@@ -252,7 +281,8 @@ class CheckpointExports:
         async def connect_export(disk: ObservedDisk, export: str, context: str) -> NbdClient:
             try:
                 connection = NbdClient(
-                    await asyncio.to_thread(nbd.connect_unix, place.local_path(place.socket)), disk.path
+                    await asyncio.to_thread(nbd.connect_unix, place.local_path(place.socket)),
+                    disk.path,
                 )
             except OSError as error:
                 raise bitmaps.power_changed_error(uuid) from error
@@ -264,7 +294,9 @@ class CheckpointExports:
         for disk in domain_disks.disks:
             naming, marks = selections[disk.name], None
             if naming is ExtentSelection.CHANGED:
-                marks = await connect_export(disk, disk.name, nbd.dirty_bitmap_context(pull_job.CHANGES_BITMAP))
+                marks = await connect_export(
+                    disk, disk.name, nbd.dirty_bitmap_context(pull_job.CHANGES_BITMAP)
+                )
             elif naming is ExtentSelection.OWN:
                 marks = await connect_export(disk, pull_job.OVERLAY_EXPORT, nbd.DEPTH)
             data = await connect_export(disk, disk.name, nbd.ALLOCATION)
@@ -272,7 +304,9 @@ class CheckpointExports:
         return began, readers
 
     def _read_boot_state(self, uuid: str, domain_disks: DomainDisks) -> BootState:
-        variables = nvram_tpm.read(Path(domain_disks.nvram_path) if domain_disks.nvram_path else None)
+        variables = nvram_tpm.read(
+            Path(domain_disks.nvram_path) if domain_disks.nvram_path else None
+        )
         return BootState(variables=variables, tpm=nvram_tpm.read(self._tpm_file(uuid)))
 
 
@@ -294,7 +328,9 @@ def _exceeds_quick_check(path: Path) -> bool:
         return False
 
 
-def _choose_selections(domain_disks: DomainDisks, since: str, checkpoint: str) -> dict[str, ExtentSelection]:
+def _choose_selections(
+    domain_disks: DomainDisks, since: str, checkpoint: str
+) -> dict[str, ExtentSelection]:
     """Choose which blocks to report for each disk, by target name. Blocks."""
     root, *volumes = domain_disks.disks
     incremental = root.bitmaps.get(since, False)
@@ -305,12 +341,18 @@ def _choose_selections(domain_disks: DomainDisks, since: str, checkpoint: str) -
         if incremental and disk.bitmaps.get(since, False):
             namings[disk.name] = ExtentSelection.CHANGED
         else:
-            namings[disk.name] = ExtentSelection.NONE if incremental and disk.path in same else ExtentSelection.DATA
+            namings[disk.name] = (
+                ExtentSelection.NONE if incremental and disk.path in same else ExtentSelection.DATA
+            )
     return namings
 
 
 async def _export_stopped(
-    domain_disks: DomainDisks, name: str, since: str, selections: Mapping[str, ExtentSelection], hold: ReaderHold
+    domain_disks: DomainDisks,
+    name: str,
+    since: str,
+    selections: Mapping[str, ExtentSelection],
+    hold: ReaderHold,
 ) -> list[NbdReader]:
     servers = AsyncExitStack()
     hold.cleanup.push_async_callback(_stop_servers, servers)
@@ -326,7 +368,9 @@ async def _export_stopped(
         elif naming is ExtentSelection.OWN:
             contexts.append(nbd.DEPTH)
             options.append("--allocation-depth")
-        data, *marks = await servers.enter_async_context(qemu_nbd.serve_disk(path, contexts, *options))
+        data, *marks = await servers.enter_async_context(
+            qemu_nbd.serve_disk(path, contexts, *options)
+        )
         readers.append(NbdReader(data, marks[0] if marks else None, naming, hold))
     return readers
 

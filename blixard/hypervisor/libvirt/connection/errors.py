@@ -38,7 +38,11 @@ _CODES = {
 # libvirt's transport layers. Any error from them means that the connection failed.
 _CONNECTION_DOMAINS = (libvirt.VIR_FROM_RPC, libvirt.VIR_FROM_REMOTE)
 
-_CONNECTION_LOST_CODES = {libvirt.VIR_ERR_NO_CONNECT, libvirt.VIR_ERR_INVALID_CONN, libvirt.VIR_ERR_RPC}
+_CONNECTION_LOST_CODES = {
+    libvirt.VIR_ERR_NO_CONNECT,
+    libvirt.VIR_ERR_INVALID_CONN,
+    libvirt.VIR_ERR_RPC,
+}
 
 # Generic codes, which indicate a problem with the host's state and not with the request.
 _GENERAL_CODES = {
@@ -54,7 +58,10 @@ _EXHAUSTION_TEXTS = tuple(os.strerror(number) for number in _EXHAUSTION_ERRORS)
 
 def is_connection_lost(error: libvirt.libvirtError) -> bool:
     """Return whether the connection failed, as opposed to the specific call."""
-    return error.get_error_domain() in _CONNECTION_DOMAINS or error.get_error_code() in _CONNECTION_LOST_CODES
+    return (
+        error.get_error_domain() in _CONNECTION_DOMAINS
+        or error.get_error_code() in _CONNECTION_LOST_CODES
+    )
 
 
 def is_no_domain(error: libvirt.libvirtError) -> bool:

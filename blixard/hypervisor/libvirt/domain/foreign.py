@@ -18,7 +18,12 @@ from msgspec.structs import replace
 from blixard.foreign_vms import libvirt_domain
 from blixard.foreign_vms.machine import Machine, MachineFile
 from blixard.foreign_vms.text import parse_xml
-from blixard.hypervisor.contract.adoption import OrphanPredicate, require_adoptable, require_discardable, never_orphaned
+from blixard.hypervisor.contract.adoption import (
+    OrphanPredicate,
+    never_orphaned,
+    require_adoptable,
+    require_discardable,
+)
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.host.check import DISKS_MAX
 from blixard.hypervisor.host.hidden_paths import explain_missing
@@ -35,7 +40,9 @@ _FORMATS = ("raw", "qcow2")
 _IMPORT_HINT = "pass the output of virsh dumpxml to blixard vm import, which also reads"
 
 
-def list_foreign(connect: Any, /, *, owner: str, is_orphaned: OrphanPredicate = never_orphaned) -> tuple[ForeignDomain, ...]:
+def list_foreign(
+    connect: Any, /, *, owner: str, is_orphaned: OrphanPredicate = never_orphaned
+) -> tuple[ForeignDomain, ...]:
     """Return all unmanaged and orphaned domains, sorted by name."""
     found = (_inspect_domain(domain, owner, is_orphaned) for domain in connect.listAllDomains())
     return tuple(

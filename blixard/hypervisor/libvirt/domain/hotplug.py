@@ -12,11 +12,11 @@ from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
 from blixard.hypervisor.libvirt.domain.disks import update_disks
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.resize import resize
-from blixard.hypervisor.libvirt.networks.nics import update_nics, renew_leases
+from blixard.hypervisor.libvirt.networks.nics import renew_leases, update_nics
 from blixard.hypervisor.libvirt.pci_addresses import persist_addresses
 from blixard.hypervisor.libvirt.xml.domain import MARK_PREFIX, CacheMode, mark_xml, read_definition
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
-from blixard.hypervisor.libvirt.xml.nics import has_boot_roms, dhcp_reservations
+from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations, has_boot_roms
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 

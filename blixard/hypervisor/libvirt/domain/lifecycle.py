@@ -22,8 +22,8 @@ from blixard.hypervisor.libvirt.domain.disks import check_volumes, has_volumes, 
 from blixard.hypervisor.libvirt.domain.firmware import translate_firmware_errors
 from blixard.hypervisor.libvirt.domain.lookup import (
     check_directory,
-    read_persistent_definition,
     look_up,
+    read_persistent_definition,
     require_managed,
 )
 from blixard.hypervisor.libvirt.domain.observe import disk_size
@@ -258,7 +258,9 @@ def _is_in_state(domain: Any, state: DomainState) -> bool:
 
 
 def _call_idempotently(action: Any, is_done: Any) -> None:
-    """Call `action`, ignoring a wrong-state error if `is_done()` shows that the goal was reached."""
+    """Call `action`, ignoring a wrong-state error if `is_done()` shows that the goal was
+    reached.
+    """
     try:
         action()
     except libvirt.libvirtError as error:

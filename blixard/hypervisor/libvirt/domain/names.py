@@ -10,8 +10,8 @@ from blixard.hypervisor.disks.copy import PROBLEM_RUNNING, PROBLEM_SAVED, cannot
 from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
 from blixard.hypervisor.libvirt.domain.lookup import (
     check_name_free,
-    read_persistent_definition,
     look_up,
+    read_persistent_definition,
     require_managed,
 )
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved

@@ -16,7 +16,11 @@ from blixard.hypervisor.libvirt.definitions import DefinitionCache, definition_x
 from blixard.hypervisor.libvirt.domain.lookup import look_up, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
-from blixard.hypervisor.libvirt.domain.states import INCOMING_PAUSE_REASONS, disk_error_reason, domain_state
+from blixard.hypervisor.libvirt.domain.states import (
+    INCOMING_PAUSE_REASONS,
+    disk_error_reason,
+    domain_state,
+)
 from blixard.hypervisor.libvirt.networks.nics import Addresses, guest_addresses
 from blixard.hypervisor.libvirt.xml.domain import Definition, agent_state
 from blixard.model.errors import BlixardError
@@ -78,7 +82,9 @@ def is_agent_connected(connect: Any, /, *, uuid: str, owner: str) -> bool:
 
     Raises UNAVAILABLE if the guest's QEMU does not respond.
     """
-    return agent_state(definition_xml(require_managed(connect, uuid, owner), live=True)) == "connected"
+    return (
+        agent_state(definition_xml(require_managed(connect, uuid, owner), live=True)) == "connected"
+    )
 
 
 def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
@@ -93,7 +99,10 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
     revision = definition.revision if domain.isPersistent() else 0
     saved = not on and is_saved(domain)
     keeps_name = saved or (
-        not on and _query_optional(domain, "snapshots", lambda: _has_snapshots_or_checkpoints(domain), True)
+        not on
+        and _query_optional(
+            domain, "snapshots", lambda: _has_snapshots_or_checkpoints(domain), True
+        )
     )
     pid = qemu_pid(definition) if on else None
     halted = pid is not None and is_stopped_by_signal(pid)
@@ -104,7 +113,9 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
     known = (
         Addresses()
         if live is None
-        else _query_optional(domain, "addresses", lambda: guest_addresses(domain, live), Addresses())
+        else _query_optional(
+            domain, "addresses", lambda: guest_addresses(domain, live), Addresses()
+        )
     )
     return Observation(
         uuid=definition.uuid,
@@ -161,7 +172,9 @@ def _disk_errors(domain: Any) -> str:
     had errors yet.
     """
     state, reason = domain.state()
-    if (state == libvirt.VIR_DOMAIN_PAUSED and reason in INCOMING_PAUSE_REASONS) or is_qemu_busy(domain):
+    if (state == libvirt.VIR_DOMAIN_PAUSED and reason in INCOMING_PAUSE_REASONS) or is_qemu_busy(
+        domain
+    ):
         return ""
     return disk_error_reason(domain.diskErrors())
 
@@ -177,7 +190,10 @@ def _query_optional(domain: Any, description: str, query: Callable[[], T], defau
         if is_no_domain(error) or is_connection_lost(error):
             raise
         _log.info(
-            "failed to query the %s of domain %s from libvirt: %s", description, domain.name(), error
+            "failed to query the %s of domain %s from libvirt: %s",
+            description,
+            domain.name(),
+            error,
         )
         return default
 

@@ -16,7 +16,9 @@ _STATES = {
     libvirt.VIR_DOMAIN_CRASHED: DomainState.FAILED,
 }
 
-INCOMING_PAUSE_REASONS = frozenset({libvirt.VIR_DOMAIN_PAUSED_MIGRATION, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP})
+INCOMING_PAUSE_REASONS = frozenset(
+    {libvirt.VIR_DOMAIN_PAUSED_MIGRATION, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP}
+)
 """The pause reasons of an incoming guest that has not fully arrived."""
 
 # FAILED and CRASHED: QEMU exited unexpectedly, or on_crash ended it. DAEMON: QEMU was gone when

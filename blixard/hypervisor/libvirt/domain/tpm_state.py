@@ -40,7 +40,10 @@ def prepare(domain: Domain, state_directory: Path) -> None:
             "this host cannot emulate a TPM: install the packages swtpm and swtpm-tools",
             field="tpm",
         )
-    brought, place = VmFiles(Path(domain.directory)).tpm_state, state_path(domain.uuid, state_directory)
+    brought, place = (
+        VmFiles(Path(domain.directory)).tpm_state,
+        state_path(domain.uuid, state_directory),
+    )
     with file_errors("installing the TPM state"):
         if not brought.exists():
             return

@@ -31,13 +31,13 @@ from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.xml.domain import agent_state, read_definition
 from blixard.hypervisor.networks.agent_addresses import valid_addresses
 from blixard.hypervisor.qga.interfaces import INTERFACES_COMMAND, Interface, nic_addresses
-from blixard.hypervisor.qga.link import (
+from blixard.hypervisor.qga.session import (
     MESSAGE_BYTES_MAX,
     AgentRefusedError,
     not_connected_error,
     not_running_error,
-    retry_while_frozen,
     parse_reply,
+    retry_while_frozen,
     timeout_error,
 )
 from blixard.model.errors import BlixardError, Code
@@ -126,7 +126,10 @@ class AgentLimiter:
     @asynccontextmanager
     async def session_slot(self, uuid: str) -> AsyncIterator[None]:
         """Reserve a session slot. Raises RESOURCE_EXHAUSTED if there are too many sessions."""
-        if self._session_counts.total() >= SESSIONS_MAX or self._session_counts[uuid] >= SESSIONS_PER_GUEST_MAX:
+        if (
+            self._session_counts.total() >= SESSIONS_MAX
+            or self._session_counts[uuid] >= SESSIONS_PER_GUEST_MAX
+        ):
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 "too many guest commands and file copies are running: the limit is "
@@ -143,12 +146,15 @@ class AgentLimiter:
 
 
 class LibvirtAgentSession:
-    """A blixard.hypervisor.qga.link.AgentSession to one domain's agent. Call `close` even if `open` failed.
+    """A blixard.hypervisor.qga.session.AgentSession to one domain's agent. Call `close` even if
+    `open` failed.
 
     :param timeout_seconds: the timeout for calls to libvirtd itself.
     """
 
-    def __init__(self, uri: str, uuid: str, limiter: AgentLimiter, *, timeout_seconds: float) -> None:
+    def __init__(
+        self, uri: str, uuid: str, limiter: AgentLimiter, *, timeout_seconds: float
+    ) -> None:
         self._uri = uri
         self._uuid = uuid
         self._limiter = limiter
@@ -186,7 +192,9 @@ class LibvirtAgentSession:
     async def addresses(self) -> tuple[str, ...]:
         """Return the guest's IP addresses. Raises as `execute` does."""
         async with self._limiter.call_slot(self._uuid):
-            return await self._call("query the IP addresses", self._query_addresses, ADDRESSES_TIMEOUT_SECONDS)
+            return await self._call(
+                "query the IP addresses", self._query_addresses, ADDRESSES_TIMEOUT_SECONDS
+            )
 
     async def close(self) -> None:
         """Close the connection and stop the thread."""
@@ -243,7 +251,11 @@ class LibvirtAgentSession:
         if code == libvirt.VIR_ERR_OPERATION_INVALID:
             return not_running_error(self.name)
         if code in UNRESPONSIVE_CODES:
-            return timeout_error(self.name, command) if self._was_agent_connected() else not_connected_error(self.name)
+            return (
+                timeout_error(self.name, command)
+                if self._was_agent_connected()
+                else not_connected_error(self.name)
+            )
         return translate(error, f"send {command} to the guest agent of {self.name}")
 
     def _was_agent_connected(self) -> bool:

@@ -10,9 +10,9 @@ from contextlib import aclosing, asynccontextmanager
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
-from blixard.hypervisor.libvirt.guest.agent import LibvirtAgentSession, AgentLimiter
-from blixard.hypervisor.qga import clock, copying, directories
-from blixard.hypervisor.qga.running import run_command
+from blixard.hypervisor.libvirt.guest.agent import AgentLimiter, LibvirtAgentSession
+from blixard.hypervisor.qga import clock, directories, file_copy
+from blixard.hypervisor.qga.commands import run_command
 
 BACKGROUND_CALLS_MAX = 2
 """Maximum concurrent address queries and clock corrections."""
@@ -45,14 +45,14 @@ class LibvirtAgents:
     async def write(self, uuid: str, path: str, mode: int, body: AsyncIterator[bytes]) -> GuestFile:
         """Write a file in a guest."""
         async with self._limiter.session_slot(check_uuid(uuid)), self._open_session(uuid) as link:
-            return await copying.write(link, path, mode, body, _new_token())
+            return await file_copy.write(link, path, mode, body, _new_token())
 
     async def read(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         """Read a file from a guest."""
         async with (
             self._limiter.session_slot(check_uuid(uuid)),
             self._open_session(uuid) as link,
-            aclosing(copying.read(link, path)) as parts,
+            aclosing(file_copy.read(link, path)) as parts,
         ):
             async for part in parts:
                 yield part
@@ -84,7 +84,9 @@ class LibvirtAgents:
 
     @asynccontextmanager
     async def _open_session(self, uuid: str) -> AsyncIterator[LibvirtAgentSession]:
-        link = LibvirtAgentSession(self._uri, uuid, self._limiter, timeout_seconds=self._timeout_seconds)
+        link = LibvirtAgentSession(
+            self._uri, uuid, self._limiter, timeout_seconds=self._timeout_seconds
+        )
         try:
             await link.open(self._owner)
             yield link

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.qga.link import AgentRefusedError
+from blixard.hypervisor.qga.session import AgentRefusedError
 from blixard.model.errors import BlixardError, Code
 
 AGENT_TIMEOUT_SECONDS = 120.0
@@ -25,12 +25,14 @@ class GuestClockSync:
     """Sets guest clocks, with one attempt at a time per guest.
 
     :param sync_clock: sets a guest's clock and returns the lag in seconds. Raises BlixardError.
-    :param is_host_clock_trusted: returns whether the host's clock is correct. A guest's clock is never set back,
-        so a wrong time would persist in the guest.
+    :param is_host_clock_trusted: returns whether the host's clock is correct. A guest's clock is
+        never set back, so a wrong time would persist in the guest.
     """
 
     def __init__(
-        self, sync_clock: Callable[[str], Awaitable[float]], is_host_clock_trusted: Callable[[], bool]
+        self,
+        sync_clock: Callable[[str], Awaitable[float]],
+        is_host_clock_trusted: Callable[[], bool],
     ) -> None:
         self._sync_clock = sync_clock
         self._is_host_clock_trusted = is_host_clock_trusted
@@ -55,7 +57,9 @@ class GuestClockSync:
             self.wake(uuid)
             return
         self._wakeups[uuid] = asyncio.Event()
-        self._tasks[uuid] = spawn(self._sync_with_retries(uuid), name=f"clock {uuid}", on_failure=_log_unexpected_error)
+        self._tasks[uuid] = spawn(
+            self._sync_with_retries(uuid), name=f"clock {uuid}", on_failure=_log_unexpected_error
+        )
 
     def wake(self, uuid: str) -> None:
         """Wake a pending correction because the agent connected or disconnected."""

@@ -23,7 +23,10 @@ _log = structlog.get_logger(__name__)
 def query_offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | None:
     """Return the versioned machine types and the migratable CPU; None if libvirt lacks either."""
     capabilities = connect.getCapabilities()
-    machines, cpu = cpu_xml.machine_types(capabilities), _query_cpu(connect, accelerator, capabilities)
+    machines, cpu = (
+        cpu_xml.machine_types(capabilities),
+        _query_cpu(connect, accelerator, capabilities),
+    )
     return HostOffer(machines=machines, cpu=cpu) if machines and cpu else None
 
 

@@ -32,7 +32,9 @@ def files_to_send(log: Path) -> dict[str, Path]:
     newest = [log] if log.is_file() else []
     files = {f"log/{number}": path for number, path in enumerate([*newest, *_rotated_logs(log)])}
     known = {path.stat().st_ino for path in files.values()}
-    marks = log.parent.glob(f"{log.name}{_BOOT_MARKER}*")  # see blixard.hypervisor.host.console_boot
+    marks = log.parent.glob(
+        f"{log.name}{_BOOT_MARKER}*"
+    )  # see blixard.hypervisor.host.console_boot
     files |= {
         f"log{path.name.removeprefix(log.name)}": path
         for path in marks

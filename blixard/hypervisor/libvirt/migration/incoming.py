@@ -14,7 +14,7 @@ from tempfile import NamedTemporaryFile
 import msgspec
 
 from blixard.hypervisor.contract.backend import Domain, Overlay
-from blixard.hypervisor.contract.migration import TargetLayout, MigrationSockets
+from blixard.hypervisor.contract.migration import MigrationSockets, TargetLayout
 from blixard.hypervisor.disks.offline_stream import TransferManifest
 from blixard.hypervisor.disks.overlay import check_base, check_existing, ensure_overlay, read_header
 from blixard.hypervisor.disks.qemu_img import rebase_qcow2
@@ -37,7 +37,7 @@ from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
 from blixard.hypervisor.libvirt.migration.offline_transfer import OfflineReceiver
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.networks.host import prepare
-from blixard.hypervisor.libvirt.xml.nics import resolve_nic, dhcp_reservations
+from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations, resolve_nic
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
@@ -70,12 +70,19 @@ class IncomingMigrations:
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
         check_uuid(uuid)
         query = partial(migration.has_arrived, uuid=uuid, owner=self.client.owner, persist=persist)
-        if (reception := self.listeners.offline.get(uuid)) is not None and not reception.is_complete:
+        if (
+            reception := self.listeners.offline.get(uuid)
+        ) is not None and not reception.is_complete:
             return False
         return await self.client.guests.call(f"look up domain {uuid}", query)
 
     async def _receive(
-        self, domain: Domain, volume_bytes: Mapping[str, int], sockets: MigrationSockets, *, live: bool
+        self,
+        domain: Domain,
+        volume_bytes: Mapping[str, int],
+        sockets: MigrationSockets,
+        *,
+        live: bool,
     ) -> TargetLayout:
         await self.listeners.close(domain.uuid)
         free = partial(migration.check_not_running, uuid=domain.uuid, owner=self.client.owner)
@@ -137,7 +144,9 @@ class IncomingMigrations:
         )
         await asyncio.to_thread(migration_sockets.make_directory, sockets, uid=uid, gid=gid)
 
-    async def _listen_for_files(self, domain: Domain, layout: TargetLayout, sockets: MigrationSockets) -> None:
+    async def _listen_for_files(
+        self, domain: Domain, layout: TargetLayout, sockets: MigrationSockets
+    ) -> None:
         """Prepare the directories and start listening for the domain's files."""
         async with prepare_storage(domain, _check_base_only):
             for disk in domain.disks:
@@ -173,7 +182,9 @@ class IncomingMigrations:
             sockets.files, path_for, compact_log, on_connect=met, expects_more=expects_more
         )
 
-    async def _accept_domain(self, domain: Domain, layout: TargetLayout, manifest: TransferManifest) -> None:
+    async def _accept_domain(
+        self, domain: Domain, layout: TargetLayout, manifest: TransferManifest
+    ) -> None:
         """Define the domain for the received files, and undefine it if that fails partway."""
         try:
             notes = msgspec.msgpack.decode(manifest.notes, type=offline_files.DomainMetadata)
@@ -185,12 +196,16 @@ class IncomingMigrations:
         try:
             await self._restore_snapshots_and_memory(domain, layout, notes)
         except BlixardError:
-            forget = partial(offline_files.undefine_keeping_files, uuid=domain.uuid, owner=self.client.owner)
+            forget = partial(
+                offline_files.undefine_keeping_files, uuid=domain.uuid, owner=self.client.owner
+            )
             with suppress(BlixardError):  # the domain may not be defined yet
                 await self.client.guests.call(f"undefine domain {domain.uuid}", forget)
             raise
 
-    async def _restore_snapshots_and_memory(self, domain: Domain, layout: TargetLayout, metadata: offline_files.DomainMetadata) -> None:
+    async def _restore_snapshots_and_memory(
+        self, domain: Domain, layout: TargetLayout, metadata: offline_files.DomainMetadata
+    ) -> None:
         uuid = domain.uuid
         await self.define(domain, metadata.definition)
         snapshots = partial(
@@ -199,7 +214,9 @@ class IncomingMigrations:
         await self.client.guests.call(f"define the snapshots of domain {uuid}", snapshots)
         memory = offline_files.target_path(offline_files.MEMORY_FILE, domain)
         if await asyncio.to_thread(memory.exists):
-            await asyncio.to_thread(shutil.move, memory, save_path(domain.name, self.client.save_directory))
+            await asyncio.to_thread(
+                shutil.move, memory, save_path(domain.name, self.client.save_directory)
+            )
             settle = partial(offline_files.relocate_saved_memory, name=domain.name, layout=layout)
             await self.client.guests.call(
                 f"update the saved memory of domain {uuid} for this host", settle

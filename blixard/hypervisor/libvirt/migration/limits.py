@@ -1,7 +1,7 @@
 """Applies the rate and downtime limits of a live migration to QEMU.
 
-`blixard.hypervisor.libvirt.migration.progress.DowntimePolicy` computes the limits. Every function blocks
-and may raise libvirtError.
+`blixard.hypervisor.libvirt.migration.progress.DowntimePolicy` computes the limits. Every function
+blocks and may raise libvirtError.
 """
 
 from __future__ import annotations
@@ -9,12 +9,12 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import qmp_command, inspect_disks
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import inspect_disks, qmp_command
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.migration.progress import (
     BITMAP_GRANULARITY,
-    NO_SWITCHOVER,
     MIB,
+    NO_SWITCHOVER,
     QemuLimits,
     Workload,
 )

@@ -12,7 +12,12 @@ from typing import Any, NamedTuple, TypeVar
 import libvirt
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.contract.migration import TargetLayout, MigrationSockets, already_running_error, unresponsive_error
+from blixard.hypervisor.contract.migration import (
+    MigrationSockets,
+    TargetLayout,
+    already_running_error,
+    unresponsive_error,
+)
 from blixard.hypervisor.libvirt.connection.errors import (
     RETRY_AFTER_SECONDS,
     is_no_domain,
@@ -26,7 +31,7 @@ from blixard.hypervisor.libvirt.domain.states import INCOMING_PAUSE_REASONS, dom
 from blixard.hypervisor.libvirt.domain.unresponsive import unresponsive_reason
 from blixard.hypervisor.libvirt.migration import limits as migration_limits
 from blixard.hypervisor.libvirt.migration.progress import JobStats, QemuLimits, parse_job_stats
-from blixard.hypervisor.libvirt.migration.xml import relocate_domain, host_dependency
+from blixard.hypervisor.libvirt.migration.xml import host_dependency, relocate_domain
 from blixard.hypervisor.libvirt.xml.domain import parse_xml
 from blixard.model.errors import BlixardError, Code
 
@@ -97,7 +102,9 @@ def change_limits(connect: Any, /, *, uuid: str, limits: QemuLimits) -> None:
 
 def share_disk_rate(connect: Any, /, *, uuid: str, mib_per_second: int) -> None:
     """Divide the rate limit among the disks that are still being copied."""
-    _query_if_present(lambda: migration_limits.divide_disk_rate(connect.lookupByUUIDString(uuid), mib_per_second))
+    _query_if_present(
+        lambda: migration_limits.divide_disk_rate(connect.lookupByUUIDString(uuid), mib_per_second)
+    )
 
 
 class JobStatus(NamedTuple):
@@ -114,7 +121,9 @@ def query_job(connect: Any, /, *, uuid: str) -> JobStatus | None:
     def query() -> JobStatus:
         domain = connect.lookupByUUIDString(uuid)
         stats = domain.jobStats()
-        return JobStatus(parse_job_stats(stats), domain.maxMemory() * 1024, _is_in_switchover(domain))
+        return JobStatus(
+            parse_job_stats(stats), domain.maxMemory() * 1024, _is_in_switchover(domain)
+        )
 
     return _query_if_present(query)
 

@@ -110,7 +110,11 @@ def target_path(name: str, domain: Domain) -> Path:
             if disk.name == name.removeprefix(VOLUME_PREFIX):
                 return Path(disk.path)
     own = name.removeprefix(_DOMAIN_FILE_PREFIX)
-    if name.startswith(_DOMAIN_FILE_PREFIX) and own == PurePosixPath(own).name and own not in {"", ".", ".."}:
+    if (
+        name.startswith(_DOMAIN_FILE_PREFIX)
+        and own == PurePosixPath(own).name
+        and own not in {"", ".", ".."}
+    ):
         return Path(domain.directory) / own
     raise BlixardError(Code.INVALID_ARGUMENT, f"unexpected file {name!r} in the migration")
 

@@ -29,7 +29,9 @@ _log = structlog.get_logger(__name__)
 class OfflineSender:
     """Sends files to the target. Call `run` once; `stop` aborts it from another task."""
 
-    def __init__(self, limits: MigrationLimits, on_progress: Callable[[MigrationProgress], None]) -> None:
+    def __init__(
+        self, limits: MigrationLimits, on_progress: Callable[[MigrationProgress], None]
+    ) -> None:
         self._limits = limits
         self._on_progress = on_progress
         self._stopped = False
@@ -94,8 +96,8 @@ class OfflineReceiver:
     :param path: the socket to listen on, in an existing directory.
     :param on_received: processes the received files.
     :param on_connect: called when no further connection is expected.
-    :param expects_more: returns whether another transfer follows the given manifest. If omitted, there is
-        only one transfer.
+    :param expects_more: returns whether another transfer follows the given manifest. If omitted,
+        there is only one transfer.
     """
 
     def __init__(

@@ -10,7 +10,13 @@ from typing import Any
 
 import msgspec
 
-from blixard.hypervisor.contract.migration import TargetLayout, MigrationLimits, MigrationProgress, MigrationSockets, unresponsive_error
+from blixard.hypervisor.contract.migration import (
+    MigrationLimits,
+    MigrationProgress,
+    MigrationSockets,
+    TargetLayout,
+    unresponsive_error,
+)
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
@@ -70,7 +76,9 @@ class OutgoingMigrations:
         return await self._client.serial.run(uuid, self._reclaim_guest(uuid), cancellable=True)
 
     async def live_migration_blocker(self, uuid: str) -> str:
-        query = partial(migration.live_migration_blocker, uuid=check_uuid(uuid), owner=self._client.owner)
+        query = partial(
+            migration.live_migration_blocker, uuid=check_uuid(uuid), owner=self._client.owner
+        )
         await self._check_responsive(uuid)
         return await self._client.guests.call(f"inspect domain {uuid}", query)
 
@@ -106,7 +114,11 @@ class OutgoingMigrations:
             self._client.uri,
             uuid,
             partial(
-                migration.migrate, uuid=uuid, owner=self._client.owner, layout=layout, sockets=sockets
+                migration.migrate,
+                uuid=uuid,
+                owner=self._client.owner,
+                layout=layout,
+                sockets=sockets,
             ),
             limits,
             on_progress,
@@ -130,13 +142,19 @@ class OutgoingMigrations:
         notes, files = await self._client.guests.call(
             f"collect the definition and files of domain {uuid}", pack
         )
-        files |= await asyncio.to_thread(offline_files.tpm_files, uuid, self._client.tpm_state_directory)
+        files |= await asyncio.to_thread(
+            offline_files.tpm_files, uuid, self._client.tpm_state_directory
+        )
 
         async def undefine_source() -> None:
-            forget = partial(offline_files.undefine_keeping_files, uuid=uuid, owner=self._client.owner)
+            forget = partial(
+                offline_files.undefine_keeping_files, uuid=uuid, owner=self._client.owner
+            )
             await self._client.guests.call(f"undefine domain {uuid}", forget)
 
-        return await sender.run(sockets.files, files, msgspec.msgpack.encode(notes), undefine_source)
+        return await sender.run(
+            sockets.files, files, msgspec.msgpack.encode(notes), undefine_source
+        )
 
     async def _track_outgoing(
         self, uuid: str, sender: LiveSender | OfflineSender, work: Coroutine[Any, Any, bool]
@@ -159,7 +177,9 @@ class OutgoingMigrations:
                         return here
                     await asyncio.sleep(_POLL_SECONDS)
         except TimeoutError as error:
-            message = f"libvirt is still migrating domain {uuid} after {RECLAIM_TIMEOUT_SECONDS:g} s"
+            message = (
+                f"libvirt is still migrating domain {uuid} after {RECLAIM_TIMEOUT_SECONDS:g} s"
+            )
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0) from error
 
 

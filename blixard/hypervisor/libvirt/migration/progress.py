@@ -86,7 +86,9 @@ def parse_job_stats(stats: Mapping[str, object]) -> JobStats:
     return msgspec.convert(stats, JobStats)
 
 
-def compute_progress(stats: JobStats, previous: JobStats, *, memory_bytes: int, in_switchover: bool) -> MigrationProgress:
+def compute_progress(
+    stats: JobStats, previous: JobStats, *, memory_bytes: int, in_switchover: bool
+) -> MigrationProgress:
     """Return the migration's progress.
 
     :param previous: the statistics of the previous poll, used to compute the rate.
@@ -110,7 +112,8 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
     """Tracks the allowed downtime, which grows in steps while a migration does not converge.
 
     :param steps: the number of times that the allowed downtime was doubled.
-    :param step_iteration: the memory iteration of the last step; `step_started_ms` is that step's time.
+    :param step_iteration: the memory iteration of the last step; `step_started_ms` is that step's
+        time.
     :param peak_bps: the highest rate at which memory was sent.
     :param busy_ms: the last time at which QEMU had memory to send.
     """
@@ -181,12 +184,17 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
         if self.is_at_maximum or not due or stats.time_elapsed - self.step_started_ms < STEP_MS:
             return updated
         return replace(
-            updated, steps=self.steps + 1, step_iteration=stats.memory_iteration, step_started_ms=stats.time_elapsed
+            updated,
+            steps=self.steps + 1,
+            step_iteration=stats.memory_iteration,
+            step_started_ms=stats.time_elapsed,
         )
 
     def _restart_step(self, stats: JobStats) -> DowntimePolicy:
         elapsed = stats.time_elapsed
-        return replace(self, step_iteration=stats.memory_iteration, step_started_ms=elapsed, busy_ms=elapsed)
+        return replace(
+            self, step_iteration=stats.memory_iteration, step_started_ms=elapsed, busy_ms=elapsed
+        )
 
     def convergence_error(self, stats: JobStats) -> str:
         """Return why the migration cannot complete; '' while it still can."""
@@ -196,7 +204,10 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
                 f"all guest memory was sent {idle_ms // 1000} s ago, but QEMU has not started the "
                 "switchover. Migrate the VM with --offline"
             )
-        rounds, ms = stats.memory_iteration - self.step_iteration, stats.time_elapsed - self.step_started_ms
+        rounds, ms = (
+            stats.memory_iteration - self.step_iteration,
+            stats.time_elapsed - self.step_started_ms,
+        )
         if not self.is_at_maximum or rounds < FINAL_ITERATIONS or ms < FINAL_MS:
             return ""
         written = stats.memory_dirty_rate * stats.memory_page_size

@@ -26,7 +26,13 @@ from blixard.hypervisor.libvirt.connection.handle import ConnectionHandle
 from blixard.hypervisor.libvirt.connection.threads import CallThreads
 from blixard.hypervisor.libvirt.connection.timeouts import await_call
 from blixard.hypervisor.libvirt.migration import live
-from blixard.hypervisor.libvirt.migration.progress import JobStats, QemuLimits, DowntimePolicy, Workload, compute_progress
+from blixard.hypervisor.libvirt.migration.progress import (
+    DowntimePolicy,
+    JobStats,
+    QemuLimits,
+    Workload,
+    compute_progress,
+)
 from blixard.model.errors import BlixardError, Code
 
 POLL_SECONDS = 0.5
@@ -39,7 +45,10 @@ SWITCHOVER_TASK_SECONDS = 2.0
 
 T = TypeVar("T")
 
-_SWITCHOVER_EVENT = (libvirt.VIR_DOMAIN_EVENT_SUSPENDED, libvirt.VIR_DOMAIN_EVENT_SUSPENDED_MIGRATED)
+_SWITCHOVER_EVENT = (
+    libvirt.VIR_DOMAIN_EVENT_SUSPENDED,
+    libvirt.VIR_DOMAIN_EVENT_SUSPENDED_MIGRATED,
+)
 _BROKEN_MIGRATION_CODES = {
     libvirt.VIR_ERR_INTERNAL_ERROR,
     libvirt.VIR_ERR_OPERATION_FAILED,
@@ -125,7 +134,9 @@ class LiveSender:
             if self._stopped:
                 return False
             self._applied_limits = limits = self._downtime_policy.qemu_limits(self._last_stats)
-            move = partial(call_on_new_connection, self._uri, lambda connect: self._migrate(connect, limits))
+            move = partial(
+                call_on_new_connection, self._uri, lambda connect: self._migrate(connect, limits)
+            )
             self._migration = asyncio.wrap_future(self._threads.submit(move))
             try:
                 await self._monitor(self._migration)
@@ -175,7 +186,9 @@ class LiveSender:
         if seen is None or self._switchover_task is not None:
             return  # the guest has left or is switching over: nothing to report or adjust
         now = seen.statistics
-        self._progress = compute_progress(now, self._last_stats, memory_bytes=seen.memory_bytes, in_switchover=seen.in_switchover)
+        self._progress = compute_progress(
+            now, self._last_stats, memory_bytes=seen.memory_bytes, in_switchover=seen.in_switchover
+        )
         self._on_progress(self._progress)
         self._last_stats = now
         if not seen.in_switchover:
@@ -195,7 +208,9 @@ class LiveSender:
     def _start_switchover_task(self) -> asyncio.Task[None]:
         if self._switchover_task is None:
             name = f"switchover task of domain {self._uuid}"
-            self._switchover_task = spawn(self._on_switchover(), name=name, on_failure=_log_unexpected_error)
+            self._switchover_task = spawn(
+                self._on_switchover(), name=name, on_failure=_log_unexpected_error
+            )
         return self._switchover_task
 
     async def _apply_limits(self) -> None:
@@ -213,7 +228,10 @@ class LiveSender:
 
     async def _share_disk_rate(self) -> None:
         """Pass the part of the rate limit that finished disks no longer use to the others."""
-        speed, disks = self._downtime_policy.requested_limits.mib_per_second, self._downtime_policy.workload.disks
+        speed, disks = (
+            self._downtime_policy.requested_limits.mib_per_second,
+            self._downtime_policy.workload.disks,
+        )
         if speed and disks > 1 and self._progress.stage is MigrationStage.DISKS:
             share = partial(live.share_disk_rate, mib_per_second=speed)
             await self._call_for_domain("limit the disk transfer rate of", share)

@@ -118,7 +118,9 @@ class _PathMapper:
     def translate(self, path: str, description: str) -> str:
         """Return the target's path for a file in the domain's directory."""
         if PurePosixPath(path).parent != self._old:
-            raise _not_migratable_error(f"{description}, {path}, is outside the domain directory {self._old}")
+            raise _not_migratable_error(
+                f"{description}, {path}, is outside the domain directory {self._old}"
+            )
         return str(self._new / PurePosixPath(path).name)
 
 
@@ -129,7 +131,9 @@ def _relocate_disk(disk: Element, mapper: _PathMapper, layout: TargetLayout) -> 
     if name in {CDROM, DRIVERS}:
         disc = layout.cdrom_path if name == CDROM else layout.drivers_path
         if not disc:
-            raise _not_migratable_error("its CD-ROM drive still contains a disc that is to be ejected")
+            raise _not_migratable_error(
+                "its CD-ROM drive still contains a disc that is to be ejected"
+            )
         source.set("file", disc)
         return
     if is_volume(disk):
@@ -149,7 +153,9 @@ def _relocate_disk(disk: Element, mapper: _PathMapper, layout: TargetLayout) -> 
 def _relocate_base(disk: Element, layout: TargetLayout) -> None:
     base = disk.find("backingStore/source")
     if base is None:
-        raise _not_migratable_error("its definition does not specify the backing file of its root disk")
+        raise _not_migratable_error(
+            "its definition does not specify the backing file of its root disk"
+        )
     base.set("file", layout.base_path)
 
 
@@ -159,7 +165,9 @@ def _relocate_nic(mac: str, element: Element, layout: TargetLayout) -> None:
         raise _not_migratable_error(f"it still has NIC {mac}, which is to be removed")
     kind, source = layout.cards[mac]
     if (read_nic(element).kind == USER) != (kind == USER):
-        raise _not_migratable_error(f"NIC {mac} would switch between the user network and another network")
+        raise _not_migratable_error(
+            f"NIC {mac} would switch between the user network and another network"
+        )
     element.set("type", kind)
     for tag in ("source", "target", "actual"):
         for part in element.findall(tag):

@@ -84,7 +84,9 @@ class AddressWatch:
 
     def forget(self, uuid: str) -> None:
         """Drop the MAC addresses of a removed domain."""
-        self._uuid_by_mac = {mac: owner for mac, owner in self._uuid_by_mac.items() if owner != uuid}
+        self._uuid_by_mac = {
+            mac: owner for mac, owner in self._uuid_by_mac.items() if owner != uuid
+        }
 
     def _on_address_change(self, mac: str) -> None:
         if not mac:  # notifications were lost, so any domain may have changed

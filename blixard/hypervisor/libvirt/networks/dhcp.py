@@ -74,9 +74,14 @@ def _all_reservations(connect: Any, owner: str) -> dict[str, str]:
 
 
 def update_reservations(
-    connect: Any, name: str, owner: str, reservations: Mapping[str, str], released_macs: Collection[str] = ()
+    connect: Any,
+    name: str,
+    owner: str,
+    reservations: Mapping[str, str],
+    released_macs: Collection[str] = (),
 ) -> None:
-    """Reserve the `reservations` addresses, by MAC, and release those of the MACs in `released_macs`.
+    """Reserve the `reservations` addresses, by MAC, and release those of the MACs in
+    `released_macs`.
 
     Does nothing if this backend has no such network. A new network starts with all reservations.
     """
@@ -85,14 +90,20 @@ def update_reservations(
     try:
         if name in connect.listNetworks():
             with _lock:
-                _update_reservations(connect, connect.networkLookupByName(name), owner, reservations, released_macs)
+                _update_reservations(
+                    connect, connect.networkLookupByName(name), owner, reservations, released_macs
+                )
     except libvirt.libvirtError as error:
         if not (is_no_network(error) or is_wrong_state(error)):  # the network just stopped
             raise
 
 
 def _update_reservations(
-    connect: Any, network: Any, owner: str, reservations: Mapping[str, str], released_macs: Collection[str]
+    connect: Any,
+    network: Any,
+    owner: str,
+    reservations: Mapping[str, str],
+    released_macs: Collection[str],
 ) -> None:
     found = read_network(network.XMLDesc())
     if found.owner != owner:
@@ -104,7 +115,9 @@ def _update_reservations(
         kept = read_hosts(file.read_text())
     reservations = {mac: ip for mac, ip in reservations.items() if is_guests(found.subnet, ip)}
     left = {
-        mac: ip for mac, ip in kept.items() if mac not in released_macs and ip not in reservations.values()
+        mac: ip
+        for mac, ip in kept.items()
+        if mac not in released_macs and ip not in reservations.values()
     } | reservations
     if left == kept:
         return
@@ -161,7 +174,9 @@ def _reload_dnsmasq(name: str) -> None:
         _log.warning("failed to signal the DHCP server of network %s: %s", name, error)
 
 
-def _update_through_libvirt(network: Any, current: Mapping[str, str], desired: Mapping[str, str]) -> None:
+def _update_through_libvirt(
+    network: Any, current: Mapping[str, str], desired: Mapping[str, str]
+) -> None:
     """Apply the changes in as few calls as possible, skipping addresses already leased."""
     leased = {lease["mac"]: lease["ipaddr"] for lease in network.DHCPLeases()}
     for mac, ip in current.items():

@@ -59,7 +59,9 @@ def list_leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
     return {mac: tuple(sorted(addresses)) for mac, addresses in found.items()}
 
 
-def describe_host_networks(connect: Any, /, *, table: NetworkTable, owner: str) -> tuple[str, dict[str, int]]:
+def describe_host_networks(
+    connect: Any, /, *, table: NetworkTable, owner: str
+) -> tuple[str, dict[str, int]]:
     """Return the subnet of ``nat``, and the MTU of each configured network whose bridge exists.
 
     An existing network keeps the subnet that it was created with, even if the setting has changed.

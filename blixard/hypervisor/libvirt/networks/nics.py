@@ -25,11 +25,11 @@ from blixard.hypervisor.libvirt.xml.nics import (
     NETWORK,
     USER,
     NicDefinition,
-    resolve_nic,
+    dhcp_reservations,
     interface_element,
     interfaces,
-    dhcp_reservations,
     read_nic,
+    resolve_nic,
 )
 from blixard.hypervisor.networks.neighbours import read_neighbours
 from blixard.hypervisor.networks.table import NetworkTable
@@ -107,7 +107,9 @@ def renew_leases(running: Any, live: Definition, reservations: Mapping[str, str]
     :param reservations: the reserved address of each MAC.
     """
     had = {live_card.mac for live_card in live.cards if live_card.kind == NETWORK}
-    changed = {mac for mac in had & reservations.keys() if live.addresses.get(mac) != reservations[mac]}
+    changed = {
+        mac for mac in had & reservations.keys() if live.addresses.get(mac) != reservations[mac]
+    }
     leased = _leased_addresses(running) if changed else {}
     due = {mac for mac in changed if reservations[mac] not in leased.get(mac, ())}
     if not due:

@@ -5,7 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 
-from blixard.hypervisor.contract.snapshots import ObservedSnapshot, check_request_number, check_snapshot_name
+from blixard.hypervisor.contract.snapshots import (
+    ObservedSnapshot,
+    check_request_number,
+    check_snapshot_name,
+)
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
@@ -49,7 +53,9 @@ class SnapshotCalls:
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
         named = check_snapshot_name(name)
         act = partial(snapshots.revert, name=named, run=run, networks=self.networks)
-        await self._call_long_running(f"revert domain {uuid} to snapshot {name!r}", uuid, act, revert_to=name)
+        await self._call_long_running(
+            f"revert domain {uuid} to snapshot {name!r}", uuid, act, revert_to=name
+        )
 
     async def _call_long_running(
         self, operation: str, uuid: str, function: DomainAction, *, revert_to: str = ""

@@ -29,23 +29,23 @@ from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
 from blixard.hypervisor.libvirt.xml import hardware as hardware_xml
 from blixard.hypervisor.libvirt.xml import machine as machine_xml
 from blixard.hypervisor.libvirt.xml.disks import add_disks, add_drives
+from blixard.hypervisor.libvirt.xml.drift import drifted_parts, hardware_summary
 from blixard.hypervisor.libvirt.xml.metadata import (
     NAMESPACE,
     REVERT_NAMESPACE,
-    parse_number,
     parse_mark,
+    parse_number,
     write_addresses,
 )
 from blixard.hypervisor.libvirt.xml.nics import (
     NicDefinition,
-    resolve_nic,
-    read_nics,
+    dhcp_reservations,
     has_boot_roms,
     interface_element,
-    dhcp_reservations,
+    read_nics,
+    resolve_nic,
 )
 from blixard.hypervisor.libvirt.xml.pci_ports import add_hotplug_ports
-from blixard.hypervisor.libvirt.xml.shape import drifted_parts, hardware_summary
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus, GuestClock
@@ -130,7 +130,9 @@ def domain_xml(
     hardware_xml.add_controllers(devices, domain)
     machine_xml.add_disk_queues(devices, domain)
     for nic in domain.nics:
-        devices.append(interface_element(resolve_nic(nic, networks), nic.model, boot_rom=has_boot_roms(domain)))
+        devices.append(
+            interface_element(resolve_nic(nic, networks), nic.model, boot_rom=has_boot_roms(domain))
+        )
     _add_console(devices, domain.console_log)
     _add_support_devices(devices, domain)
     hardware_xml.add_tpm(devices, domain)

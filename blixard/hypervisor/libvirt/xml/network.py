@@ -38,8 +38,8 @@ class Network(NamedTuple):
     """The parsed state of a libvirt network. `owner` is None if it has no Blixard mark.
 
     `hosts_file` holds the DHCP reservations. A network created before version 0.7.0 has no such
-    file, and holds the reservations in its XML (`reservations`, by MAC address). `names_file` holds the
-    guests' DNS names; a network created before version 0.9.0 has none.
+    file, and holds the reservations in its XML (`reservations`, by MAC address). `names_file` holds
+    the guests' DNS names; a network created before version 0.9.0 has none.
     """
 
     owner: str | None

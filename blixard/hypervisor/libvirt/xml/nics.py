@@ -52,7 +52,9 @@ def has_boot_roms(domain: Domain) -> bool:
     return domain.platform is None or domain.platform.nic_boot_roms
 
 
-def interface_element(nic: NicDefinition, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool = True) -> Element:
+def interface_element(
+    nic: NicDefinition, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool = True
+) -> Element:
     """Return the ``<interface>`` element of a NIC."""
     element = Element("interface", type=nic.kind)
     SubElement(element, "mac", address=nic.mac)

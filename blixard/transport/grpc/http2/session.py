@@ -18,11 +18,11 @@ from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes
 from hyperframe.frame import Frame, GoAwayFrame
 
-from blixard.transport.allowance import MemoryBudget
 from blixard.transport.grpc.http2.faults import ConnectionFault
-from blixard.transport.grpc.http2.intake import PAYLOAD_BYTES_MAX
+from blixard.transport.grpc.http2.frame_buffer import PAYLOAD_BYTES_MAX
 from blixard.transport.grpc.http2.stream import WINDOW_BYTES, Headers, Stream
 from blixard.transport.limits import MIB
+from blixard.transport.memory_budget import MemoryBudget
 
 STREAMS_MAX = 1024
 """Maximum number of concurrent calls on one connection."""
@@ -220,7 +220,9 @@ class Session:
         return not self._streams
 
     def output(self, max_bytes: int) -> bytes:
-        """Return the bytes to write now, with about `max_bytes` bytes of data, round robin by stream."""
+        """Return the bytes to write now, with about `max_bytes` bytes of data, round robin by
+        stream.
+        """
         while self._ready and max_bytes > 0:
             stream = next(iter(self._ready))
             del self._ready[stream]
@@ -291,7 +293,8 @@ class Session:
             stream.sent_at_last_check = stream.sent_bytes
 
     def drain(self) -> None:
-        """Stop accepting streams. Open streams continue; `goaway_acked` is set when no more can arrive.
+        """Stop accepting streams. Open streams continue; `goaway_acked` is set when no more can
+        arrive.
 
         h2 closes the connection when it sends GOAWAY (python-hyper/h2 issue 1181), so this GOAWAY
         frame bypasses h2.

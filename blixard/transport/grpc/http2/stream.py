@@ -17,12 +17,12 @@ class Stream:
         "closed",
         "ended",
         "headers",
-        "trailers",
         "id",
-        "uncredited_bytes",
+        "send_buffer",
         "sent_at_last_check",
         "sent_bytes",
-        "send_buffer",
+        "trailers",
+        "uncredited_bytes",
         "window",
     )
 

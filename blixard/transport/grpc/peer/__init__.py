@@ -1,9 +1,9 @@
 """gRPC between the nodes of a cluster, with mutual TLS.
 
 Carries Raft messages, proposals, snapshots, peer streams and forwarded API calls. Start with
-`blixard.transport.grpc.peer.wire`.
+`blixard.transport.grpc.peer.network`.
 """
 
-from blixard.transport.grpc.peer.wire import PeerCallbacks, PeerNetwork
+from blixard.transport.grpc.peer.network import PeerCallbacks, PeerNetwork
 
-__all__ = ["PeerNetwork", "PeerCallbacks"]
+__all__ = ["PeerCallbacks", "PeerNetwork"]

@@ -65,7 +65,9 @@ class TrafficClass(Enum):
 
 @dataclass
 class Connection:
-    """A channel to one node. `is_superseded`: the channel was replaced, as for a new address or key."""
+    """A channel to one node. `is_superseded`: the channel was replaced, as for a new address or
+    key.
+    """
 
     channel: Any
     target: str
@@ -82,7 +84,12 @@ class Channels:
     """
 
     def __init__(
-        self, identity: NodeIdentity, *, incarnation: int, address: str, find_address: Callable[[int], str]
+        self,
+        identity: NodeIdentity,
+        *,
+        incarnation: int,
+        address: str,
+        find_address: Callable[[int], str],
     ) -> None:
         self.identity = identity
         self._incarnation = incarnation
@@ -121,7 +128,9 @@ class Channels:
                     f"the address of member {member} is not known",
                     retry_after=1.0,
                 )
-            held = self._connections[member, traffic_class] = Connection(self._new_channel(member, target), target)
+            held = self._connections[member, traffic_class] = Connection(
+                self._new_channel(member, target), target
+            )
         return held
 
     def on_contact(self, member: int) -> None:
@@ -142,10 +151,18 @@ class Channels:
 
     def replace_outdated(self, member: int, traffic_class: TrafficClass) -> None:
         """Replace a connection to an outdated address. Calls continue only if it is connected."""
-        ready = self._connections[member, traffic_class].channel.get_state() is grpc.ChannelConnectivity.READY
+        ready = (
+            self._connections[member, traffic_class].channel.get_state()
+            is grpc.ChannelConnectivity.READY
+        )
         self.replace(member, traffic_class, _REPLACED_GRACE_SECONDS if ready else None)
 
-    def replace(self, member: int, traffic_class: TrafficClass, grace: float | None = _REPLACED_GRACE_SECONDS) -> None:
+    def replace(
+        self,
+        member: int,
+        traffic_class: TrafficClass,
+        grace: float | None = _REPLACED_GRACE_SECONDS,
+    ) -> None:
         """Make the next use open a new connection. Existing calls get `grace` seconds."""
         held = self._connections.pop((member, traffic_class), None)
         if held is not None:
@@ -176,7 +193,11 @@ class Channels:
         return grpc.aio.secure_channel(target, self._credentials, options=options)
 
     def _close(self, connection: Connection, grace: float | None) -> None:
-        task = spawn(connection.channel.close(grace), name=f"close {connection.target}", on_failure=_log_close_failure)
+        task = spawn(
+            connection.channel.close(grace),
+            name=f"close {connection.target}",
+            on_failure=_log_close_failure,
+        )
         self._closing[task] = connection.channel
         task.add_done_callback(self._closing.pop)
 

@@ -80,5 +80,7 @@ class MembershipGuard:
     def record_unauthenticated(self) -> None:
         """Record a connection that ended or stalled before its peer was authenticated."""
         self._admission.refuse(
-            UNAUTHENTICATED, "", "a caller did not present a certificate signed by this cluster's CA"
+            UNAUTHENTICATED,
+            "",
+            "a caller did not present a certificate signed by this cluster's CA",
         )

@@ -44,7 +44,9 @@ class HandshakeTracker:
             self._authenticated = min(self._authenticated + 1, self._pending)
             if len(self._seen) >= _ADDRESSES_MAX:
                 self._seen = {
-                    at: when for at, when in self._seen.items() if now - when < _SAME_CONNECTION_SECONDS
+                    at: when
+                    for at, when in self._seen.items()
+                    if now - when < _SAME_CONNECTION_SECONDS
                 }
         self._seen[address] = now
 

@@ -12,7 +12,7 @@ from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.core.messages import Message, MessageKind
 from blixard.model.errors import BlixardError
 from blixard.transport.grpc.peer.outbox import Outbox
-from blixard.transport.lines import MESSAGES, PeerStreams
+from blixard.transport.peer_streams import MESSAGES, PeerStreams
 
 BACKOFF_MIN_SECONDS = 0.05
 BACKOFF_MAX_SECONDS = 0.5

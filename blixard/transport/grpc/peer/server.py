@@ -15,15 +15,15 @@ from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.transport.grpc.certificate import ServerCertificate
 from blixard.transport.grpc.handlers import abort
-from blixard.transport.grpc.peer import following, proposing, snapshots
+from blixard.transport.grpc.peer import agent_streams, proposer, snapshots
 from blixard.transport.grpc.peer.channels import ADDRESS_KEY, KEEPALIVE_OPTIONS
+from blixard.transport.grpc.peer.exclusive_calls import ExclusiveCalls
 from blixard.transport.grpc.peer.frames import BatchAssembler
 from blixard.transport.grpc.peer.guard import MembershipGuard
 from blixard.transport.grpc.peer.handshakes import HandshakeTracker
-from blixard.transport.grpc.peer.newest import ExclusiveCalls
 from blixard.transport.grpc.peer.stream import SERVICE
 from blixard.transport.grpc.window import WINDOW_OPTIONS
-from blixard.transport.lines import (
+from blixard.transport.peer_streams import (
     ACCEPTED,
     FOLLOW,
     IMAGE,
@@ -31,8 +31,8 @@ from blixard.transport.lines import (
     PROPOSE,
     PURPOSES,
     READ_INDEX,
-    SNAPSHOT,
     REPLICATION,
+    SNAPSHOT,
     StreamHandler,
     WriteFrame,
 )
@@ -71,7 +71,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         self._inbox = inbox
-        credentials = self._certificate.credentials(require_client_auth=True, on_handshake=self._on_handshake)
+        credentials = self._certificate.credentials(
+            require_client_auth=True, on_handshake=self._on_handshake
+        )
         server = grpc.aio.server(
             options=(
                 ("grpc.so_reuseport", 0),
@@ -103,7 +105,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
 
     def present(self, credentials: NodeCredentials) -> None:
         """Present this certificate on future connections."""
-        self._certificate.replace(credentials.key_pem, credentials.cert_pem, credentials.ca_cert_pem)
+        self._certificate.replace(
+            credentials.key_pem, credentials.cert_pem, credentials.ca_cert_pem
+        )
 
     async def close(self, grace_seconds: float) -> None:
         """Stop accepting, let calls finish for `grace_seconds`, and cancel the rest."""
@@ -117,7 +121,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         if purpose != path and purpose in PURPOSES:
             return grpc.stream_stream_rpc_method_handler(self._peer_stream_handler(purpose))
         handler = None if self._api is None else self._api.service(details)
-        return self._with_membership_check(handler or grpc.stream_stream_rpc_method_handler(self._reject_unknown_call))
+        return self._with_membership_check(
+            handler or grpc.stream_stream_rpc_method_handler(self._reject_unknown_call)
+        )
 
     @asynccontextmanager
     async def _admit(self, context: Any, *, streams: bool) -> AsyncIterator[NodeIdentity]:
@@ -154,9 +160,14 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         return call
 
     async def serve_stream(
-        self, member: int, purpose: str, address: str, frames: AsyncIterator[bytes], write: WriteFrame
+        self,
+        member: int,
+        purpose: str,
+        address: str,
+        frames: AsyncIterator[bytes],
+        write: WriteFrame,
     ) -> None:
-        """Implement `blixard.transport.lines.ServeStream` for any transport.
+        """Implement `blixard.transport.peer_streams.ServeStream` for any transport.
 
         Except for images and replication, a new stream ends the node's previous stream of the same
         purpose and waits for it.
@@ -166,7 +177,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
                 Code.UNAVAILABLE, "this node is not serving requests yet", retry_after=1.0
             )
         turn = (
-            nullcontext() if purpose in (IMAGE, REPLICATION) else self._exclusive_calls.supersede((member, purpose))
+            nullcontext()
+            if purpose in (IMAGE, REPLICATION)
+            else self._exclusive_calls.supersede((member, purpose))
         )
         async with turn:
             if purpose in (MESSAGES, FOLLOW):
@@ -189,16 +202,22 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         self, member: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
         async for frame in frames:
-            yield await proposing.serve_proposals(self._inbox, frame)
+            yield await proposer.serve_proposals(self._inbox, frame)
 
-    def _serve_snapshot(self, member: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    def _serve_snapshot(
+        self, member: int, frames: AsyncIterator[bytes]
+    ) -> AsyncGenerator[bytes, None]:
         return snapshots.receive(self._inbox, member, frames)
 
-    def _serve_follow(self, member: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-        return following.serve_follow(self._inbox, member, frames)
+    def _serve_follow(
+        self, member: int, frames: AsyncIterator[bytes]
+    ) -> AsyncGenerator[bytes, None]:
+        return agent_streams.serve_follow(self._inbox, member, frames)
 
-    def _serve_read_index(self, member: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-        return following.serve_read_index(self._inbox)
+    def _serve_read_index(
+        self, member: int, frames: AsyncIterator[bytes]
+    ) -> AsyncGenerator[bytes, None]:
+        return agent_streams.serve_read_index(self._inbox)
 
     async def _reject_unknown_call(self, _: Any, context: Any) -> None:
         error = (

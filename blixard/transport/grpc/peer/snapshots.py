@@ -9,10 +9,10 @@ import msgspec
 from blixard.aiokit.blocking import in_thread
 from blixard.consensus.core.messages import Message
 from blixard.consensus.raft.ports import Inbox
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.lines import SNAPSHOT, PeerStreams
+from blixard.transport.peer_streams import SNAPSHOT, PeerStreams
 
 
 class _Header(msgspec.Struct, frozen=True, array_like=True):

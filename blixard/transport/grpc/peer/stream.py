@@ -9,16 +9,16 @@ from typing import Any
 import grpc
 
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.grpc.errors import translate_channel_close, current_errors
+from blixard.transport.grpc.errors import current_errors, translate_channel_close
 from blixard.transport.grpc.peer.channels import Channels, Connection, TrafficClass
-from blixard.transport.lines import IMAGE, SNAPSHOT, REPLICATION
+from blixard.transport.peer_streams import IMAGE, REPLICATION, SNAPSHOT
 from blixard.transport.unreachable import Unreachable
 
 SERVICE = "/blixard.peer.v1.Raft/"
 
 
 class GrpcPeerStreams:
-    """Implements `blixard.transport.lines.PeerStreams`."""
+    """Implements `blixard.transport.peer_streams.PeerStreams`."""
 
     def __init__(self, channels: Channels) -> None:
         self._channels = channels
@@ -36,11 +36,15 @@ class GrpcPeerStreams:
 
 
 def _traffic_class(purpose: str) -> TrafficClass:
-    return {SNAPSHOT: TrafficClass.BULK, IMAGE: TrafficClass.IMAGES, REPLICATION: TrafficClass.BULK}.get(purpose, TrafficClass.RAFT)
+    return {
+        SNAPSHOT: TrafficClass.BULK,
+        IMAGE: TrafficClass.IMAGES,
+        REPLICATION: TrafficClass.BULK,
+    }.get(purpose, TrafficClass.RAFT)
 
 
 class GrpcPeerStream:
-    """Implements `blixard.transport.lines.PeerStream` with one gRPC call."""
+    """Implements `blixard.transport.peer_streams.PeerStream` with one gRPC call."""
 
     def __init__(
         self,

@@ -72,7 +72,8 @@ class Bbr(QuicCongestionControl):
         self._delivered = 0
         self._lost = 0
         self._app_limited = False
-        # The pacer. `_pacing_budget` bytes may be sent now. `_pacing_limited`: data waits for more allowance.
+        # The pacer. `_pacing_budget` bytes may be sent now. `_pacing_limited`: data waits for more
+        # allowance.
         self._pacing_limited = False
         self._pacing_rate = 0.0
         self._pacing_budget = 0.0
@@ -139,7 +140,9 @@ class Bbr(QuicCongestionControl):
             self._round_started_at = now
             self._round_end_packet = self._next_packet
             self._delivered = self._lost = 0
-            self._pacing_rate = _STARTUP_GAIN * self.congestion_window / max(rtt, _LOOP_DELAY_SECONDS)
+            self._pacing_rate = (
+                _STARTUP_GAIN * self.congestion_window / max(rtt, _LOOP_DELAY_SECONDS)
+            )
         if not self._min_rtt or rtt <= self._min_rtt:
             self._min_rtt, self._min_rtt_at = rtt, now
 
@@ -209,7 +212,9 @@ class Bbr(QuicCongestionControl):
         burst = max(self._pacing_rate * _BURST_SECONDS, _BURST_DATAGRAMS_MIN * self.datagram_size)
         if now > self._budget_updated_at:
             gained = (now - self._budget_updated_at) * self._pacing_rate
-            most = max(burst, self._pacing_rate * _CATCH_UP_SECONDS) if self._pacing_limited else burst
+            most = (
+                max(burst, self._pacing_rate * _CATCH_UP_SECONDS) if self._pacing_limited else burst
+            )
             self._pacing_budget = min(self._pacing_budget + gained, most)
             self._budget_updated_at = now
             self._pacing_limited = False

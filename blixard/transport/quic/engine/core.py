@@ -1,8 +1,8 @@
 """Extends aioquic's connection with the features for which aioquic has no public API.
 
-Only this module and its base classes (`blixard.transport.quic.engine.frugal`,
-`blixard.transport.quic.engine.brief` and `blixard.transport.quic.engine.bulk`) use aioquic's
-internals. aioquic is pinned to one minor version for that reason.
+Only this module and its base classes (`blixard.transport.quic.engine.delayed_ack`,
+`blixard.transport.quic.engine.short_streams` and `blixard.transport.quic.engine.bulk`) use
+aioquic's internals. aioquic is pinned to one minor version for that reason.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from aioquic.tls import Epoch
 from cryptography import x509
 
 from blixard.transport.quic.engine.bbr import Bbr
-from blixard.transport.quic.engine.frugal import DelayedAckConnection
+from blixard.transport.quic.engine.delayed_ack import DelayedAckConnection
 from blixard.transport.quic.engine.path_mtu import PathMtu
 from blixard.transport.quic.engine.stateless_reset import TOKEN_BYTES, ResetTokens
 
@@ -100,7 +100,11 @@ class CoreConnection(DelayedAckConnection):
         control = self._congestion_control
         if isinstance(control, Bbr):
             room = control.congestion_window - control.bytes_in_flight
-            more = self._short_streams_only or self._pacing_at is not None or room < self._max_datagram_size
+            more = (
+                self._short_streams_only
+                or self._pacing_at is not None
+                or room < self._max_datagram_size
+            )
             control.on_batch_built(all_data=not more)
         usable = self._handshake_confirmed and self._close_event is None
         if usable and self._packet_number >= self._key_update_at:

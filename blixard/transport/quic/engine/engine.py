@@ -10,9 +10,9 @@ from contextlib import suppress
 
 from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials
-from blixard.transport.quic.engine import endings
+from blixard.transport.quic.engine import close_codes
+from blixard.transport.quic.engine.acceptor import QuicAcceptor
 from blixard.transport.quic.engine.core import CoreConnection
-from blixard.transport.quic.engine.door import QuicAcceptor
 from blixard.transport.quic.engine.identity import TlsIdentity
 from blixard.transport.quic.engine.link import Link
 from blixard.transport.quic.engine.port import Port
@@ -70,7 +70,9 @@ class QuicEngine:
             port = self._outgoing_port(family)
         except OSError as error:
             raise BlixardError(Code.UNAVAILABLE, f"{label}: {error.strerror or error}") from error
-        configuration = self._identity.client_configuration(self._settings, alpn=alpn, server_name=server_name)
+        configuration = self._identity.client_configuration(
+            self._settings, alpn=alpn, server_name=server_name
+        )
         core = CoreConnection(
             configuration,
             streams=self._settings.streams,
@@ -85,7 +87,7 @@ class QuicEngine:
             link.close()
             raise
         if link.termination is not None:
-            raise endings.connect_error(link.termination, label)
+            raise close_codes.connect_error(link.termination, label)
         return link
 
     async def listen(self, host: str, port: int, *, alpns: Sequence[str], accept: Accept) -> int:

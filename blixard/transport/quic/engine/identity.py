@@ -34,21 +34,27 @@ class TlsIdentity:
         now = datetime.now(UTC)
         verifier = PolicyBuilder().store(self._trusted).time(now).build_client_verifier()
         if now >= certificate.not_valid_after_utc:  # the verifier has a resolution of one second
-            return f"its certificate has expired ({certificate.not_valid_after_utc:%Y-%m-%d %H:%M}Z)"
+            return (
+                f"its certificate has expired ({certificate.not_valid_after_utc:%Y-%m-%d %H:%M}Z)"
+            )
         try:
             verifier.verify(certificate, [])
         except VerificationError as error:
             return f"its certificate was not issued by this cluster's CA: {error}"
         return ""
 
-    def client_configuration(self, settings: Settings, *, alpn: str, server_name: str) -> QuicConfiguration:
+    def client_configuration(
+        self, settings: Settings, *, alpn: str, server_name: str
+    ) -> QuicConfiguration:
         """Return the configuration for connecting to `server_name`."""
         configuration = self._configuration(settings, [alpn], is_client=True)
         configuration.server_name = server_name
         configuration.cadata = self._ca_pem
         return configuration
 
-    def server_configuration(self, settings: Settings, *, alpns: Sequence[str]) -> QuicConfiguration:
+    def server_configuration(
+        self, settings: Settings, *, alpns: Sequence[str]
+    ) -> QuicConfiguration:
         """Return the configuration for incoming connections."""
         return self._configuration(settings, list(alpns), is_client=False)
 

@@ -15,13 +15,13 @@ from aioquic.quic.packet import QuicErrorCode
 from cryptography import x509
 
 from blixard.model.errors import BlixardError, Code
-from blixard.transport.quic.engine import endings
+from blixard.transport.quic.engine import close_codes
 from blixard.transport.quic.engine.core import CoreConnection
-from blixard.transport.quic.engine.news import collect_events
+from blixard.transport.quic.engine.event_batch import collect_events
+from blixard.transport.quic.engine.keepalive import Keepalive
 from blixard.transport.quic.engine.settings import Settings
 from blixard.transport.quic.engine.streams import StreamTable
 from blixard.transport.quic.engine.udp import Address
-from blixard.transport.quic.engine.vigil import Keepalive
 from blixard.transport.quic.ports import PeerAddress, Reader, Stream
 
 _STALL_SECONDS = 0.5
@@ -43,10 +43,12 @@ class DatagramPort(Protocol):
 class Link:
     """Implements `blixard.transport.quic.ports.Connection`. Exposed only once authenticated.
 
-    :param authenticate: called when the connection is established. Returns the callback for the peer's
-        streams, or None to reset them. A BlixardError closes the connection with its message.
+    :param authenticate: called when the connection is established. Returns the callback for the
+        peer's streams, or None to reset them. A BlixardError closes the connection with its
+        message.
     :param on_closed: called when the connection becomes unusable. `termination` has the reason.
-    :param on_handshake_done: called once, when the connection is established or its state is discarded.
+    :param on_handshake_done: called once, when the connection is established or its state is
+        discarded.
     """
 
     certificate: x509.Certificate
@@ -82,14 +84,20 @@ class Link:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
         self._close_datagrams: list[tuple[bytes, Address]] = []
-        self._connection_ids = {node_ctx.host_cid} if is_client else {node_ctx.host_cid, node_ctx.initial_destination_id}
+        self._connection_ids = (
+            {node_ctx.host_cid}
+            if is_client
+            else {node_ctx.host_cid, node_ctx.initial_destination_id}
+        )
         self._closed_event = asyncio.Event()
         self.handshake_done: asyncio.Future[None] = self._loop.create_future()
         """Done when the connection is established or has failed; see `termination`."""
         self.termination: ConnectionTerminated | None = None
         for connection_id in self._connection_ids:
             port.route(connection_id, self)
-        self.keepalive = Keepalive(settings, is_client=is_client, ping=self._ping, abort=self._abort)
+        self.keepalive = Keepalive(
+            settings, is_client=is_client, ping=self._ping, abort=self._abort
+        )
 
     @property
     def address(self) -> PeerAddress:
@@ -107,7 +115,11 @@ class Link:
     def open(self, reader: Reader) -> Stream:
         """As ports.Connection."""
         if self._streams.draining:
-            why = endings.describe(self.termination) if self.termination else "this node is closing the connection"
+            why = (
+                close_codes.describe(self.termination)
+                if self.termination
+                else "this node is closing the connection"
+            )
             raise BlixardError(Code.UNAVAILABLE, f"the connection has ended: {why}")
         return self._streams.open(reader)
 
@@ -115,7 +127,7 @@ class Link:
         """As ports.Connection."""
         await self._closed_event.wait()
         assert self.termination is not None
-        return endings.describe(self.termination)
+        return close_codes.describe(self.termination)
 
     def close(self, code: int = 0, reason: str = "") -> None:
         """As ports.Connection."""
@@ -155,7 +167,9 @@ class Link:
         Responses and ACKs can then share a datagram.
         """
         if self._close_datagrams:
-            self._port.send(self._close_datagrams)  # resend the close, which the peer evidently missed
+            self._port.send(
+                self._close_datagrams
+            )  # resend the close, which the peer evidently missed
             return
         due, self._flush_scheduled = self._flush_scheduled, True
         self._dispatch_events()
@@ -262,7 +276,7 @@ class Link:
     def _establish(self) -> None:
         certificate = self._core.certificate
         if certificate is None:
-            self.refuse(endings.CERTIFICATE_REQUIRED, "a client certificate is required")
+            self.refuse(close_codes.CERTIFICATE_REQUIRED, "a client certificate is required")
             return
         self.certificate = certificate
         self.alpn = self._core.alpn
@@ -270,7 +284,9 @@ class Link:
             self._streams.accept = self._authenticate(self)
         except BlixardError as error:
             if self._core.termination is None:
-                self._core.close(error_code=endings.refusal_code(error), reason_phrase=error.message)
+                self._core.close(
+                    error_code=close_codes.refusal_code(error), reason_phrase=error.message
+                )
             return
         if self.termination is not None:
             return  # the callback has closed the connection

@@ -18,8 +18,8 @@ LONG_HEADER = 0x80
 class Port:
     """Delivers datagrams to their connections.
 
-    :param on_unrouted: called for a datagram of no known connection. Returns the connection that the
-        datagram starts, if any.
+    :param on_unrouted: called for a datagram of no known connection. Returns the connection that
+        the datagram starts, if any.
     """
 
     def __init__(
@@ -33,7 +33,10 @@ class Port:
         self._on_unrouted = on_unrouted
         self._loop = asyncio.get_running_loop()
         self._socket = UdpSocket(
-            sock, on_datagrams=self._on_datagrams, on_burst_end=self._on_burst_end, on_port_unreachable=self._on_port_unreachable
+            sock,
+            on_datagrams=self._on_datagrams,
+            on_burst_end=self._on_burst_end,
+            on_port_unreachable=self._on_port_unreachable,
         )
         self.send = self._socket.send
         self.family = self._socket.family

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from blixard.transport.quic.engine.core import CoreConnection
-from blixard.transport.quic.engine.news import EventBatch
+from blixard.transport.quic.engine.event_batch import EventBatch
 from blixard.transport.quic.engine.settings import KIB
 from blixard.transport.quic.engine.stream import CoreStream
 from blixard.transport.quic.ports import Reader, Stream
@@ -81,7 +81,9 @@ class StreamTable:
             self._remove_if_done(stream)
             if self._core.short_stream_count >= SHORT_STREAM_BATCH:
                 self._send()
-        if self._core.unacked_bytes(stream.id) < (FINAL_UNACKED_BYTES if end else self._write_buffer):
+        if self._core.unacked_bytes(stream.id) < (
+            FINAL_UNACKED_BYTES if end else self._write_buffer
+        ):
             return True
         self._blocked.add(stream)
         return False
@@ -153,7 +155,10 @@ class StreamTable:
 
     def _accept_up_to(self, stream_id: int) -> CoreStream | None:
         """Open the peer's streams up to `stream_id` and return that stream, or None if closed."""
-        while self._next_peer_stream_id <= stream_id and stream_id % 4 == self._next_peer_stream_id % 4:
+        while (
+            self._next_peer_stream_id <= stream_id
+            and stream_id % 4 == self._next_peer_stream_id % 4
+        ):
             stream = CoreStream(self, self._next_peer_stream_id)
             self._next_peer_stream_id += 4
             if self._draining or self.accept is None:

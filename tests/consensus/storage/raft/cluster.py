@@ -21,11 +21,11 @@ from blixard.consensus.core.messages import (
     decode_conf_change,
 )
 from blixard.consensus.core.node import RawNode
-from blixard.consensus.storage.raft.creating import create_for_join
+from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.options import StoreOptions
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotRef
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.consensus.storage.raft.store import RaftStore
 
 OPTIONS = StoreOptions(segment_bytes=3000, tail_bytes=600, recent_bytes=600)
@@ -147,7 +147,9 @@ class Cluster:
         source = sender.store.newest_snapshot
         assert source is not None
         assert source.ref == ref
-        arriving = receiver.store.receive_snapshot(SnapshotOffer(meta=message.snapshot.meta, ref=ref))
+        arriving = receiver.store.receive_snapshot(
+            SnapshotOffer(meta=message.snapshot.meta, ref=ref)
+        )
         for piece in source.read_raw(arriving.offset):
             arriving.write(arriving.offset, piece)
         arriving.finish()

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from blixard.consensus.storage.raft.creating import create_for_join
+from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, write_snapshot
 from blixard.consensus.storage.raft.store import RaftStore
-from tests.consensus.storage.raft.arrivals import DATA, META
+from tests.consensus.storage.raft.inbound_snapshots import DATA, META
 from tests.consensus.storage.raft.model import IDENTITY, OPTIONS
 
 

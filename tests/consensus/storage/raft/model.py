@@ -25,11 +25,11 @@ from blixard.consensus.core.messages import (
     SnapshotMeta,
 )
 from blixard.consensus.core.storage import NO_LIMIT
-from blixard.consensus.storage.raft.creating import create_for_join
+from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.options import StoreOptions
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.snapshot_file import write_snapshot
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.consensus.storage.raft.store import RaftStore
 
 IDENTITY = Identity(cluster_id="5b0c", node_id=1, incarnation=1)
@@ -269,10 +269,14 @@ def difference(store: RaftStore, model: Model) -> str:
         return f"term and vote are {state}, not {model.hard_state}"
     if not model.synced_commit <= state.commit <= model.hard_state.commit:
         return f"commit is {state.commit}, not {model.synced_commit} to {model.hard_state.commit}"
-    newest = store.newest_snapshot.meta if store.newest_snapshot else SnapshotMeta(conf_state=conf_state)
+    newest = (
+        store.newest_snapshot.meta if store.newest_snapshot else SnapshotMeta(conf_state=conf_state)
+    )
     if newest != model.snapshot:
         return f"the snapshot is {newest}, not {model.snapshot}"
-    if store.newest_snapshot and b"".join(store.newest_snapshot.read_data()) != b"".join(state_after(newest.index)):
+    if store.newest_snapshot and b"".join(store.newest_snapshot.read_data()) != b"".join(
+        state_after(newest.index)
+    ):
         return "the snapshot's data is another"
     first, last = store.first_index(), store.last_index()
     if last != model.last:

@@ -15,9 +15,9 @@ from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.messages import HardState, Snapshot, SnapshotMeta
 from blixard.consensus.core.storage import NO_LIMIT
 from blixard.consensus.storage.raft.options import StoreOptions
-from blixard.consensus.storage.raft.receiving import SnapshotOffer
 from blixard.consensus.storage.raft.runs import RunLengthMap
 from blixard.consensus.storage.raft.snapshot_file import write_snapshot
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.consensus.storage.raft.store import RaftStore
 from tests.consensus.storage.raft.model import VOTERS
 from tests.consensus.storage.raft.samples import entries, everything, put

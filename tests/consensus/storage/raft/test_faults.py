@@ -15,7 +15,7 @@ import pytest
 from blixard.consensus.core.messages import Entry, HardState, SnapshotMeta
 from blixard.consensus.core.storage import NO_LIMIT
 from blixard.consensus.storage.files import StorageError
-from blixard.consensus.storage.raft.creating import create_for_join
+from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, read_snapshot
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.model.errors import BlixardError, Code

@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 
 from blixard.consensus.storage import log, record
 from blixard.consensus.storage.raft import view
-from tests.consensus.storage.raft.losses import Watched, quick_directory
 from tests.consensus.storage.raft.model import (
     Append,
     Commit,
@@ -23,6 +22,7 @@ from tests.consensus.storage.raft.model import (
     Vote,
     steps,
 )
+from tests.consensus.storage.raft.power_loss import Watched, quick_directory
 
 
 def append(
@@ -88,7 +88,9 @@ def test_a_vote_that_is_not_synced_is_found(
 ) -> None:
     write = log.Log.write
 
-    def only_entries(self: log.Log, payloads: Sequence[bytes], *, sync: bool = True) -> log.WriteLocation:
+    def only_entries(
+        self: log.Log, payloads: Sequence[bytes], *, sync: bool = True
+    ) -> log.WriteLocation:
         return write(self, payloads, sync=sync and len(payloads) > 1)
 
     monkeypatch.setattr(log.Log, "write", only_entries)

@@ -14,8 +14,8 @@ import pytest
 from blixard.consensus.core.storage import NO_LIMIT
 from blixard.consensus.storage.raft.store import RaftStore
 from tests.consensus.storage.raft.writer import ENTRIES
-from tests.support.durability import Call, check, parse
-from tests.support.strace import OPTIONS, require_strace
+from tests.support.programs.strace import OPTIONS, require_strace
+from tests.support.storage.durability import Call, check, parse
 
 ROOT = Path(__file__).parents[4]
 MARKER = re.compile(r"mark-\d{6}-\d\.")

@@ -27,22 +27,22 @@ from blixard.consensus.core.messages import (
     decode_conf_change,
 )
 from blixard.consensus.core.storage import NO_LIMIT
+from blixard.consensus.storage.durable import make_directory
 from blixard.consensus.storage.files import FILE_MODE, write_all
 from blixard.consensus.storage.log import Log
 from blixard.consensus.storage.raft import upgrade
-from blixard.consensus.storage.raft.creating import create_for_join
+from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.consensus.storage.raft.upgrade import upgrade_single_node
 from blixard.consensus.storage.snapshot import Snapshot
-from blixard.consensus.storage.syncing import make_directory
 from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
-from tests.consensus.storage.raft.losses import lay_out, quick_directory
+from tests.consensus.storage.raft.power_loss import lay_out, quick_directory
 from tests.consensus.storage.raft.samples import failing, flip
-from tests.support.powerloss import Disk
-from tests.support.single_node import write_snapshot
+from tests.support.raft.legacy_log import write_snapshot
+from tests.support.storage.power_loss import Disk
 
 WRITTEN = Path(__file__).with_name("single-node-0.1")
 ENTRIES = [b"entry %d" % number for number in range(1, 27)]
@@ -64,7 +64,9 @@ def contents(root: Path) -> list[bytes]:
         found: list[bytes] = []
         applied = 0
         if store.newest_snapshot is not None:
-            found = [text.encode() for text in json.loads(b"".join(store.newest_snapshot.read_data()))]
+            found = [
+                text.encode() for text in json.loads(b"".join(store.newest_snapshot.read_data()))
+            ]
             applied = store.newest_snapshot.meta.index
             assert len(found) == applied
         state, conf_state = store.initial_state()

@@ -10,11 +10,11 @@ import pytest
 
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.storage.log import Log
-from blixard.consensus.storage.raft.creating import create_for_bootstrap
+from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap
 from blixard.consensus.storage.raft.upgrade import upgrade_single_node
 from blixard.consensus.storage.snapshot import Snapshot
 from tests.consensus.storage.raft.cluster import Cluster, identity_of
-from tests.support.single_node import write_snapshot
+from tests.support.raft.legacy_log import write_snapshot
 
 VOTERS = ConfState(voters=(1, 2, 3))
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from blixard.consensus.core.messages import Entry, HardState
 from blixard.consensus.fatal import exit_process
 from blixard.consensus.storage.files import StorageError
-from blixard.consensus.storage.raft.creating import create_for_join
+from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.options import StoreOptions

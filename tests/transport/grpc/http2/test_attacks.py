@@ -23,10 +23,10 @@ from hyperframe.frame import (
 )
 
 from blixard.transport.grpc import listener
-from blixard.transport.grpc.http2.intake import EMPTY_FRAMES_MAX
+from blixard.transport.grpc.frame_quota import FRAMES_EXCLUSIVE
+from blixard.transport.grpc.http2.frame_buffer import EMPTY_FRAMES_MAX
 from blixard.transport.grpc.http2.session import STREAMS_MAX
 from blixard.transport.grpc.messages import frame_message
-from blixard.transport.grpc.turns import FRAMES_EXCLUSIVE
 from blixard.transport.limits import MIB
 from tests.transport.grpc.http2.raw import Client, connected, serving
 

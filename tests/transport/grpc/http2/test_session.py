@@ -9,13 +9,13 @@ from h2.connection import H2Connection
 from h2.settings import SettingCodes
 
 from blixard.model.errors import BlixardError
-from blixard.transport.allowance import MemoryBudget
-from blixard.transport.grpc.http2.intake import PAYLOAD_BYTES_MAX, FrameBuffer
+from blixard.transport.grpc.frame_quota import FRAMES_EXCLUSIVE, FRAMES_SHARED, FrameQuota
+from blixard.transport.grpc.http2.frame_buffer import PAYLOAD_BYTES_MAX, FrameBuffer
 from blixard.transport.grpc.http2.session import PART_BYTES, Session
 from blixard.transport.grpc.http2.stream import Headers, Stream
-from blixard.transport.grpc.status import RESPONSE_HEADERS, OK_TRAILERS
-from blixard.transport.grpc.turns import FRAMES_EXCLUSIVE, FRAMES_SHARED, FrameQuota
+from blixard.transport.grpc.status import OK_TRAILERS, RESPONSE_HEADERS
 from blixard.transport.limits import MIB
+from blixard.transport.memory_budget import MemoryBudget
 
 FRAMES = 10
 REQUEST = [(":method", "POST"), (":scheme", "http"), (":path", "/s/m"), (":authority", "x")]
@@ -91,7 +91,10 @@ def test_answers_go_out_in_turns() -> None:
 
 def test_a_long_frame_may_come_together_with_the_consent_to_it() -> None:
     pair = Pair(window=MIB)
-    client, server = H2Connection(H2Configuration(client_side=True)), Session(pair, MemoryBudget(MIB))
+    client, server = (
+        H2Connection(H2Configuration(client_side=True)),
+        Session(pair, MemoryBudget(MIB)),
+    )
     client.initiate_connection()
     server.receive(client.data_to_send())
     client.receive_data(server.output(MIB))

@@ -17,10 +17,10 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Method, method
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call
-from tests.support.scripted import ScriptedDispatcher
 from tests.support.tasks import start_task
+from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
+from tests.transport.grpc.peer.harness import PATIENCE, Net
 from tests.transport.grpc.peer.relay import Relay
-from tests.transport.grpc.peer.rig import PATIENCE, Net
 
 ANNA = Principal(kind="token", name="änna \n", role=Role.OPERATOR, tenant="t1")
 CONSOLE = method("VmService", "ReadVmConsole")

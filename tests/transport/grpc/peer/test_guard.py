@@ -14,10 +14,10 @@ from blixard.security.pki import NodeCredentials
 from blixard.transport import admission
 from blixard.transport.grpc.peer.handshakes import FIRST_CALL_SECONDS
 from blixard.transport.grpc.peer.stream import SERVICE
-from blixard.transport.lines import PURPOSES
-from tests.support.clock import LoopClock
-from tests.support.members import Authority, authority, member
-from tests.transport.grpc.peer.rig import PATIENCE, Net
+from blixard.transport.peer_streams import PURPOSES
+from tests.support.clocks.loop_clock import LoopClock
+from tests.support.security.member_certificates import Authority, authority, member
+from tests.transport.grpc.peer.harness import PATIENCE, Net
 
 PATHS = (
     *(f"{SERVICE}{purpose}" for purpose in (*PURPOSES, "Nope")),

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from blixard.consensus.core.messages import Entry, Message, MessageKind
 from blixard.transport.grpc.peer.frames import MessageEncoder
 from blixard.transport.grpc.peer.outbox import BYTES_MAX
-from tests.support.members import authority, member
+from tests.support.security.member_certificates import authority, member
+from tests.transport.grpc.peer.harness import Net
 from tests.transport.grpc.peer.relay import Relay
-from tests.transport.grpc.peer.rig import Net
 
 APP, HEARTBEAT = MessageKind.APP, MessageKind.HEARTBEAT
 

@@ -10,12 +10,12 @@ import pytest
 
 from blixard.aiokit.blocking import in_thread
 from blixard.consensus.core.messages import Message, MessageKind, Snapshot
-from blixard.consensus.storage.raft.receiving import SnapshotReceiver
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, write_snapshot
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotReceiver
 from blixard.model.errors import BlixardError, Code
-from tests.consensus.storage.raft.arrivals import META, offer_of
+from tests.consensus.storage.raft.inbound_snapshots import META, offer_of
 from tests.support.tasks import start_task
-from tests.transport.grpc.peer.rig import PATIENCE, Engine, Net
+from tests.transport.grpc.peer.harness import PATIENCE, Engine, Net
 
 PIECES = 40
 PIECE = 500_000

@@ -11,7 +11,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.node_identity import identity_of
 from blixard.transport.quic.engine.core import CoreConnection
 from blixard.transport.quic.ports import PeerAddress
-from tests.transport.quic.engine.rig import ALPNS, CLIENT, SERVER, calling, opened, serving
+from tests.transport.quic.engine.harness import ALPNS, CLIENT, SERVER, calling, opened, serving
 
 
 async def test_both_sides_know_each_other_and_streams_carry_bytes_both_ways() -> None:

@@ -22,8 +22,8 @@ from aioquic.tls import Epoch
 from blixard.transport.quic.engine import Settings, admission, refusals
 from blixard.transport.quic.engine.core import CoreConnection
 from blixard.transport.quic.engine.identity import TlsIdentity
-from tests.support.members import authority
-from tests.transport.quic.engine.rig import ALPNS, SERVER, calling, opened, serving
+from tests.support.security.member_certificates import authority
+from tests.transport.quic.engine.harness import ALPNS, SERVER, calling, opened, serving
 
 FLOOD = 10_000
 HELLO_BYTES = 2000

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.transport.quic.engine.rig import ALPNS, SERVER, Heard, calling, opened, serving
+from tests.transport.quic.engine.harness import ALPNS, SERVER, Heard, calling, opened, serving
 
 ROUNDS = 100
 LENGTH = 100_000

@@ -17,9 +17,9 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials
 from blixard.transport.quic.engine import QuicEngine, Settings
 from blixard.transport.quic.ports import Connection, PeerAddress
-from tests.support.members import authority
-from tests.support.udp_relay import LinkConditions, UdpRelay
-from tests.transport.quic.engine.rig import (
+from tests.support.network.udp_relay import LinkConditions, UdpRelay
+from tests.support.security.member_certificates import authority
+from tests.transport.quic.engine.harness import (
     ALPNS,
     PATIENCE,
     SERVER,
@@ -40,7 +40,11 @@ async def through(relay: UdpRelay, engine: QuicEngine) -> Connection:
 
 @pytest.mark.parametrize(
     "path",
-    [LinkConditions(loss=0.05), LinkConditions(delay_seconds=0.002, reordered=0.1), LinkConditions(delay_seconds=0.01, loss=0.2)],
+    [
+        LinkConditions(loss=0.05),
+        LinkConditions(delay_seconds=0.002, reordered=0.1),
+        LinkConditions(delay_seconds=0.01, loss=0.2),
+    ],
     ids=["loss", "reordering", "much loss"],
 )
 @pytest.mark.parametrize("seed", range(3))

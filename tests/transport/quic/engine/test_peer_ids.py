@@ -11,8 +11,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security import pki
 from blixard.security.peer_id import certified_id, ensure_peer_key, host_of, id_of, new_peer_key
 from blixard.transport.quic.engine import QuicEngine
-from tests.support.members import authority
-from tests.transport.quic.engine.rig import ALPNS, CLIENT, SERVER, opened, serving
+from tests.support.security.member_certificates import authority
+from tests.transport.quic.engine.harness import ALPNS, CLIENT, SERVER, opened, serving
 
 
 async def test_a_peer_is_reached_by_its_id_and_no_other(tmp_path: Path) -> None:

@@ -1,0 +1,231 @@
+"""The two sides of bench.migration.live: a guest that Blixard migrates, and a twin that virsh
+migrates.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import threading
+import time
+import uuid
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+from xml.etree.ElementTree import fromstring, tostring
+
+from bench.migration.guest import DOT
+from bench.migration.hosts import IMAGE, Hosts, sent_bytes
+from blixard.model.operation import OperationState
+from blixard.model.vm import Power, VmSpec, WaitCondition
+from tests.system.lab.moves.host import Host
+
+WAIT_SECONDS = 300.0
+POLL_SECONDS = 0.002
+BLOCK_BYTES = 512
+DISK, LOG = "root.qcow2", "console.log"
+INCREMENTAL, FULL = "--copy-storage-inc", "--copy-storage-all"
+FLAGS = (
+    "--live", "--p2p", "--suspend", "--persistent", "--undefinesource", "--abort-on-error",
+    "--auto-converge",
+)  # fmt: skip
+
+
+@dataclass(frozen=True, kw_only=True)
+class MigrationCost:
+    """The cost of one migration.
+
+    `downtime_seconds` is the downtime, from the guest's last dot on the source to its first on the
+    target. `prepare_seconds` is the preparation time, which `seconds` excludes.
+    """
+
+    seconds: float
+    downtime_seconds: float
+    sent_bytes: int
+    prepare_seconds: float
+
+
+class MigratableGuest(Protocol):
+    """A guest and the tool that migrates it."""
+
+    def move(self) -> MigrationCost:
+        """Migrate the guest to the other host."""
+        ...
+
+
+class BlixardGuest:
+    """A VM of the cluster."""
+
+    def __init__(self, hosts: Hosts, name: str, memory_mib: int, node: str = "") -> None:
+        self._hosts = hosts
+        self.name = name
+        spec = VmSpec(name=name, image=IMAGE, memory_mib=memory_mib)
+        hosts.client.create_vm(spec, power=Power.RUNNING, on_node=node)
+        hosts.client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=WAIT_SECONDS)
+        vm = hosts.client.vm(name)
+        self.host = hosts.hosts[vm.node]
+        self.directory = f"/var/lib/blixard/vms/{vm.uuid}"
+        _wait_for_initial_writes(self.host.path(self.directory))
+
+    def move(self) -> MigrationCost:
+        """See Side."""
+        source, target = self.host, self._hosts.other(self.host)
+        client, seen = self._hosts.client, dict[OperationState, float]()
+        before = sent_bytes(source)
+        with measure_downtime(source, target, [self.directory]) as still:
+            begun = time.perf_counter()
+            operation = client.migrate_vm(self.name, target.name, live=True)
+            for update in client.follow_operation(operation.id):
+                seen.setdefault(update.state, time.perf_counter())
+                operation = update
+        if operation.state is not OperationState.COMPLETED:
+            raise TimeoutError(f"VM {self.name} was not migrated: {operation.message}")
+        ready = min(at for state, at in seen.items() if state is not OperationState.PREPARING)
+        self.host = target
+        _wait_until(
+            lambda: not source.path(self.directory).exists(), f"{source.name} has cleaned up"
+        )
+        return MigrationCost(
+            seconds=seen[OperationState.COMPLETED] - ready,
+            downtime_seconds=still()[0],
+            sent_bytes=sent_bytes(source) - before,
+            prepare_seconds=ready - begun,
+        )
+
+    def disk_bytes(self) -> int:
+        """Return the bytes allocated to the VM's overlay."""
+        return (self.host.path(self.directory) / DISK).stat().st_blocks * BLOCK_BYTES
+
+    def close(self) -> None:
+        """Delete the VM."""
+        self._hosts.client.delete_vm(self.name, force=True)
+
+
+class VirshGuest:
+    """A domain and disk modeled on a VM, but managed only with virsh."""
+
+    def __init__(self, hosts: Hosts, template: BlixardGuest) -> None:
+        self._hosts = hosts
+        self.host = template.host
+        self.name = f"{template.name}-virsh"
+        self._uuid = str(uuid.uuid4())
+        self.directory = f"/var/lib/blixard-bench/{self._uuid}"
+        root = fromstring(template.host.run("virsh", "dumpxml", "--inactive", template.name))
+        backing = root.find("devices/disk/backingStore/source")
+        assert backing is not None, "its root disk is built on an image"
+        self._base = backing.get("file", "")
+        root.remove(next(root.iter("metadata")))
+        next(root.iter("name")).text = self.name
+        old = next(root.iter("uuid")).text or ""
+        xml = tostring(root, encoding="unicode").replace(template.directory, self.directory)
+        xml = xml.replace(old, self._uuid)
+        self._seed = (template.host.path(template.directory) / "seed.iso").read_bytes()
+        self.prepare_target(self.host)
+        (self.host.path(self.directory) / "domain.xml").write_text(xml)
+        self.host.run("virsh", "define", f"{self.directory}/domain.xml")
+        self.host.run("virsh", "start", self.name)
+        _wait_for_initial_writes(self.host.path(self.directory))
+
+    def move(self, storage: str = INCREMENTAL) -> MigrationCost:
+        """See Side."""
+        source, target = self.host, self._hosts.other(self.host)
+        begun = time.perf_counter()
+        self.prepare_target(target)
+        ready = time.perf_counter()
+        before = sent_bytes(source)
+        with measure_downtime(source, target, [self.directory]) as still:
+            uri = f"qemu+tcp://{target.name}/system"
+            source.run("virsh", "migrate", *FLAGS, storage, self.name, uri)
+            target.run("virsh", "resume", self.name)
+            ended = time.perf_counter()
+        self.host = target
+        return MigrationCost(
+            seconds=ended - ready,
+            downtime_seconds=still()[0],
+            sent_bytes=sent_bytes(source) - before,
+            prepare_seconds=ready - begun,
+        )
+
+    def close(self) -> None:
+        """Remove the domain and its files."""
+        self.host.run("virsh", "destroy", self.name)
+        self.host.run("virsh", "undefine", self.name)
+        for host in self._hosts.hosts.values():
+            shutil.rmtree(host.path(self.directory), ignore_errors=True)
+
+    def prepare_target(self, host: Host) -> None:
+        """Create an empty overlay on the same image, as each migration requires on its target."""
+        directory = host.path(self.directory)
+        shutil.rmtree(directory, ignore_errors=True)
+        directory.mkdir(parents=True)
+        (directory / "seed.iso").write_bytes(self._seed)
+        host.run(
+            "qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", self._base,
+            f"{self.directory}/{DISK}",
+        )  # fmt: skip
+
+
+def run_rounds(
+    sides: Sequence[MigratableGuest],
+    rounds: int,
+    on_migrated: Callable[[int, int, MigrationCost], None],
+) -> None:
+    """Migrate each side once per round."""
+    for number in range(rounds):
+        for place, side in enumerate(sides):
+            on_migrated(number, place, side.move())
+
+
+@contextmanager
+def measure_downtime(
+    source: Host, target: Host, directories: Sequence[str]
+) -> Iterator[Callable[[], list[float]]]:
+    """Watch consoles during a migration.
+
+    Yield a function that returns each guest's downtime after the block ends.
+    """
+    first, over = dict[str, float](), threading.Event()
+
+    def poll() -> None:
+        waiting = {directory: target.path(directory) / LOG for directory in directories}
+        while waiting and not over.wait(POLL_SECONDS):
+            for directory, log in tuple(waiting.items()):
+                with suppress(OSError):  # the log does not exist yet
+                    if log.stat().st_size:
+                        first[directory] = time.time()
+                        del waiting[directory]
+
+    # Open the source logs now, because the migration may remove them.
+    files = [os.open(source.path(directory) / LOG, os.O_RDONLY) for directory in directories]
+    looks = threading.Thread(target=poll, daemon=True)
+    looks.start()
+
+    def downtimes() -> list[float]:
+        return [first[directory] - at for directory, at in zip(directories, last, strict=True)]
+
+    try:
+        yield downtimes
+        looks.join(WAIT_SECONDS)
+        last = [os.fstat(file).st_mtime for file in files]
+        if missing := set(directories) - set(first):
+            raise TimeoutError(f"guests did not resume on {target.name}: {', '.join(missing)}")
+    finally:
+        over.set()
+        for file in files:
+            os.close(file)
+
+
+def _wait_for_initial_writes(directory: Path) -> None:
+    """Wait until the guest has finished its initial writes."""
+    log = directory / LOG
+    _wait_until(lambda: log.exists() and log.read_bytes().endswith(DOT * 9), "the guest has booted")
+
+
+def _wait_until(predicate: Callable[[], bool], description: str) -> None:
+    deadline = time.monotonic() + WAIT_SECONDS
+    while not predicate():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out after {WAIT_SECONDS:g} s waiting until {description}")
+        time.sleep(0.05)

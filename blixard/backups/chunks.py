@@ -1,0 +1,192 @@
+"""Reads and writes the chunks of a store, with deduplication. Every function blocks."""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from collections.abc import Collection, Mapping, Sequence
+from itertools import groupby
+
+from blixard.backups import marks
+from blixard.backups.directory import StoreDirectory
+from blixard.backups.index import ChunkIndex
+from blixard.backups.lease import Lease
+from blixard.backups.pack_reader import PackReader
+from blixard.backups.packs import CorruptDataError, PackBuilder, PackEntry
+
+RESERVE_BYTES = 8 << 20
+"""Space that writers leave free, because deleting a backup needs some space first."""
+_RESCAN_SECONDS = 5.0
+
+
+class ChunkStore:
+    """One reader's or writer's view of the chunks in a store.
+
+    A chunk is read from any pack that has it. A new chunk is deduplicated only against the packs in
+    `intact_packs`. Those packs were unmarked while the lease was held, so they stay until the lease
+    ends. With `verify_reused` set, a chunk is also read and verified before it is reused.
+
+    :param lease: None for read-only use.
+    """
+
+    def __init__(self, directory: StoreDirectory, index: ChunkIndex, lease: Lease | None) -> None:
+        self.directory, self.index, self._lease = directory, index, lease
+        self.pack_sizes: dict[str, int] = {}
+        self.intact_packs: set[str] = set()
+        self.written_bytes = 0
+        self.reserve_bytes = RESERVE_BYTES
+        self._reused_packs: set[str] = set()
+        self._pack, self._packs_written = PackBuilder(), 0
+        self.verify_reused = False
+        self.reader = PackReader(directory, self._on_pack_damaged)
+        self._ignored_packs: set[str] = set()
+        self._last_futile_rescan_at = -_RESCAN_SECONDS
+        self.rescan()
+
+    def close(self) -> None:
+        """Close the packs. Chunks that were not flushed are lost."""
+        self.reader.close()
+
+    def rescan(self) -> None:
+        """Rescan the packs and update the index."""
+        directory = self.directory
+        marked = marks.damaged_packs(directory).union(*marks.retired_packs(directory).values())
+        known = self.index.packs()  # read first, so packs added meanwhile do not look deleted
+        self.pack_sizes = directory.packs()
+        if gone := [pack for pack, size in known.items() if self.pack_sizes.get(pack) != size]:
+            self.index.remove_packs(gone)
+        for pack, size in list(self.pack_sizes.items()):
+            if known.get(pack) != size:
+                try:
+                    self.index.add(pack, size, directory.read_pack_table(pack))
+                except FileNotFoundError:
+                    del self.pack_sizes[pack]
+                except CorruptDataError:
+                    marks.mark_pack_damaged(directory, pack)
+                    marked.add(pack)
+        self.intact_packs = self.pack_sizes.keys() - marked
+
+    def ignore_packs_without_table(self) -> None:
+        """Stop reading from packs whose table is damaged.
+
+        This node's index may still know their chunks, but no other node could find them.
+        """
+        for pack in marks.damaged_packs(self.directory) & self.pack_sizes.keys():
+            try:
+                self.directory.read_pack_table(pack)
+            except (CorruptDataError, FileNotFoundError):
+                self._ignored_packs.add(pack)
+
+    def missing(self, digests: Sequence[bytes]) -> set[bytes]:
+        """Return the digests of the chunks that cannot be reused from the store."""
+        self.directory.heartbeat()
+        lacking = set(digests) - self._pack.entries.keys()
+        for pack, entries in self._group_by_pack(self.intact_packs, list(lacking)):
+            wanted = [entry for entry in entries if entry.digest in lacking]
+            if wanted and self._can_reuse(pack, wanted):
+                lacking.difference_update(entry.digest for entry in wanted)
+                self._reused_packs.add(pack)
+        return lacking
+
+    def add(self, chunks: Mapping[bytes, bytes | memoryview]) -> None:
+        """Add the chunks, keyed by digest, that the store lacks. They are durable after `flush`."""
+        lacking = self.missing(list(chunks))
+        for digest, piece in chunks.items():
+            if digest in lacking:
+                self.put(digest, piece)
+
+    def put(self, digest: bytes, chunk: bytes | memoryview) -> None:
+        """Add a chunk to the current pack, even if another pack has it."""
+        if digest not in self._pack.entries:
+            self._pack.add(digest, chunk)
+            if self._pack.is_full:
+                self.flush()
+
+    def flush(self) -> None:
+        """Write the pack that is being filled."""
+        assert self._lease is not None, "a writer holds a lease"
+        if not self._pack.entries:
+            return
+        self.directory.heartbeat()
+        name, parts = f"{self._lease.token}-{self._packs_written:06x}", self._pack.parts()
+        size, free = sum(map(len, parts)), self.directory.free_bytes()
+        if free is not None and free < size + self.reserve_bytes:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        self._packs_written += 1
+        self._lease.publish(self.directory.pack_path(name), parts)
+        self.index.add(name, size, self._pack.entries.values())
+        self.pack_sizes[name] = size
+        self.intact_packs.add(name)
+        self._reused_packs.add(name)
+        self.written_bytes += size
+        self._pack = PackBuilder()
+
+    def drop_damaged(self) -> bool:
+        """Stop relying on packs marked as damaged meanwhile; return whether any was relied on."""
+        self.intact_packs -= marks.damaged_packs(self.directory)
+        lost = self._reused_packs - self.intact_packs
+        self._reused_packs -= lost
+        return bool(lost)
+
+    def check_reused_packs_exist(self) -> None:
+        """Raise FileNotFoundError if a pack that is relied on was removed by hand."""
+        for pack in self._reused_packs:
+            self.directory.heartbeat()
+            self.directory.pack_path(pack).lstat()
+
+    def get(self, digest: bytes) -> bytes:
+        """Return one chunk. :raises Damaged:"""
+        found = self.read([digest])
+        if not found:
+            raise CorruptDataError("has chunks that are missing or damaged")
+        return found[digest]
+
+    def read(self, digests: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Return the requested chunks that can be read, each verified."""
+        found = {
+            digest: self._pack.chunk(digest) for digest in digests if digest in self._pack.entries
+        }
+        found |= self.read_from(
+            self.pack_sizes, [digest for digest in digests if digest not in found]
+        )
+        rest = [digest for digest in digests if digest not in found]
+        waited = time.monotonic() - self._last_futile_rescan_at >= _RESCAN_SECONDS
+        # Without a lease, pruning can move chunks to other packs.
+        if rest and self._lease is None and waited:
+            self.rescan()
+            found |= self.read_from(self.pack_sizes, rest)
+            if any(digest not in found for digest in rest):
+                self._last_futile_rescan_at = time.monotonic()
+        return found
+
+    def read_from(
+        self, pack_names: Collection[str], digests: Sequence[bytes]
+    ) -> dict[bytes, bytes]:
+        """Return the requested chunks that can be read from the packs in `pack_names`."""
+        found: dict[bytes, bytes] = {}
+        for pack, entries in self._group_by_pack(pack_names, digests):
+            wanted = [entry for entry in entries if entry.digest not in found]
+            found |= self.reader.read(pack, wanted)
+        return found
+
+    def _group_by_pack(
+        self, pack_names: Collection[str], digests: Sequence[bytes]
+    ) -> list[tuple[str, list[PackEntry]]]:
+        """Group the chunks' entries by pack: intact packs first, entries in file order."""
+        places = sorted(
+            (pack not in self.intact_packs, pack, entry.offset, entry)
+            for pack, entry in self.index.find(digests)
+            if pack in pack_names and pack not in self._ignored_packs
+        )
+        groups = groupby(places, key=lambda place: place[1])
+        return [(pack, [place[3] for place in group]) for pack, group in groups]
+
+    def _can_reuse(self, pack: str, entries: Sequence[PackEntry]) -> bool:
+        own = self._lease is not None and pack.startswith(self._lease.token)
+        if self.verify_reused and not own and len(self.reader.read(pack, entries)) < len(entries):
+            self._on_pack_damaged(pack)
+        return pack in self.intact_packs
+
+    def _on_pack_damaged(self, pack: str) -> None:
+        self.intact_packs.discard(pack)

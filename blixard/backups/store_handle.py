@@ -1,0 +1,264 @@
+"""Runs one job (a visit) on a store in a dedicated thread.
+
+The thread hashes and compresses, and leaves all file operations to the store's IO process (see
+`blixard.backups.store_io`). While a mount hangs, the thread waits on its socket, and nothing waits
+for the thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import queue
+import sqlite3
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from threading import Thread
+from typing import Any, TypeVar
+
+import structlog
+
+from blixard.backups import index
+from blixard.backups.chunks import ChunkStore
+from blixard.backups.directory import StoreDirectory
+from blixard.backups.index import ChunkIndex
+from blixard.backups.lease import RENEW_SECONDS, Lease, LeasePurpose
+from blixard.backups.store_io.path import StorePath
+from blixard.backups.store_io.protocol import DisconnectedError
+from blixard.model.errors import BlixardError, Code
+
+T = TypeVar("T")
+
+_log = structlog.get_logger(__name__)
+
+FIRST_RESPONSE_SECONDS = 20.0
+"""Timeout for the first response from a store."""
+STEP_TIMEOUT_SECONDS = 120.0
+"""Timeout for each later step, such as writing a pack."""
+_CLOSE_TIMEOUT_SECONDS = 2.0
+
+
+class OpenStore:
+    """The open store as the visit's thread uses it. Parts open lazily; every method blocks.
+
+    :param index_path: None to read each pack's table instead of using the cached index.
+    :param owner: passed to `Lease`, as is `held`.
+    """
+
+    def __init__(
+        self, name: str, path: StorePath, index_path: Path | None, owner: str, held_leases: set[str]
+    ) -> None:
+        self.name, self.path, self.index_path = name, path, index_path
+        self._owner, self._held_leases = owner, held_leases
+        self.lease: Lease | None = None
+        self.last_heartbeat, self.timeout = time.monotonic(), FIRST_RESPONSE_SECONDS
+        self.is_abandoned = False
+        self._stack = ExitStack()
+        # Not cached_property: in Python 3.11 all instances share its lock, so a store that hangs
+        # while it is opened would block every other store.
+        self._directory: StoreDirectory | None = None
+        self._chunks: ChunkStore | None = None
+
+    @property
+    def directory(self) -> StoreDirectory:
+        """The store's files."""
+        if self._directory is None:
+            self._directory = StoreDirectory(self.name, self.path, self.report_progress)
+            self.timeout = STEP_TIMEOUT_SECONDS
+        return self._directory
+
+    @property
+    def chunks(self) -> ChunkStore:
+        """The store's chunks. A writer must take its lease before the first access."""
+        if self._chunks is None:
+            try:
+                self._chunks = self._open_chunks()
+            except sqlite3.Error as error:
+                if not self.discard_index(error):
+                    raise
+                self._chunks = self._open_chunks()
+        return self._chunks
+
+    def take_lease(self, purpose: LeasePurpose) -> Lease:
+        """Take a lease, which is held until `release_lease` or the end of the visit."""
+        self.lease = Lease(self.directory, purpose, self._owner, self._held_leases)
+        return self.lease
+
+    def release_lease(self) -> None:
+        """Release the lease."""
+        lease, self.lease = self.lease, None
+        if lease is not None:
+            lease.release()
+
+    def report_progress(self) -> None:
+        """Report progress. :raises BlixardError: if the visit has been abandoned."""
+        if self.is_abandoned:
+            raise BlixardError(Code.UNAVAILABLE, "the job was abandoned")
+        self.heartbeat()
+
+    def heartbeat(self) -> None:
+        """Record a heartbeat and renew the lease if due."""
+        self.last_heartbeat = time.monotonic()
+        if self.lease is not None:
+            self.lease.renew_if_due()
+
+    def discard_index(self, error: sqlite3.Error) -> bool:
+        """Delete the index if the error indicates corruption; return whether it was deleted."""
+        if type(error) is not sqlite3.DatabaseError or self.index_path is None:
+            return False
+        _log.warning(
+            "rebuilding the corrupt index of a backup store", store=self.name, error=str(error)
+        )
+        index.discard(self.index_path)
+        return True
+
+    def close(self) -> None:
+        """Close the packs, the index and the connection, and release the lease."""
+        with suppress(OSError, sqlite3.Error):
+            self._stack.close()
+        self.release_lease()
+        self.path.connection.close()
+
+    def _open_chunks(self) -> ChunkStore:
+        directory = self.directory
+        with ExitStack() as stack:
+            known = ChunkIndex(self.index_path, self.heartbeat)
+            stack.callback(known.close)
+            protects = self.lease is not None and self.lease.purpose is not LeasePurpose.SCRUB
+            pieces = ChunkStore(directory, known, self.lease if protects else None)
+            stack.callback(pieces.close)
+            self._stack.push(stack.pop_all())
+        return pieces
+
+
+class StoreHandle:
+    """Runs calls on a `OpenStore` sequentially in a thread, until `close`."""
+
+    def __init__(self, store: OpenStore) -> None:
+        self.name, self._store = store.name, store
+        self._loop = asyncio.get_running_loop()
+        self._calls: queue.SimpleQueue[
+            tuple[Callable[[OpenStore], Any], asyncio.Future[Any]] | None
+        ]
+        self._calls = queue.SimpleQueue()
+        self._busy = False
+        self.ended: asyncio.Future[None] = self._loop.create_future()
+        Thread(target=self._run_calls, name=f"backup store {store.name}", daemon=True).start()
+
+    @property
+    def is_hung(self) -> bool:
+        """Whether the thread is busy and its last heartbeat is too old."""
+        return self._busy and time.monotonic() - self._store.last_heartbeat >= self._store.timeout
+
+    async def run(self, call: Callable[[OpenStore], T]) -> T:
+        """Run a call in the thread. On cancellation the caller leaves, but the call may continue.
+
+        :raises BlixardError: on a file system error, or if the store hangs.
+        """
+        future: asyncio.Future[T] = self._loop.create_future()
+        self._calls.put((call, future))
+        try:
+            while not (await asyncio.wait([future], timeout=self._store.timeout / 8))[0]:
+                if self.is_hung:
+                    raise unresponsive_error(self.name, self._store.path)
+            return future.result()
+        finally:
+            if not future.cancel():
+                future.exception()  # mark it as retrieved, in case the caller was cancelled
+
+    async def close(self) -> None:
+        """Stop the thread, and wait briefly for it to release its lease."""
+        self._store.is_abandoned = True
+        self._calls.put(None)
+        if not self.is_hung:
+            await asyncio.wait([self.ended], timeout=_CLOSE_TIMEOUT_SECONDS)
+
+    def _run_calls(self) -> None:
+        store = self._store
+        while True:
+            self._busy = False
+            try:
+                item = self._calls.get(timeout=RENEW_SECONDS)
+            except queue.Empty:
+                self._mark_busy()
+                continue
+            self._mark_busy()
+            if item is None:
+                break
+            call, future = item
+            if not future.cancelled():
+                try:
+                    self._deliver_result(future, call(store), None)
+                except Exception as error:
+                    self._deliver_result(future, None, self._translate_error(error))
+            del item, call, future  # they may hold megabytes
+        store.close()
+        self._busy = False
+        self._deliver_result(self.ended, None, None)
+
+    def _mark_busy(self) -> None:
+        self._store.last_heartbeat = time.monotonic()
+        self._busy = True
+        self._store.heartbeat()
+
+    def _deliver_result(
+        self, future: asyncio.Future[Any], result: object, error: Exception | None
+    ) -> None:
+        def deliver() -> None:
+            if future.done():
+                return
+            if error is None:
+                future.set_result(result)
+            else:
+                future.set_exception(error)
+
+        with suppress(RuntimeError):  # the loop has ended meanwhile
+            self._loop.call_soon_threadsafe(deliver)
+
+    def _translate_error(self, error: Exception) -> Exception:
+        store = self._store
+        if isinstance(error, OSError):
+            found = _file_system_error(store.name, store.path, error)
+        elif isinstance(error, sqlite3.Error):
+            again = store.discard_index(error)
+            found = BlixardError(
+                Code.UNAVAILABLE if again else Code.RESOURCE_EXHAUSTED,
+                f"cannot maintain the index of backup store {store.name} in "
+                f"{store.index_path or 'a temporary file'}: {error}"
+                + (": try again to rebuild the index" if again else ""),
+            )
+        else:
+            return error
+        found.__cause__ = error
+        return found
+
+
+def unresponsive_error(name: str, path: Path | StorePath) -> BlixardError:
+    """Return the error for a store that hangs."""
+    message = f"backup store {name} ({path}) is not responding: check its mount and its server"
+    return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
+
+
+def _file_system_error(name: str, path: StorePath, error: OSError) -> BlixardError:
+    if isinstance(error, DisconnectedError):
+        message = f"the IO process of backup store {name} exited during this job: try again"
+        return BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
+    if error.errno in {errno.ENOSPC, errno.EDQUOT}:
+        message = f"backup store {name} ({path}) is full: delete backups, or add space"
+        return BlixardError(Code.RESOURCE_EXHAUSTED, message, field="store")
+    message = f"backup store {name}: {error.filename or path}: {error.strerror or error}"
+    if error.errno == errno.EROFS:
+        message += (
+            "; if the store is not mounted read-only, the daemon's systemd unit prevents writing "
+            "there: run sudo systemctl edit blixardd, and under [Service] add "
+            f"ReadWritePaths=-{path}"
+        )
+    elif error.errno in {errno.EACCES, errno.EPERM}:
+        message += (
+            "; the daemon runs as root with the group blixard. On NFS with root_squash, give the "
+            "directory to the user that root is mapped to (usually nobody), or export it with "
+            "no_root_squash. On FUSE, mount with --allow-other (rclone) or -o allow_other (sshfs)"
+        )
+    return BlixardError(Code.FAILED_PRECONDITION, message, field="store")

@@ -1,0 +1,77 @@
+"""Finds valid YAML that does not mean what it appears to. Messages never quote values."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator
+
+import yaml
+
+from blixard.cloud_init.yaml_nodes import distinct, entries, line
+from blixard.model.saved_text import DASHES, INVISIBLE, QUOTES, SPACES, lookalike
+
+SHOWN_MAX = 5
+# Positions of YAML syntax: the start or end of a scalar, and after a key's colon or an item's dash.
+_LOOKALIKE = re.compile(
+    rf"\A(?P<first>[{QUOTES}{SPACES}{INVISIBLE}]|[{DASHES}](?=\s))"
+    rf"|\A(?:-|[\w-]+:)(?P<second>[{SPACES}{INVISIBLE}])"
+    rf"|(?P<last>[{SPACES}{INVISIBLE}])\Z"
+)
+
+
+def lookalikes(top: yaml.Node | None) -> Iterator[str]:
+    """Report word-processor quotes, spaces and dashes, which YAML treats as ordinary letters."""
+    for node in walk(top):
+        if not isinstance(node, yaml.ScalarNode) or node.style in {"|", ">"}:
+            continue
+        found = _LOOKALIKE.search(node.value)
+        odd = found and (found["first"] or found["second"] or found["last"])
+        # Inside quotes, visible characters are assumed to be intentional.
+        if odd and (not node.style or odd in INVISIBLE):
+            yield (
+                f"line {line(node)}: contains {lookalike(odd)}; YAML treats it as an ordinary "
+                "character"
+            )
+
+
+def miscased_keys(keys: Iterable[yaml.Node], known: Collection[str]) -> Iterator[str]:
+    """Report keys that cloud-init recognizes only in lower case."""
+    for key in distinct(keys):
+        if key.value not in known and key.value.lower() in known:
+            yield f"line {line(key)}: cloud-init recognizes {key.value.lower()} only in lower case"
+
+
+def duplicate_keys(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
+    """Report duplicate keys, because YAML parsers silently drop the first value.
+
+    :param known: the keys that a message may name; any other key could be a secret.
+    """
+    for node in walk(top):
+        lines: dict[tuple[str, str], int] = {}
+        for key, _ in entries(node):
+            if (key.tag, key.value) in lines and not key.tag.endswith(":merge"):
+                yield (
+                    f"line {line(key)}: {key.value if key.value in known else 'a key'} is a "
+                    f"duplicate, and replaces the value on line {lines[key.tag, key.value]}"
+                )
+            lines[key.tag, key.value] = line(key)
+
+
+def walk(top: yaml.Node | None) -> Iterator[yaml.Node]:
+    """Yield every node once, in document order."""
+    left, seen = [] if top is None else [top], set[int]()
+    while left:
+        node = left.pop()
+        if id(node) in seen:
+            continue
+        seen.add(id(node))
+        yield node
+        if isinstance(node, yaml.MappingNode):
+            left += [child for pair in reversed(node.value) for child in reversed(pair)]
+        elif isinstance(node, yaml.SequenceNode):
+            left += reversed(node.value)
+
+
+def limit_problems(problems: Iterable[str]) -> tuple[str, ...]:
+    """Return the first `SHOWN_MAX` distinct problems; further problems are usually similar."""
+    return tuple(dict.fromkeys(problems))[:SHOWN_MAX]

@@ -1,0 +1,182 @@
+"""Streams committed entries from a Raft member to the agents that follow it.
+
+The member keeps no queue per agent, only a log position and the frames in flight. New entries are
+sent in rounds whose interval grows with the number of agents, so that serving agents takes a
+bounded share of the member's time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing, suppress
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.aiokit.watermark import Watermark
+from blixard.consensus.agent.batches import BatchCache
+from blixard.consensus.agent.updates import Update, encode_frames
+from blixard.consensus.core.errors import Compacted
+from blixard.consensus.core.messages import Message, MessageKind
+from blixard.consensus.raft.ports import Network
+from blixard.consensus.raft.retention import LogRetention
+from blixard.consensus.raft.runtime import Store
+from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
+from blixard.model.errors import BlixardError, Code
+
+HEARTBEAT_SECONDS = 1.0
+"""Maximum time between two frames to an agent (the heartbeat interval)."""
+DELAY_PER_AGENT_SECONDS = 0.001
+"""Delay between two rounds, per agent. Sending one frame takes about a tenth of this time."""
+SNAPSHOTS_MAX = 4
+"""Maximum number of concurrent snapshot transfers to agents. Further transfers wait."""
+
+_log = structlog.get_logger(__name__)
+
+
+class UpdatePublisher:
+    """Serves the agents that follow one member.
+
+    :param applied: the member's applied index.
+    :param changes: advances when the leader changes.
+    :param head: returns the current leader, term and commit index as `Update` without entries.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        network: Network,
+        *,
+        applied: Watermark,
+        changes: Watermark,
+        head: Callable[[], Update],
+        retention: LogRetention,
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        self._store = store
+        self._network = network
+        self._applied, self._changes = applied, changes
+        self._head = head
+        self._retention = retention
+        self._on_failure = on_failure
+        self._batches = BatchCache(store, head)
+        self._agent_count = 0
+        self._closed = False
+        self._wakeup = Watermark()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._snapshot_slots = asyncio.Semaphore(SNAPSHOTS_MAX)
+
+    async def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
+        """See `Inbox.stream_updates`."""
+        self._add_agent()
+        _log.info("agent_follows", agent=agent, after=after)
+        last_sent: Update | None = None
+        try:
+            while not self._closed:
+                generation, head = self._wakeup.value, self._head()
+                if after < self._batches.end:
+                    try:
+                        batch = await self._batches.batch_after(after)
+                    except Compacted:
+                        newest = self._store.newest_snapshot
+                        assert newest is not None, "compacted entries are covered by a snapshot"
+                        self._retention.hold(agent, newest.meta.index)
+                        async with aclosing(self._transfer_snapshot(agent, newest)) as beats:
+                            async for frame in beats:
+                                yield frame
+                        after = newest.meta.index
+                        continue
+                    for frame in batch.frames:
+                        yield frame
+                    after, last_sent = batch.last, None
+                    self._retention.advance(agent, after)
+                elif last_sent is None or (head.leader, head.term) != (
+                    last_sent.leader,
+                    last_sent.term,
+                ):
+                    last_sent = head
+                    for frame in encode_frames(head):
+                        yield frame
+                else:
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(HEARTBEAT_SECONDS):
+                            await self._wakeup.wait_for(generation + 1)
+                            continue
+                    last_sent = None
+            raise BlixardError(Code.UNAVAILABLE, "this member is stopping", retry_after=0.1)
+        finally:
+            self._retention.release(agent)
+            self._remove_agent()
+
+    async def close(self) -> None:
+        """End all streams, so that the agents switch to other members."""
+        self._closed = True
+        self._wakeup.close()
+        await self._stop_tasks()
+
+    def _add_agent(self) -> None:
+        self._agent_count += 1
+        if self._agent_count == 1:
+            self._batches.reset(self._applied.value)
+            for work in (self._batch_entries(), self._watch_leader()):
+                self._tasks.append(spawn(work, name="agents", on_failure=self._on_failure))
+
+    def _remove_agent(self) -> None:
+        self._agent_count -= 1
+        if not self._agent_count:
+            for task in self._tasks:
+                task.cancel()
+            self._tasks.clear()
+            self._batches.reset(0)
+
+    async def _stop_tasks(self) -> None:
+        tasks, self._tasks = self._tasks, []
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    async def _batch_entries(self) -> None:
+        async for _ in self._applied.watch():
+            while self._batches.end < self._applied.value:
+                self._batches.add_batch(self._applied.value)
+                self._wake()
+                await asyncio.sleep(0)
+            await asyncio.sleep(self._agent_count * DELAY_PER_AGENT_SECONDS)
+
+    async def _watch_leader(self) -> None:
+        async for _ in self._changes.watch():
+            self._wake()
+
+    def _wake(self) -> None:
+        self._wakeup.advance(self._wakeup.value + 1)
+
+    async def _transfer_snapshot(
+        self, agent: int, newest: SnapshotFile
+    ) -> AsyncGenerator[bytes, None]:
+        """Send a snapshot to an agent and yield heartbeat frames during the transfer."""
+        sending = spawn(
+            self._send_snapshot(agent, newest), name="snapshot to agent", on_failure=_ignore_error
+        )
+        try:
+            while not sending.done():
+                for frame in encode_frames(self._head()):
+                    yield frame
+                await asyncio.wait({sending}, timeout=HEARTBEAT_SECONDS)
+            sending.result()
+        finally:
+            sending.cancel()
+
+    async def _send_snapshot(self, agent: int, newest: SnapshotFile) -> None:
+        own, snapshot = self._store.identity.node_id, newest.descriptor
+        message = Message(MessageKind.SNAP, to=agent, sender=own, snapshot=snapshot)
+        async with self._snapshot_slots:
+            await self._network.send_snapshot(agent, message, newest)
+        _log.info("snapshot_sent_to_agent", agent=agent, index=newest.meta.index)
+
+
+def _ignore_error(error: BaseException) -> None:
+    """Ignore the error, because `UpdatePublisher._transfer_snapshot` raises it from the task's
+    result.
+    """

@@ -1,0 +1,52 @@
+"""Checks that the log under the etcd prefix belongs to this node's cluster, or starts a new log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.consensus.etcd import messages as m
+from blixard.consensus.etcd.client import EtcdClient
+from blixard.consensus.etcd.directory import create
+from blixard.consensus.etcd.layout import Layout, decode_json, encode_json
+from blixard.consensus.storage.raft.identity import Identity
+from blixard.model.errors import BlixardError, Code
+
+
+async def find_or_create_log(
+    client: EtcdClient,
+    layout: Layout,
+    directory: Path,
+    stored_identity: Identity | None,
+    bootstrap_identity: Callable[[], Identity],
+) -> Identity:
+    """Return this node's identity in the cluster that owns the log, creating the log if needed.
+
+    :param directory: the node's data directory, which must be locked.
+    :param stored_identity: the identity stored in the directory, or None for a new node.
+    :param bootstrap_identity: see `EtcdEngine`.
+    :raises BlixardError: FAILED_PRECONDITION if the log belongs to another cluster.
+    """
+    found = await client.retry_forever(partial(client.get, layout.cluster))
+    if not found.items:
+        generated = await in_thread(
+            bootstrap_identity
+        )  # raises if this node must not start a new log
+        if stored_identity is None:
+            await in_thread(lambda: create(directory, generated))
+            stored_identity = generated
+        mark = m.put(layout.cluster, encode_json(stored_identity.cluster_id))
+        begin = partial(client.commit, [m.modified_at(layout.cluster, 0)], [mark])
+        await client.retry_forever(begin)
+        found = await client.retry_forever(partial(client.get, layout.cluster))
+    cluster = decode_json(found.items[0], str)
+    if stored_identity is None or stored_identity.cluster_id != cluster:
+        whose = "new" if stored_identity is None else f"in cluster {stored_identity.cluster_id}"
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the log at {layout.cluster.decode()} in etcd belongs to cluster {cluster}, but this "
+            f"node is {whose}: join the node to that cluster first, or configure another prefix",
+        )
+    return stored_identity

@@ -1,0 +1,160 @@
+"""Creates a member's initial files, for a new cluster, a join or a single-node upgrade.
+
+The identity file is always published last. Until then the directory belongs to no member, and the
+next attempt discards the files of an interrupted attempt.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+import msgspec
+
+from blixard.consensus.core.messages import (
+    NO_NODE,
+    ConfState,
+    Entry,
+    HardState,
+    SnapshotMeta,
+)
+from blixard.consensus.storage.durable import (
+    make_directory,
+    sync_directory_entries,
+    translate_write_errors,
+)
+from blixard.consensus.storage.lock import DirectoryLock
+from blixard.consensus.storage.raft.identity import Identity, write_identity
+from blixard.consensus.storage.raft.layout import (
+    ENTRIES,
+    IDENTITY,
+    STATES,
+    DirectoryState,
+    state_of,
+    translate_directory_errors,
+)
+from blixard.consensus.storage.raft.log import RaftLog
+from blixard.consensus.storage.raft.record import SEGMENT_START_BYTES
+from blixard.consensus.storage.raft.snapshots import SnapshotDirectory
+from blixard.model.errors import BlixardError, Code, invalid
+
+# Every founding member starts with a snapshot at this index and term. No entry lists the founders,
+# so a joining node must not be able to catch up from entries only. Entry 1 exists only inside the
+# snapshot, which forces the leader to send a snapshot to every joining node.
+BOOTSTRAP_INDEX, BOOTSTRAP_TERM = 1, 1
+
+
+def create_for_bootstrap(
+    directory: Path, identity: Identity, conf_state: ConfState, state: Iterable[bytes]
+) -> None:
+    """Initialize ``directory`` for a founding member of a new cluster.
+
+    :param conf_state: the initial members; must be the same for all founders.
+    :param state: the state machine's initial data, in chunks. It becomes the first snapshot.
+
+    Raises INVALID_ARGUMENT if the member is not a voter, FAILED_PRECONDITION if the directory is in
+    use, is unusable or contains a log, and UNAVAILABLE if the disk is full. The call can be
+    repeated after UNAVAILABLE or a crash.
+    """
+    if identity.node_id not in conf_state.voters:
+        raise invalid(
+            "conf_state",
+            f"the voters {list(conf_state.voters)} must include node {identity.node_id}: a node "
+            "that is not an initial voter must join instead",
+        )
+    first = SnapshotMeta(BOOTSTRAP_INDEX, BOOTSTRAP_TERM, conf_state)
+    hard_state = HardState(BOOTSTRAP_TERM, NO_NODE, BOOTSTRAP_INDEX)
+    _create(directory, identity, first, state, hard_state)
+
+
+def create_for_join(directory: Path, identity: Identity, members: Iterable[int] = ()) -> None:
+    """Initialize ``directory`` for a joining node, which gets all state from the cluster.
+
+    :param members: the Raft members. Needed for an agent, which must contact a member itself.
+
+    Raises the same errors as `create_for_bootstrap`, except INVALID_ARGUMENT.
+    """
+    known = SnapshotMeta(conf_state=ConfState(voters=tuple(sorted(members))))
+    _create(directory, identity, known, (), HardState())
+
+
+def _create(
+    directory: Path,
+    identity: Identity,
+    first: SnapshotMeta,
+    state: Iterable[bytes],
+    hard_state: HardState,
+) -> None:
+    with translate_directory_errors(directory):
+        make_directory(directory)
+        lock = DirectoryLock.acquire(directory)
+        try:
+            if (found := state_of(directory)) is not DirectoryState.EMPTY:
+                raise _occupied_error(directory, found.value)
+            if not _is_incomplete(directory):
+                raise _occupied_error(directory, f"a log without the file {IDENTITY}")
+            write_initial_files(directory, identity, first, state, hard_state, ())
+        finally:
+            lock.release()
+
+
+def write_initial_files(
+    directory: Path,
+    identity: Identity,
+    first: SnapshotMeta,
+    data: Iterable[bytes],
+    hard_state: HardState,
+    batches: Iterable[list[Entry]],
+    *,
+    before_identity: Callable[[], None] = lambda: None,
+) -> None:
+    """Write a snapshot, then a log that continues from it, and finally the identity.
+
+    :param hard_state: the hard state at the snapshot. Its commit index advances with each batch.
+    :param before_identity: called once everything except the identity is durable.
+
+    The caller must hold the lock and must have checked that existing files can be discarded. Raises
+    UNAVAILABLE if the disk is full.
+    """
+    log_id = int.from_bytes(os.urandom(8), "little")
+    with translate_write_errors(directory):
+        clear_incomplete(directory)
+        SnapshotDirectory.create(directory / STATES, first, data)
+        log = RaftLog.create(directory / ENTRIES, log_id=log_id, start=first, hard_state=hard_state)
+        try:
+            for entries in batches:
+                hard_state = msgspec.structs.replace(hard_state, commit=entries[-1].index)
+                log.save(hard_state, entries, must_sync=True)
+        finally:
+            log.close()
+        before_identity()
+        write_identity(directory, identity, log_id)
+
+
+def clear_incomplete(directory: Path) -> None:
+    """Delete the files of an interrupted attempt."""
+    for part in (ENTRIES, STATES):
+        left = list((directory / part).glob("*"))
+        for path in left:
+            path.unlink()
+        if left:
+            sync_directory_entries(directory / part)
+
+
+def _is_incomplete(directory: Path) -> bool:
+    """Return whether the directory has at most an empty log left by an interrupted attempt."""
+    segments = list((directory / ENTRIES).glob("*.log"))
+    states = [int(path.stem) for path in (directory / STATES).glob("*.snapshot")]
+    return all(path.stat().st_size <= SEGMENT_START_BYTES for path in segments) and all(
+        index <= BOOTSTRAP_INDEX for index in states
+    )
+
+
+def _occupied_error(directory: Path, content: str) -> BlixardError:
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"{directory} contains {content}, which will not be overwritten: open the directory, or "
+        "move "
+        "it away",
+    )

@@ -1,0 +1,238 @@
+"""Converts a foreign VM to the closest VM spec, and reports the differences."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Container, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import compress
+from typing import Any
+
+from msgspec.structs import replace
+
+from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, sanitize
+from blixard.model import hardware, validate
+from blixard.model.boot_state import BootState
+from blixard.model.errors import BlixardError, invalid
+from blixard.model.hardware import DiskBus, NicModel
+from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
+from blixard.model.vm_fields import BY_NAME
+from blixard.model.volume import MIB
+
+EXPLICIT_FIELDS = frozenset(
+    {"vcpus", "memory_mib", "nics", "disks", "firmware", "graphics", *hardware.FIELDS}
+)
+"""Fields that the import sets even if they are empty, so that no guest OS preset changes them."""
+
+_NAME_MAX = BY_NAME["name"].maximum
+_BUSES = {bus.value: bus for bus in DiskBus}
+_MODELS = {model.value: model for model in NicModel}
+
+
+def name_for(machine: Machine) -> str:
+    """Derive a valid VM name. :raises BlixardError: INVALID_ARGUMENT if nothing usable remains."""
+    letters = unicodedata.normalize("NFKD", machine.name[:1000].casefold())
+    plain = "".join(char for char in letters if not unicodedata.combining(char))
+    name = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")[:_NAME_MAX].rstrip("-")
+    if not name:
+        raise invalid(
+            "name", "missing: the description contains no valid VM name: give one with --name"
+        )
+    return name
+
+
+def spec_for(machine: Machine, name: str, used_names: Container[str]) -> VmSpec:
+    """Return the spec, without an image. Disks after the first become volumes of the stated size.
+
+    :param used_names: MACs that other VMs have.
+    """
+    # A VM's NIC cannot be unplugged, and connecting the card could put a standby machine on the
+    # network next to the active one. So an unplugged card is left out.
+    cards = [card for card in machine.cards if card.connected]
+    model = next((card.model for card in (*cards, *machine.cards)), NicModel.VIRTIO)
+    macs = [_mac(card) for card in cards]
+    # Fall back to SATA and e1000, for which every OS has drivers.
+    bus = _BUSES.get(machine.disks[0].bus, DiskBus.SATA)
+    return VmSpec(
+        name=name,
+        description=_description_line(machine.description),
+        vcpus=machine.vcpus,
+        memory_mib=machine.memory_mib,
+        max_vcpus=machine.max_vcpus,
+        max_memory_mib=machine.max_memory_mib,
+        labels=_labels(machine.tags),
+        autostart=Autostart.ALWAYS if machine.autostart else Autostart.PREVIOUS,
+        nics=tuple(
+            NicSpec(mac="" if mac in used_names or mac in macs[:place] else mac)
+            for place, mac in enumerate(macs)
+        ),
+        disks=tuple(
+            _volume_spec(part, f"disk{place}-{name}", bus)
+            for place, part in enumerate(machine.disks[1:], 2)
+        ),
+        firmware=machine.firmware,
+        graphics=Graphics.VNC if machine.screen else Graphics.NONE,
+        os=machine.os,
+        disk_bus=bus,
+        nic_model=_MODELS.get(model, NicModel.E1000),
+        clock=machine.clock,
+        tpm=machine.tpm,
+        secure_boot=machine.secure_boot,
+        hyperv=machine.hyperv,
+    )
+
+
+def with_overrides(spec: VmSpec, overrides: Mapping[str, Any]) -> VmSpec:
+    """Return the spec with the caller's values. A given size also clears the imported maximum."""
+    maximums = {f"max_{name}": 0 for name in ("vcpus", "memory_mib") if name in overrides}
+    return replace(spec, **{**maximums, **overrides})
+
+
+def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the networks for `assign_networks`, omitting those given for unplugged NICs."""
+    if len(networks) == len(machine.cards):
+        return tuple(compress(networks, (card.connected for card in machine.cards)))
+    all_unplugged = machine.cards and not any(card.connected for card in machine.cards)
+    return () if all_unplugged and len(networks) == 1 else networks
+
+
+def assign_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[NicSpec, ...]:
+    """Assign networks to NICs: one per NIC or one for all. Without networks, change nothing.
+
+    :raises BlixardError: INVALID_ARGUMENT for any other number of networks.
+    """
+    if not networks:
+        return tuple(nics)
+    if not nics or len(networks) not in {1, len(nics)}:
+        raise invalid(
+            "networks",
+            f"the number of networks ({len(networks)}) does not match the number of network "
+            f"interfaces ({len(nics)}): give one network per interface, or one for all",
+        )
+    per_nic = networks if len(networks) > 1 else [networks[0]] * len(nics)
+    return tuple(NicSpec(network, nic.mac) for nic, network in zip(nics, per_nic, strict=True))
+
+
+def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, ...]:
+    """Return a sentence for each difference that the guest will see in a VM with this spec.
+
+    :param state: the firmware variables and TPM state that were imported.
+    """
+    return (
+        *_boot_differences(machine, spec, state),
+        *_disk_differences(machine, spec),
+        *_nic_differences(machine, spec),
+        *_setting_differences(machine, spec),
+        *machine.differences,
+    )
+
+
+def _description_line(text: str) -> str:
+    return _single_line(text).encode()[: BY_NAME["description"].maximum].decode(errors="ignore")
+
+
+def _single_line(text: str) -> str:
+    return " ".join("".join(char if char.isprintable() else " " for char in text).split())
+
+
+def _labels(tags: Sequence[str]) -> dict[str, str]:
+    """Return ``TAG=true`` for each tag that is a valid label key."""
+    labels: dict[str, str] = {}
+    for tag in tags[: BY_NAME["labels"].maximum]:
+        with suppress(BlixardError):
+            validate.string_map({tag: "true"}, "labels", entries=1)
+            labels[tag] = "true"
+    return labels
+
+
+def _mac(nic: ForeignNic) -> str:
+    """Return the NIC's normalized MAC, or '' if the MAC is not valid here."""
+    mac = nic.mac.lower().replace("-", ":")
+    if len(mac) == 12:  # VirtualBox writes no separators
+        mac = ":".join(mac[start : start + 2] for start in range(0, 12, 2))
+    try:
+        validate.mac(mac)
+    except BlixardError:
+        return ""
+    return mac
+
+
+def _volume_spec(part: MachineFile, name: str, bus: DiskBus) -> DiskSpec:
+    return DiskSpec(
+        volume=name[:_NAME_MAX].rstrip("-"),  # number first: a guest sees only 20 characters
+        size_mib=max(1, -(-part.size_bytes // MIB)),
+        read_only=part.read_only and bus is not DiskBus.SATA,
+    )
+
+
+def _boot_differences(machine: Machine, spec: VmSpec, state: BootState) -> Iterator[str]:
+    if machine.tpm and not (spec.tpm and state.tpm):
+        has = "the TPM is new and empty" if spec.tpm else "there is no TPM"
+        yield f"{has}: a guest with BitLocker will ask for its recovery key"
+    elif machine.tpm:
+        yield (
+            "the TPM keeps its keys, but its boot measurements change: BitLocker may ask for "
+            "recovery"
+        )
+    if machine.firmware is Firmware.UEFI and not state.variables:
+        yield (
+            "the UEFI variables are reset and have no boot entries: the firmware starts Windows "
+            "or EFI/BOOT/BOOTX64.EFI, and offers a menu on the display for other boot loaders"
+        )
+    if machine.hyperv:
+        yield "the VM has a new UUID: Windows may ask to be activated again"
+
+
+def _disk_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
+    root = machine.disks[0]
+    if machine.root_disk_guessed:
+        yield (
+            f"disk {root.label} is the root disk, but the description does not say which "
+            "controller boots first: name another disk with --root-disk if that is wrong"
+        )
+    if root.read_only:
+        yield f"disk {root.label} was read-only, but is writable as the root disk"
+    for part in machine.disks:
+        if part.bus != spec.disk_bus:
+            yield f"disk {part.label} is on bus {spec.disk_bus} instead of {part.bus}"
+    for part, disk in zip(machine.disks[1:], spec.disks, strict=False):
+        writable = ", which is writable" if part.read_only and not disk.read_only else ""
+        yield f"disk {part.label} becomes volume {disk.volume}{writable}"
+
+
+def _nic_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
+    nics = iter(spec.nics)
+    for place, card in enumerate(machine.cards, 1):
+        if not card.connected:
+            mac = f" with the MAC address {_mac(card)}" if _mac(card) else ""
+            yield (
+                f"interface {place} is not imported because it was disconnected (link down): it "
+                f"was on {card.network or 'user'}{mac}; to connect it, use blixard vm update --nic"
+            )
+            continue
+        nic = next(nics, None)
+        if nic is None:
+            yield f"interface {place} is not imported"
+            continue
+        if card.network or nic.network != NicSpec().network:
+            yield (
+                f"interface {place} is on network {nic.network}; it was on {card.network or 'user'}"
+            )
+        if card.model != spec.nic_model:
+            yield f"interface {place} has the model {spec.nic_model} instead of {card.model}"
+        if not nic.mac or nic.mac != _mac(card):
+            yield f"interface {place} has a new MAC address"
+
+
+def _setting_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
+    if machine.autostart and spec.autostart is Autostart.ALWAYS:
+        yield (
+            "the original VM started at host boot, so this VM has autostart always: disable "
+            "autostart on the old host, or both VMs will run after a reboot"
+        )
+    if lost := [tag for tag in machine.tags if tag not in spec.labels]:
+        yield f"these tags are not imported as labels: {sanitize(', '.join(lost))}"
+    notes = _description_line(machine.description)
+    if spec.description == notes != _single_line(machine.description):
+        yield f"the notes are truncated to {BY_NAME['description'].maximum} bytes"

@@ -1,0 +1,57 @@
+"""Sends and receives an image's manifest at the start of a transfer."""
+
+from __future__ import annotations
+
+from blixard.dataplane.channel.ports import MAX_BODY_BYTES, Link, LinkBrokenError
+from blixard.images.formats.manifest import Manifest, decompress, max_manifest_bytes
+from blixard.images.ports import FetchOrder
+from blixard.images.swarm import messages as m
+from blixard.model.errors import BlixardError
+
+
+class InvalidPeerDataError(Exception):
+    """A neighbour sent invalid or unrequested data."""
+
+
+def send_manifest(link: Link, manifest: Manifest) -> None:
+    """Send the manifest that `Begin` requested. :raises LinkBrokenError: if the link has ended."""
+    packed = manifest.compressed
+    header = m.encode(m.ManifestPart(manifest.digest, len(packed)))
+    for at in range(0, len(packed), MAX_BODY_BYTES):
+        link.send(header, memoryview(packed)[at : at + MAX_BODY_BYTES])
+
+
+def receive_manifest(link: Link, order: FetchOrder) -> Manifest:
+    """Receive and verify the manifest that was requested with `Begin`.
+
+    :raises LinkBrokenError: if the peer refuses or disconnects.
+    :raises Wrong: if the manifest is invalid or belongs to another image.
+    """
+    packed, most = (
+        bytearray(),
+        2 * max_manifest_bytes(order.size_bytes),
+    )  # compression can add overhead
+    while (frame := link.receive_snapshot()) is not None:
+        part = m.decode_from_server(frame[0])
+        if isinstance(part, m.Refuse):
+            raise LinkBrokenError(part.printable_reason)
+        if not isinstance(part, m.ManifestPart):
+            raise InvalidPeerDataError("the peer sent no manifest")
+        packed += frame[1]
+        if len(packed) > most:
+            raise InvalidPeerDataError(
+                f"the peer sent an invalid manifest: longer than {most} bytes"
+            )
+        if len(packed) >= part.total_bytes:
+            return _verify_manifest(packed, part.digest, order)
+    raise LinkBrokenError("the peer closed the connection before sending the complete manifest")
+
+
+def _verify_manifest(packed: bytearray, digest: str, order: FetchOrder) -> Manifest:
+    try:
+        manifest = decompress(bytes(packed), order.manifest_digest or digest, order.size_bytes)
+    except BlixardError as error:
+        raise InvalidPeerDataError(f"the peer sent an invalid manifest: {error}") from error
+    if (manifest.sha256, manifest.size_bytes) != (order.sha256, order.size_bytes):
+        raise InvalidPeerDataError("the peer sent the manifest of another image")
+    return manifest

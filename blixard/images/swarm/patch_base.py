@@ -1,0 +1,115 @@
+"""Indexes older versions of images as patch bases for readers that have the same version."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+
+from blixard.images.download.delta import SimilarityIndex, make_patch
+from blixard.images.download.delta_sources import open_delta_source
+from blixard.images.swarm.shared import SharedImage
+from blixard.model.errors import BlixardError
+
+INDEX_WAIT_SECONDS = 4.0
+"""The longest that each piece waits for the index to be built. This is far below the time after
+which a reader disconnects."""
+
+INDEXED_BYTES_MAX = 4 << 30
+"""Only the first this many bytes of an older version's data are indexed."""
+
+
+class PatchBase:
+    """A base image for patches. A background thread builds its similarity index.
+
+    :param shared: the image, with a reference that `close` releases.
+    :raises OSError: on a disk error.
+    """
+
+    def __init__(self, shared: SharedImage) -> None:
+        self.shared = shared
+        self._source = open_delta_source(shared.manifest, shared.fileno())
+        most = INDEXED_BYTES_MAX // shared.manifest.chunk_bytes
+        self._part_numbers = self._source.part_numbers()[:most]
+        self._index = SimilarityIndex(len(self._part_numbers))
+        self._indexed = threading.Event()
+        self._closed = False
+        self._thread = threading.Thread(target=self._build_index, name="learn-older-image")
+        self._thread.start()
+
+    def wait(self) -> None:
+        """Wait up to `INDEX_WAIT_SECONDS` for the index to be complete."""
+        self._indexed.wait(INDEX_WAIT_SECONDS)
+
+    def patch(self, content: bytes) -> tuple[tuple[int, ...], bytes]:
+        """Return the numbers of the referenced parts and the patch that yields `content`.
+
+        :raises OSError: on a disk error.
+        """
+        references = self._index.find_similar(content)
+        return references, make_patch(content, b"".join(map(self._source.read, references)))
+
+    def close(self) -> None:
+        """Stop indexing and release the image."""
+        self._closed = True
+        self._thread.join()
+        self.shared.release()
+
+    def _build_index(self) -> None:
+        try:
+            for number in self._part_numbers:
+                if self._closed:
+                    break
+                self._index.add(number, self._source.read(number))
+        except OSError:
+            pass  # a partial index is still useful
+        finally:
+            self._indexed.set()
+
+
+class PatchBaseCache:
+    """Caches the most recently used base image and its index.
+
+    :param open_image: returns a stored image with a reference held, or raises BlixardError.
+    """
+
+    def __init__(self, open_image: Callable[[str], SharedImage]) -> None:
+        self._open_image = open_image
+        self._lock = threading.Lock()
+        self._cached: PatchBase | None = None
+        self._closed = False
+
+    def get(self, images: tuple[str, ...]) -> PatchBase | None:
+        """Return one of `images`, or None if none is usable. The caller releases
+        `PatchBase.shared`.
+        """
+        with self._lock:
+            if self._closed:
+                return None
+            if self._cached is None or self._cached.shared.manifest.sha256 not in images:
+                for sha256 in images:
+                    try:
+                        shared = self._open_image(sha256)
+                    except BlixardError:
+                        continue  # absent or damaged
+                    self._evict()
+                    try:
+                        self._cached = PatchBase(shared)
+                    except OSError:  # the image cannot be read
+                        shared.release()
+                        continue
+                    break
+                else:
+                    return None
+            self._cached.shared.acquire()
+            return self._cached
+
+    def close(self) -> None:
+        """Release the cached image and refuse further requests."""
+        with self._lock:
+            self._closed = True
+            self._evict()
+
+    def _evict(self) -> None:
+        if self._cached is not None:
+            self._cached.close()
+            self._cached = None

@@ -1,0 +1,91 @@
+"""Finds valid Cedar that can never match, such as an unknown caller or role. Does no I/O."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterator, Sequence
+from difflib import get_close_matches
+from typing import Any
+
+from blixard.model.cluster import Role
+from blixard.security.cedar_text import PolicyText
+
+_CALLER_KINDS = ("token", "certificate")
+"""The kinds of caller to which policies apply."""
+_ATTRIBUTE_VALUES = {"role": tuple(role.value for role in Role), "kind": _CALLER_KINDS}
+"""Caller attributes with a fixed set of values."""
+_SUGGESTIONS_MAX = 5
+
+
+def warnings(text: str, policies: Sequence[Any], callers: Collection[str]) -> tuple[str, ...]:
+    """Return a warning, with valid alternatives, for each expression that can never match.
+
+    :param policies: the policies in Cedar's JSON form, in the order of the text.
+    :param callers: the names of all tokens and certificates.
+    """
+    where, found = PolicyText(text), dict[str, None]()
+    for number, policy in enumerate(policies):
+        for words, why in _node_warnings(policy, callers):
+            found[f"{where.locate(words, number)}: {words} {why}"] = None
+    return tuple(found)
+
+
+def _node_warnings(node: Any, callers: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Yield each policy fragment under `node` that can never match, with the reason."""
+    if isinstance(node, list):
+        for child in node:
+            yield from _node_warnings(child, callers)
+    if not isinstance(node, dict):
+        return
+    if isinstance(node.get("id"), str) and "type" in node:
+        yield from _entity_warnings(node["type"], node["id"], callers)
+    for operator in ("==", "!=", "contains"):
+        if isinstance(sides := node.get(operator), dict):
+            yield from _comparison_warnings(sides["left"], sides["right"])
+            yield from _comparison_warnings(sides["right"], sides["left"])
+    for child in node.values():
+        yield from _node_warnings(child, callers)
+
+
+def _entity_warnings(kind: str, name: str, callers: Collection[str]) -> Iterator[tuple[str, str]]:
+    words = f"{kind}::{json.dumps(name, ensure_ascii=False)}"
+    if kind == "Image" and ":" not in name:
+        yield words, f'matches no image: include the version, as in Image::"{name}:1"'
+    if kind != "Caller":
+        return
+    origin, colon, own = name.partition(":")
+    if colon and origin not in _CALLER_KINDS:
+        yield words, "is not subject to policies, which apply only to tokens and certificates"
+    elif not colon:
+        yield (
+            words,
+            f'matches no caller: write Caller::"token:{name}" or Caller::"certificate:{name}"',
+        )
+    elif own not in callers:
+        yield words, f"matches no existing caller: {_suggest_callers(own, callers)}"
+
+
+def _suggest_callers(name: str, callers: Collection[str]) -> str:
+    near = get_close_matches(name, callers, _SUGGESTIONS_MAX) or sorted(callers)[:_SUGGESTIONS_MAX]
+    return (
+        f"known callers include {', '.join(near)}"
+        if near
+        else "there are no tokens or certificates"
+    )
+
+
+def _comparison_warnings(attribute: Any, values: Any) -> Iterator[tuple[str, str]]:
+    """Yield a warning for each impossible value with which a caller attribute is compared."""
+    access = attribute.get(".") if isinstance(attribute, dict) else None
+    if (
+        not access
+        or access["left"] != {"Var": "principal"}
+        or access["attr"] not in _ATTRIBUTE_VALUES
+    ):
+        return
+    known = _ATTRIBUTE_VALUES[access["attr"]]
+    for element in values.get("Set", [values]):
+        value = element.get("Value")
+        if isinstance(value, str) and value not in known:
+            words = json.dumps(value, ensure_ascii=False)
+            yield words, f"is not a valid {access['attr']}: expected one of {', '.join(known)}"

@@ -1,0 +1,151 @@
+"""Accepts connections and paces TLS handshakes, so that a flood cannot starve the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections import deque
+from collections.abc import Callable
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+
+PENDING_MAX = 4096
+"""Maximum number of connections in setup per acceptor. Beyond that, the oldest is dropped."""
+
+_BACKLOG = 1024
+_RETRY_SECONDS = 1.0
+_LOOP_ITERATIONS = 3
+_PAUSE_SECONDS_MAX = 0.01
+_SECONDS_PER_HANDSHAKE = 0.02
+_BATCH_MAX = 32
+
+_log = structlog.get_logger(__name__)
+
+
+class Acceptor:
+    """Accepts connections and creates an asyncio.Protocol for each.
+
+    asyncio's servers start all pending TLS handshakes in one event loop iteration, at half a
+    millisecond or more each, which delays the Raft leader's heartbeats. This class starts
+    handshakes one at a time, only after the client has sent data, and leaves half of the time to
+    other tasks. When load makes loop iterations long, several handshakes start together, or new
+    clients would wait for minutes.
+
+    :param protocol: creates the protocol from the client's address (empty on a Unix socket).
+    :param handshake_seconds: how long a client may take to establish TLS.
+    """
+
+    def __init__(
+        self, protocol: Callable[[str], asyncio.BaseProtocol], handshake_seconds: float
+    ) -> None:
+        self._protocol = protocol
+        self._handshake_seconds = handshake_seconds
+        self._accept_tasks: list[asyncio.Task[None]] = []
+        self._setup_tasks: dict[asyncio.Task[None], None] = {}
+        self._queue = deque[asyncio.Event]()
+        self._queue_not_empty = asyncio.Event()
+
+    def listen(self, listener: socket.socket, context: ssl.SSLContext | None = None) -> None:
+        """Start accepting connections on a bound socket."""
+        listener.setblocking(False)
+        listener.listen(_BACKLOG)
+        if not self._accept_tasks:
+            self._accept_tasks.append(
+                spawn(self._release_handshakes(), name="accept", on_failure=_log_failure)
+            )
+        self._accept_tasks.append(
+            spawn(self._accept(listener, context), name="accept", on_failure=_log_failure)
+        )
+
+    async def close(self) -> None:
+        """Stop accepting, and drop the connections that are still being set up."""
+        ending = [*self._accept_tasks, *self._setup_tasks]
+        self._accept_tasks.clear()
+        for task in ending:
+            task.cancel()
+        await asyncio.gather(*ending, return_exceptions=True)
+
+    async def _accept(self, listener: socket.socket, context: ssl.SSLContext | None) -> None:
+        loop = asyncio.get_running_loop()
+        with listener:
+            while True:
+                try:
+                    sock, address = await loop.sock_accept(listener)
+                except ConnectionAbortedError:
+                    continue
+                except OSError as error:  # typically out of file descriptors
+                    _log.warning("failed to accept a connection", error=str(error))
+                    await asyncio.sleep(_RETRY_SECONDS)
+                    continue
+                task = spawn(
+                    self._set_up(sock, address[0] if address else "", context),
+                    name="arrival",
+                    on_failure=_on_setup_failure,
+                )
+                self._setup_tasks[task] = None
+                task.add_done_callback(self._setup_tasks.pop)
+                if len(self._setup_tasks) > PENDING_MAX:
+                    next(iter(self._setup_tasks)).cancel()
+                await asyncio.sleep(0)
+
+    async def _set_up(self, sock: socket.socket, host: str, context: ssl.SSLContext | None) -> None:
+        if context is not None:
+            try:
+                await self._wait_for_handshake_slot(sock)
+            except BaseException:
+                sock.close()
+                raise
+        await asyncio.get_running_loop().connect_accepted_socket(
+            lambda: self._protocol(host),
+            sock,
+            ssl=context,
+            ssl_handshake_timeout=self._handshake_seconds if context else None,
+        )
+
+    async def _wait_for_handshake_slot(self, sock: socket.socket) -> None:
+        """Wait for a client's first bytes, then for a handshake slot.
+
+        :raises TimeoutError: if the client sends nothing.
+        """
+        loop = asyncio.get_running_loop()
+        readable = asyncio.Event()
+        loop.add_reader(sock, readable.set)
+        try:
+            async with asyncio.timeout(self._handshake_seconds):
+                await readable.wait()
+        finally:
+            loop.remove_reader(sock)
+        self._queue.append(turn := asyncio.Event())
+        self._queue_not_empty.set()
+        await turn.wait()
+
+    async def _release_handshakes(self) -> None:
+        """Release queued handshakes: one per `_SECONDS_PER_HANDSHAKE` of the last round, at least
+        one.
+        """
+        loop, at_once = asyncio.get_running_loop(), 1
+        while True:
+            if not self._queue:
+                at_once = 1
+                self._queue_not_empty.clear()
+                await self._queue_not_empty.wait()
+            for _ in range(min(at_once, len(self._queue))):
+                self._queue.popleft().set()
+            begun = loop.time()
+            for _ in range(_LOOP_ITERATIONS):  # let the released handshakes run
+                await asyncio.sleep(0)
+            await asyncio.sleep(min(loop.time() - begun, _PAUSE_SECONDS_MAX))
+            at_once = min(max(1, int((loop.time() - begun) / _SECONDS_PER_HANDSHAKE)), _BATCH_MAX)
+
+
+def _on_setup_failure(error: BaseException) -> None:
+    # Silent, non-TLS and disconnecting clients are not logged: there can be any number.
+    if not isinstance(error, OSError):  # includes ssl.SSLError and TimeoutError
+        _log_failure(error)
+
+
+def _log_failure(error: BaseException) -> None:
+    _log.error("unexpected error while accepting connections", exc_info=error)

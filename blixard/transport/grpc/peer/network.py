@@ -1,0 +1,210 @@
+"""Connects this node to the other nodes, for Raft traffic and forwarded API calls."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+import structlog
+
+from blixard.consensus.core.messages import Message
+from blixard.consensus.raft.ports import Inbox, LogPosition
+from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
+from blixard.security.node_identity import NodeIdentity
+from blixard.security.pki import NodeCredentials
+from blixard.services.base.call import Dispatcher
+from blixard.transport.address_book import AddressBook
+from blixard.transport.calls import Observer, null_observer
+from blixard.transport.grpc.handlers import MethodHandlers
+from blixard.transport.grpc.peer import agent_streams, snapshots
+from blixard.transport.grpc.peer.channels import Channels
+from blixard.transport.grpc.peer.forwarding import Forwarder, forwarded_origin
+from blixard.transport.grpc.peer.frames import MessageEncoder
+from blixard.transport.grpc.peer.guard import MembershipGuard
+from blixard.transport.grpc.peer.proposer import Proposer
+from blixard.transport.grpc.peer.sender import Sender
+from blixard.transport.grpc.peer.server import PeerServer
+from blixard.transport.grpc.peer.stream import GrpcPeerStreams
+from blixard.transport.limits import Limits
+from blixard.transport.peer_streams import PeerStreams, StreamHandler
+
+TRANSPORT_NAME = "peer"
+
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, kw_only=True)
+class PeerCallbacks:
+    """Callbacks about the other nodes. The lookups use the latest state.
+
+    - `is_member`: whether (name, number) is a current member. Before any state exists, every node
+      is.
+    - `address`: a node's ``HOST:PORT`` in the members table, or ''.
+    - `on_refusal`: called with the reason (see `blixard.transport.admission`) for each refused
+      caller, for ``blixard_peers_refused_total``.
+    """
+
+    is_member: Callable[[str, int], bool]
+    address: Callable[[int], str]
+    on_refusal: Callable[[str], None] = lambda reason: None
+
+
+def _log_failure(error: BaseException) -> None:
+    _log.critical("unexpected error in communication with a member", exc_info=error)
+
+
+class PeerNetwork:
+    """A node's connections to other nodes. Implements `blixard.consensus.raft.ports.Network`.
+
+    Nothing is sent before `listen` is called. Raft traffic uses `streams`, which may be replaced
+    until then. `serve_stream` serves incoming peer streams from any transport. `forwarder` is for
+    `blixard.services.routing.Router`. `addresses` tracks the other nodes' addresses.
+
+    :param address: this node's advertised ``HOST:PORT``.
+    :param on_failure: called with an unexpected exception, after which a node may receive no more
+        messages.
+    """
+
+    def __init__(
+        self,
+        identity: NodeIdentity,
+        credentials: NodeCredentials,
+        peers: PeerCallbacks,
+        *,
+        incarnation: int,
+        address: str,
+        on_failure: Callable[[BaseException], None] = _log_failure,
+    ) -> None:
+        self._on_failure = on_failure
+        self.addresses = AddressBook(peers.address)
+        self._channels = Channels(
+            identity, incarnation=incarnation, address=address, find_address=self.addresses.find
+        )
+        self._guard = MembershipGuard(
+            identity,
+            incarnation=incarnation,
+            is_member=peers.is_member,
+            on_refusal=peers.on_refusal,
+        )
+        self._server = PeerServer(self._guard, on_contact=self.record_address)
+        self.forwarder = Forwarder(self._channels)
+        self.serve_stream = self._server.serve_stream
+        self.streams: PeerStreams = GrpcPeerStreams(self._channels)
+        self._encoder = MessageEncoder()
+        self._senders: dict[int, Sender] = {}
+        self._proposers: dict[int, Proposer] = {}
+        self._inbox: Inbox
+        self.present(credentials)
+
+    async def listen(self, bind: str, inbox: Inbox) -> int:
+        """Listen at ``HOST:PORT``, pass Raft traffic to `inbox`, and return the port.
+
+        :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
+        """
+        self._inbox = inbox
+        return await self._server.listen(bind, inbox)
+
+    def serve(
+        self,
+        dispatcher: Dispatcher,
+        *,
+        observer: Observer = null_observer,
+        limits: Limits | None = None,
+    ) -> None:
+        """Start serving the API calls that other nodes forward."""
+        self._server.serve(
+            MethodHandlers(
+                dispatcher,
+                partial(forwarded_origin, self._guard),
+                observer=observer,
+                limits=limits or Limits(),
+                transport=TRANSPORT_NAME,
+            )
+        )
+
+    def serve_replication(self, handler: StreamHandler) -> None:
+        """Start serving replication streams."""
+        self._server.serve_replication(handler)
+
+    def serve_images(self, handler: StreamHandler) -> None:
+        """Start serving image streams, over any transport."""
+        self._server.serve_images(handler)
+
+    def present(self, credentials: NodeCredentials) -> None:
+        """Use this certificate on future connections. Open connections continue."""
+        self._server.present(credentials)
+        self._channels.present(credentials)
+
+    def advertise(self, address: str) -> None:
+        """Advertise a new address for this node, starting with the next call."""
+        self._channels.advertise(address)
+
+    def connect_to(self, members: Sequence[int]) -> None:
+        """Connect to nodes now, so that they notice this node's return immediately."""
+        for member in members:
+            self._sender(member).wake()
+
+    async def forget(self, member: int) -> None:
+        """End the calls to and from a removed node."""
+        self._guard.end_calls(member)
+        self.addresses.forget(member)
+        self._channels.forget(member)
+        if (sender := self._senders.pop(member, None)) is not None:
+            await sender.close()
+        if (proposer := self._proposers.pop(member, None)) is not None:
+            await proposer.close()
+
+    def send(self, to: int, messages: Sequence[Message]) -> None:
+        """As Network.send."""
+        self._sender(to).send(messages)
+        # A Raft round sends all its messages before the loop runs anything else.
+        asyncio.get_running_loop().call_soon(self._encoder.clear_cache)
+
+    async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
+        """As Network.send_snapshot."""
+        await snapshots.send(self.streams, to, message, snapshot)
+
+    async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
+        """As Network.propose."""
+        if (proposer := self._proposers.get(to)) is None:
+            proposer = self._proposers[to] = Proposer(to, self.streams, on_failure=self._on_failure)
+        return await proposer.propose(payloads)
+
+    def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
+        """As Network.follow."""
+        return agent_streams.follow(self.streams, to, after)
+
+    async def read_index(self, to: int) -> int:
+        """As Network.read_index."""
+        return await agent_streams.read_index(self.streams, to)
+
+    async def close(self, grace_seconds: float = 1.0) -> None:
+        """End all calls. Incoming calls get `grace_seconds` to finish."""
+        await asyncio.gather(
+            *(sender.close() for sender in self._senders.values()),
+            *(proposer.close() for proposer in self._proposers.values()),
+        )
+        await self._server.close(grace_seconds)
+        await self._channels.close()
+
+    def _sender(self, member: int) -> Sender:
+        if (sender := self._senders.get(member)) is None:
+            sender = self._senders[member] = Sender(
+                member,
+                self.streams,
+                encode=self._encoder.encode,
+                on_lost=self._inbox.report_unreachable,
+                on_reached=self.addresses.record_reached,
+                on_unreachable=self.addresses.record_unreachable,
+                on_failure=self._on_failure,
+            )
+        return sender
+
+    def record_address(self, member: int, address: str) -> None:
+        """Record an address announced by the node or by an administrator, and connect to it."""
+        self.addresses.record_announced(member, address)
+        self._channels.on_contact(member)
+        if (sender := self._senders.get(member)) is not None:
+            sender.wake()

@@ -1,0 +1,198 @@
+"""Both ends of peer streams over QUIC. Each uses one QUIC stream and the framing of calls."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from weakref import WeakSet
+
+import structlog
+from msgspec.structs import replace
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.security.node_identity import identity_of
+from blixard.transport.peer_streams import IMAGE, PURPOSES, SNAPSHOT, ServeStream
+from blixard.transport.quic import framing
+from blixard.transport.quic.auth import QuicAuthenticator
+from blixard.transport.quic.connections import ConnectionPool
+from blixard.transport.quic.framed_stream import FramedStream
+from blixard.transport.quic.framing import VERSION, FrameKind, FrameParser, Head
+from blixard.transport.quic.ports import Connection, Reader, Stream
+from blixard.transport.unreachable import unavailable
+
+ALPN = f"blixard/raft/{VERSION}"
+# Snapshots and images use separate connections, so as not to share Raft's congestion window.
+SNAPSHOT_ALPN = f"blixard/raft-snapshot/{VERSION}"
+IMAGE_ALPN = f"blixard/image-line/{VERSION}"
+ALPNS = (ALPN, SNAPSHOT_ALPN, IMAGE_ALPN)
+_ALPN_BY_PURPOSE = {SNAPSHOT: SNAPSHOT_ALPN, IMAGE: IMAGE_ALPN}
+
+_log = structlog.get_logger(__name__)
+
+
+class QuicPeerStream:
+    """Implements `blixard.transport.peer_streams.PeerStream`.
+
+    :param is_current: returns whether `connections` are still the current connections to the node.
+    """
+
+    def __init__(
+        self,
+        connections: ConnectionPool,
+        head: Head,
+        *,
+        is_current: Callable[[], bool],
+        on_end: Callable[[], None],
+    ) -> None:
+        self._connections = connections
+        self._head = head
+        self._is_current = is_current
+        self._flow = _NotifyingStream(FrameParser(), self._on_reset, on_end)
+        self._started = False
+
+    @property
+    def target(self) -> str:
+        """As Line.target."""
+        return f"{self._connections.target} (QUIC)"
+
+    @property
+    def is_superseded(self) -> bool:
+        """As Line.old."""
+        return not self._is_current()
+
+    async def wait_accepted(self) -> None:
+        """As Line.accepted."""
+        alpn = _ALPN_BY_PURPOSE.get(self._head.method, ALPN)
+        if not self._connections.try_open(alpn, self._flow):
+            await self._connections.open(alpn, self._flow)
+        self._started = True
+        await self._flow.send(framing.encode_opening(self._head, b""))
+        await self.read()
+
+    async def read(self) -> bytes:
+        """As Line.read."""
+        return self._frame_content(await self._flow.read_frame())
+
+    async def write(self, frame: bytes) -> None:
+        """As Line.write."""
+        self.check()
+        await self._flow.send(framing.encode_message(frame))
+
+    def check(self) -> None:
+        """As Line.check."""
+        if self._flow.error is not None:
+            raise self._flow.error
+        if self._flow.ended:
+            self._frame_content(self._flow.poll_frame())
+            raise unavailable(self.target, "the peer stream has ended")
+
+    async def finish(self) -> None:
+        """As Line.finish."""
+        self._flow.end()
+        while (frame := await self._flow.read_frame()) is not None:
+            self._frame_content(frame)
+
+    def close(self) -> None:
+        """As Line.close."""
+        if self._started:
+            self._flow.abandon()
+
+    def _frame_content(self, frame: tuple[int, bytes] | None) -> bytes:
+        if frame is None:
+            raise unavailable(self.target, "the peer stream has ended")
+        if frame[0] == FrameKind.ERROR:
+            raise framing.decode_error(frame[1])
+        return frame[1]
+
+    def _on_reset(self, code: int) -> None:
+        self._flow.fail(unavailable(self.target, "the connection was lost"))
+
+
+class _NotifyingStream(FramedStream):
+    """A Flow that reports its end through a callback, for an owner that is not reading."""
+
+    __slots__ = ("_on_end", "ended")
+
+    def __init__(
+        self, parser: FrameParser, on_reset: Callable[[int], object], on_end: Callable[[], None]
+    ) -> None:
+        super().__init__(parser, on_reset)
+        self._on_end = on_end
+        self.ended = False
+
+    def on_data(self, data: bytes, end: bool) -> None:
+        super().on_data(data, end)
+        if end:
+            self.ended = True
+            self._on_end()
+
+    def on_reset(self, code: int) -> None:
+        super().on_reset(code)
+        self._on_end()
+
+
+class PeerStreamServer:
+    """Serves the peer streams that nodes open. Pass `accept` to an engine's `listen` for ALPNS."""
+
+    def __init__(self, authenticator: QuicAuthenticator, serve_stream: ServeStream) -> None:
+        self._authenticator = authenticator
+        self._serve_stream = serve_stream
+        self._connections: WeakSet[Connection] = WeakSet()
+
+    def accept(self, connection: Connection) -> Callable[[Stream], Reader]:
+        """As ports.Accept. Admits only nodes, regardless of any token."""
+        member = identity_of(connection.certificate).number
+        identify = self._authenticator.admit(connection)
+        self._connections.add(connection)
+
+        def on_stream(stream: Stream) -> Reader:
+            serving: asyncio.Task[None]
+            flow = FramedStream(FrameParser(versioned=True), lambda _: serving.cancel())
+            flow.stream = stream
+            serving = spawn(
+                self._serve(flow, member, identify), name="line", on_failure=_log_failure
+            )
+            return flow
+
+        return on_stream
+
+    def close(self) -> None:
+        """End all peer streams, which never end on their own. Raft falls back to gRPC."""
+        for connection in tuple(self._connections):
+            connection.close(reason="the node is shutting down")
+
+    async def _serve(
+        self, flow: FramedStream, member: int, identify: Callable[[Head], object]
+    ) -> None:
+        try:
+            first = await flow.read_frame()
+            if first is None or first[0] != FrameKind.HEAD:
+                raise invalid("frame", "expected a head frame")
+            head = framing.decode_head(first[1])
+            identify(replace(head, authorization=""))  # a token cannot replace a node's identity
+            if head.method not in PURPOSES:
+                raise BlixardError(Code.UNSUPPORTED, f"unknown peer stream purpose {head.method!r}")
+            await flow.read_frame()  # the empty request
+
+            async def write(item: bytes) -> None:
+                await flow.send(framing.encode_message(item))
+
+            await self._serve_stream(member, head.method, head.caller, _read_frames(flow), write)
+            flow.end()
+        except BlixardError as error:
+            flow.end(framing.encode_error(error))
+        except Exception:
+            _log.exception("unexpected error while serving a peer stream")
+            message = "the peer stream failed with an internal error: see the daemon's log"
+            flow.end(framing.encode_error(BlixardError(Code.INTERNAL, message)))
+        flow.discard_input()
+
+
+async def _read_frames(flow: FramedStream) -> AsyncIterator[bytes]:
+    while (frame := await flow.read_frame()) is not None:
+        yield frame[1]
+
+
+def _log_failure(error: BaseException) -> None:
+    _log.error("unexpected error while serving a peer stream", exc_info=error)

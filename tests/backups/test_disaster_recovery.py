@@ -1,0 +1,85 @@
+"""All hosts are lost, and the steps of docs/operations/disaster-recovery.md bring the cluster and
+its VMs back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.layout import Layout
+from blixard.model.member import MemberRole
+from tests.conftest import Daemons
+from tests.daemon.cluster.test_cluster import blixard, free_address, join, until
+from tests.support.programs.command import run_command
+from tests.support.programs.daemon import ROOT, DaemonProcess
+from tests.support.vm.backups import BLOCK, seeded_bytes
+
+pytestmark = pytest.mark.slow
+
+VMS = {"web1": "n1", "web2": "n2"}
+
+
+def say(daemon: DaemonProcess, line: str) -> None:
+    done = run_command(*line.split(), BLIXARD_ENDPOINT=daemon.endpoint)
+    assert done.returncode == 0, (line, done.stderr)
+
+
+def disk(daemon: DaemonProcess, name: str) -> Path:
+    return Layout(daemon.data_dir).vm(blixard(daemon, "vm", "show", name)["uuid"]).disk
+
+
+def test_the_cluster_and_its_vms_come_back(daemons: Daemons, tmp_path: Path) -> None:
+    def installed(name: str) -> DaemonProcess:
+        store = {"backup.stores": f"nas={tmp_path}/nas", "cluster.bind_address": free_address()}
+        made = daemons(name=name, settings=store)
+        made.start()
+        return made
+
+    old = {name: installed(name) for name in VMS.values()}
+    first, had = old["n1"], {}
+    asyncio.run(join(first, old["n2"], MemberRole.VOTER))
+    (tmp_path / "image").write_bytes(seeded_bytes("image"))
+    say(first, f"image import {tmp_path}/image --name tiny --version 1")
+    say(first, "vm backup init nas")
+    for name, node in VMS.items():
+        say(old[node], f"volume create {name}-data --size 1MiB")
+        say(first, f"vm create {name} --image tiny:1 --node {node} --volume {name}-data --start")
+        path = disk(old[node], name)
+        content.write(path, BLOCK, seeded_bytes(name))
+        had[name] = path.parent.name, content.DiskContent(path).blocks()
+    say(first, "vm backup create --all")
+    say(first, f"cluster backup {tmp_path}/state")
+    shutil.copytree(first.data_dir / "pki", tmp_path / "pki")
+    for lost in old.values():
+        lost.kill()
+
+    new = installed("n1")
+    assert new.stop() == 0
+    shutil.rmtree(new.data_dir / "pki")
+    shutil.copytree(tmp_path / "pki", new.data_dir / "pki")
+    subprocess.run([*new.command(), "--restore", tmp_path / "state", "--yes"], cwd=ROOT, check=True)
+    new.start()
+
+    async def waits() -> bool:
+        status = blixard(new, "vm", "show", "web1")["status"]
+        return (status["state"], status["addresses"]) == ("stopped", []) and (
+            "waiting for image" in status["message"]
+        )
+
+    asyncio.run(until(waits))
+    say(new, "cluster remove n2 --data-lost --yes")
+    say(new, "vm delete web1 --force --yes")
+    assert "vm step failed" not in new.log, "the deletion waited until the image was given up"
+    say(new, "volume delete web1-data --yes")
+    for name in VMS:
+        say(new, f"vm backup restore {name} --keep-identity --start")
+        path = disk(new, name)
+        assert (path.parent.name, content.DiskContent(path).blocks()) == had[name]
+    volumes = blixard(new, "volume", "list")
+    assert [one["name"] for one in volumes] == ["web1-data", "web2-data"]

@@ -1,0 +1,284 @@
+"""VMs from backups: as new ones, in place, on another cluster, and for whom."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec import UNSET
+
+from blixard.hypervisor.disks import staging
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host import nvram_tpm
+from blixard.hypervisor.host.layout import Layout
+from blixard.model import governing_requests as g
+from blixard.model import requests as r
+from blixard.model.boot_state import BootState
+from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError, Code
+from blixard.model.governing import Amounts
+from blixard.model.secret import user_data_of
+from blixard.model.vm import DesiredState, DiskSpec, Firmware, Power, WaitCondition
+from blixard.services.backup.restore_files import remove_leftovers
+from tests.backups.conftest import IMAGE, SECRET
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm.backups import (
+    back_up,
+    delete,
+    disk,
+    disks,
+    expect_error,
+    list_backups,
+    restore,
+    seeded_bytes,
+    verify_backups,
+    volume,
+)
+from tests.support.vm.foreign_vms import TPM_STATE
+
+W = WaitCondition
+ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
+OTHER: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("other",)}
+
+
+async def stop(node: InProcessNode) -> None:
+    await node.apply(state=DesiredState.STOPPED)
+    await node.wait("web1", W.STOPPED)
+
+
+def user_data(node: InProcessNode, name: str = "web1") -> str:
+    vm = node.vm(name)
+    assert vm.sealed_user_data is not UNSET
+    return node.pipeline.node_ctx.secrets.open(vm.sealed_user_data, user_data_of(vm.uuid))
+
+
+def own_files(node: InProcessNode) -> set[str]:
+    return {path.name for kind in ("vms", "volumes") for path in (node.root / kind).iterdir()}
+
+
+async def test_a_copy_beside_the_vm(node: InProcessNode) -> None:
+    await back_up(node)
+    assert (await expect_error(restore(node))).code is Code.ALREADY_EXISTS
+    twin = await expect_error(restore(node, new_name="web2", keep_identity=True))
+    assert "VM web1 has that identity" in twin.message
+    before = node.digest(), own_files(node)
+    dry = await restore(node, new_name="web2", dry_run=True)
+    assert (node.digest(), own_files(node)) == before
+    last = await restore(node, new_name="web2", power=Power.RUNNING)
+    assert dry.vm and last.vm and (dry.vm.spec, dry.warnings) == (last.vm.spec, last.warnings)
+    assert "the restored one is called data-web2" in last.warnings[0]
+    await node.wait("web2", W.RUNNING)
+    old, new = node.vm("web1"), node.vm("web2")
+    assert disks(node, "web2") == disks(node)
+    assert (new.spec.hostname, new.spec.labels, new.image) == ("web2", old.spec.labels, "tiny:1")
+    assert new.uuid != old.uuid
+    assert new.spec.nics[0].mac != old.spec.nics[0].mac
+    assert new.spec.nics[0].address != old.spec.nics[0].address
+    assert user_data(node, "web2") == SECRET
+
+
+async def test_in_place(node: InProcessNode) -> None:
+    await back_up(node)
+    then, was, old_file = disks(node), node.vm("web1"), volume(node, "data")
+    content.write(disk(node), 0, b"ransomware")
+    assert "has to be stopped" in (await expect_error(restore(node, replace=True))).message
+    await stop(node)
+    more = (DiskSpec(volume="data", size_mib=40), DiskSpec(volume="later", size_mib=1))
+    await node.apply(vcpus=3, disk_mib=100, disks=more, user_data="#cloud-config\n")
+    await node.until(lambda: all(one.settled for one in node.state.volumes.values()))
+    last = await restore(node, replace=True, power=Power.RUNNING)
+    await node.wait("web1", W.RUNNING)
+    now = node.vm("web1")
+    assert (now.uuid, now.spec, now.created_at_ms) == (was.uuid, was.spec, was.created_at_ms)
+    assert (disks(node), user_data(node), now.restoring) == (then, SECRET, UNSET)
+    assert last.warnings == (
+        "volume later is not in the backup: it is detached, and stays as it is",
+    )
+    assert volume(node, "later").exists()
+    assert not old_file.exists()
+    assert len(own_files(node)) == 3
+    assert not (await back_up(node)).incremental
+
+
+async def test_labels_are_set_dropped_or_kept_with_a_warning(node: InProcessNode) -> None:
+    await node.apply(labels={"team": "shop", "set": "web"})
+    await back_up(node)
+    cases: list[tuple[dict[str, Any], dict[str, str], str]] = [
+        ({}, {"team": "shop", "set": "web"}, "set=web, team=shop"),
+        ({"drop_labels": ("set", "absent")}, {"team": "shop"}, "team=shop"),
+        ({"new_labels": {"set": "rescue"}}, {"team": "shop", "set": "rescue"}, "team=shop"),
+        ({"drop_labels": ("*",), "new_labels": {"a": "b"}}, {"a": "b"}, ""),
+    ]
+    for number, (how, labels, kept) in enumerate(cases):
+        last = await restore(node, new_name=f"copy{number}", **how)
+        assert node.vm(f"copy{number}").spec.labels == labels
+        warned = [text.partition(" labels ")[2].partition(":")[0] for text in last.warnings]
+        assert "".join(warned) == kept
+    for field, value in (("new_labels", {"a b": ""}), ("drop_labels", ("set=web",))):
+        error = await expect_error(restore(node, new_name="bad", **{field: value}))
+        assert (error.code, error.field.partition(".")[0]) == (Code.INVALID_ARGUMENT, field)
+
+
+async def test_snapshots_are_not_lost_unasked(node: InProcessNode) -> None:
+    await back_up(node)
+    await stop(node)
+    await node.call("VmService/CreateVmSnapshot", r.CreateVmSnapshotRequest("web1", "kept"))
+    assert "has the snapshots kept" in (await expect_error(restore(node, replace=True))).message
+
+
+@pytest.mark.parametrize("step", ["write_disk", "write_disk:write", "write_disk:close"])
+async def test_one_that_fails_leaves_the_vm_as_it_was(node: InProcessNode, step: str) -> None:
+    await back_up(node)
+    content.write(disk(node), 0, b"since")
+    await stop(node)
+    before = node.vm("web1"), disks(node), own_files(node)
+    full = BlixardError(Code.RESOURCE_EXHAUSTED, "the disk is full")
+    node.fail = lambda operation, path: full if operation == step and "volume" in path else None
+    assert await expect_error(restore(node, replace=True)) is full
+    assert (node.vm("web1"), disks(node), own_files(node)) == before
+
+
+async def test_the_exchange_is_finished_after_a_restart(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await back_up(node)
+    then = disks(node)
+    content.write(disk(node), 0, b"since")
+    await stop(node)
+    away = BlixardError(Code.UNAVAILABLE, "libvirtd does not answer")
+    node.fail = lambda operation, uuid: away if operation == "undefine" else None
+    request = r.RestoreVmRequest(name="web1", replace=True)
+    assert [item async for item in node.stream("VmService/RestoreVm", request)][-1].vm
+    await node.wait_called("undefine")
+    assert "getting the disks of a backup" in (await expect_error(node.apply(disk_mib=99))).message
+    lost = staging.Staging(node.root / "vms", "cut-off")
+    lost.create()
+    lost.add_volume("of-nobody").touch()
+    lost.finish()
+    await remove_leftovers(node.pipeline.node_ctx)
+    assert lost.is_awaiting_handover(), "its command may still be on its way"
+    monkeypatch.setattr(staging, "STALE_SECONDS", 0)
+    await remove_leftovers(node.pipeline.node_ctx)
+    await node.stop()
+    node.fail = lambda operation, uuid: None
+    await node.start()
+    await node.wait("web1", W.DEFINED)
+    assert disks(node) == then
+    assert len(own_files(node)) == 2
+
+
+async def test_on_a_new_cluster_with_its_identity(
+    node: InProcessNode, other: InProcessNode, tmp_path: Path
+) -> None:
+    await stop(node)
+    await node.apply("uefi", image="tiny", firmware=Firmware.UEFI, tpm=True, cdrom="tiny")
+    await node.wait("uefi", W.DEFINED)
+    state = BootState(variables=seeded_bytes("variables", 540_672), tpm=TPM_STATE)
+    nvram_tpm.write(Layout(node.root).vm(node.vm("uefi").uuid), state, secure_boot=False)
+    await asyncio.gather(back_up(node), back_up(node, "uefi"))
+    error = await expect_error(restore(other, keep_identity=True))
+    assert "pki/secrets.key of that cluster" in error.message
+    assert not other.state.images
+    await restore(other, new_name="bare", without_user_data=True, dry_run=True)
+    shutil.copy(node.root / "pki" / "secrets.key", tmp_path / "old.key")
+    await restore(other, keep_identity=True)
+    was, now = node.vm("web1"), other.vm("web1")
+    assert (now.uuid, now.spec, now.disk_bytes) == (was.uuid, was.spec, was.disk_bytes)
+    assert (disks(other), user_data(other)) == (disks(node), SECRET)
+    assert other.images.path(now.image_sha256).read_bytes() == IMAGE
+    await restore(other, "uefi")
+    files = Layout(other.root).vm(other.vm("uefi").uuid)
+    assert BootState(files.nvram.read_bytes(), files.tpm_state.read_bytes()) == state
+    assert other.vm("uefi").disk_bytes == node.vm("uefi").disk_bytes
+
+
+async def test_an_images_name_may_be_anothers_there(
+    node: InProcessNode, other: InProcessNode
+) -> None:
+    await node.upload(seeded_bytes("disc", 2048), name="disc")
+    await node.apply(cdrom="disc")
+    await back_up(node)
+    await other.upload(seeded_bytes("another image", 1024))
+    last = await restore(other, without_user_data=True, networks=("lan",))
+    assert last.warnings == ("its drive is empty: the cluster has no image disc:1",)
+    assert other.vm("web1").image.startswith("web1:vm-")
+    assert other.vm("web1").spec.nics[0].network == "lan"
+    assert disks(other) == disks(node)
+
+
+async def test_backups_are_their_tenants_alone(node: InProcessNode) -> None:
+    await node.upload(seeded_bytes("own", 1024), name="own", **ACME)
+    await node.apply("mine", image="own", disks=(DiskSpec("mine", 1),), **ACME)
+    mine, plain = await back_up(node, "mine", **ACME), await back_up(node)
+    assert (await list_backups(node, **ACME)).backups == (mine,)
+    assert (await list_backups(node, tenant="default")).backups == (plain,)
+    assert await verify_backups(node, **ACME) == {mine.id: ""}
+    await node.apply("mine", state=DesiredState.ABSENT, **ACME)
+    await node.wait("mine", W.ABSENT)
+    assert not (await list_backups(node, "mine", **OTHER)).backups
+    assert not (await delete(node, mine, plain, **OTHER)).deleted
+    for name in ("mine", "web1", "absent"):
+        for call in (
+            restore(node, name, new_name="loot", **OTHER),
+            verify_backups(node, name, **OTHER),
+        ):
+            assert (
+                await expect_error(call)
+            ).message == f"there is no backup of {name} in store nas on n1"
+    given = await expect_error(restore(node, "mine", tenant="other", **ACME))
+    assert given.code is Code.PERMISSION_DENIED
+    over = await expect_error(restore(node, "mine", new_name="web1", replace=True, **ACME))
+    assert "the name web1 is taken" in over.message
+    mixed = await expect_error(restore(node, "mine", new_name="web1", replace=True))
+    assert "belongs to tenant default" in mixed.message
+    await restore(node, "mine")
+    assert node.vm("mine").owner == node.state.volumes["mine-2"].owner == "acme"
+
+
+async def test_quotas_count_what_is_new(node: InProcessNode) -> None:
+    await back_up(node)
+    await stop(node)
+    quota = g.SetTenantQuotaRequest(tenant="default", limits=Amounts(vms=1, disk_mib=96, vcpus=2))
+    await node.call("QuotaService/SetTenantQuota", quota)
+    assert "quota vms of tenant" in (await expect_error(restore(node, new_name="web2"))).message
+    assert not node.calls["write_disk"], "before anything is written"
+    await restore(node, replace=True)
+    await node.apply(vcpus=2)
+    await back_up(node)
+    await node.apply(vcpus=1)
+    lower = g.SetTenantQuotaRequest(tenant="default", limits=Amounts(vcpus=1))
+    await node.call("QuotaService/SetTenantQuota", lower)
+    assert "quota vcpus of tenant" in (await expect_error(restore(node, replace=True))).message
+
+
+@pytest.mark.parametrize(
+    ("action", "how"),
+    [
+        ("VmService/CreateVm", {"new_name": "web2"}),
+        ("VmService/StartVm", {"new_name": "web2", "power": Power.RUNNING}),
+        ("VmService/UpdateVm", {"new_name": "web2", "drop_labels": ("team",)}),
+        ("VmService/DeleteVm", {"replace": True}),
+        ("VolumeService/DeleteVolume", {"replace": True}),
+    ],
+)
+async def test_what_a_policy_forbids_is_not_had_by_a_restore(
+    node: InProcessNode, action: str, how: dict[str, Any]
+) -> None:
+    await back_up(node)
+    await stop(node)
+    text = f'forbid (principal, action == Action::"{action}", resource);'
+    await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
+    assert "by policy night" in (await expect_error(restore(node, **how))).message
+
+
+async def test_policies_see_the_labels_in_a_backup(node: InProcessNode) -> None:
+    backup = await back_up(node)
+    await node.apply(state=DesiredState.ABSENT, force=True)
+    await node.wait("web1", W.ABSENT)
+    text = 'forbid (principal, action, resource) when { resource.labels.contains("team=shop") };'
+    await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
+    for call in (list_backups(node), delete(node, backup)):
+        assert "by policy night" in (await expect_error(call)).message

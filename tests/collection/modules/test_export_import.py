@@ -1,0 +1,96 @@
+"""Modules that write and read files: exports, imports and the backup of the state."""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import os
+import subprocess
+from functools import partial
+from pathlib import Path
+
+from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, lines, reply
+from ansible_collections.blixard.core.tests.unit.values import image
+from blixard.state.nodes.state_backup import unpack
+from tests.collection.modules.conftest import SMALL, Task, names, result_of
+from tests.support.vm.archives import pack_tar
+from tests.support.vm.ovf import disk_item, ovf_text
+
+
+def test_a_vm_goes_into_an_archive_and_comes_out(task: Task, tmp_path: Path) -> None:
+    archive = tmp_path / "wéb.tar"
+    export = partial(task, "vm_export", name="a", dest=str(archive))
+    assert export(check=True)["warnings"], "an earlier task may make it"
+    task("vm", name="a", state="started", **SMALL)
+    assert export(fails=True)["error"]["code"] == "failed_precondition"
+    assert export(check=True)["warnings"], "or stop it"
+    task("vm", name="a", state="stopped")
+    assert export(check=True)["changed"] and not list(tmp_path.iterdir())
+    assert [export()["changed"] for _ in range(2)] == [True, False]
+    assert archive.stat().st_mode & 0o777 == 0o600
+    subprocess.run(["tar", "xf", archive], cwd=tmp_path, check=True)
+    subprocess.run(["sha256sum", "--quiet", "-c", "SHA256SUMS"], cwd=tmp_path, check=True)
+
+    task("vm", name="a", memory=96)
+    assert not export(force=False)["changed"]
+    assert '"memory_mib": 96' in export()["diff"]["after"]
+    os.truncate(archive, archive.stat().st_size - 1)
+    assert export()["changed"], "one that was cut off is written again"
+
+    bring = partial(task, "vm_import", name="b", path=str(archive), vcpus=2, start=True)
+    assert bring(check=True)["changed"] and names(task) == ["a"]
+    made = bring(networks=["nat"])["vm"]
+    assert [nic["network"] for nic in made["spec"]["nics"]] == ["nat"]
+    assert (made["spec"]["memory_mib"], made["spec"]["vcpus"]) == (96, 2)
+    assert made["status"]["state"] == "running"
+    assert not bring()["changed"]
+    archive.write_text("<html>")
+    task("vm_import", fails=True, name="c", path=str(archive))
+    assert export()["changed"], "and so is some other file"
+
+
+def test_an_ova_is_imported_with_another_root_disk(task: Task, tmp_path: Path) -> None:
+    ova = tmp_path / "two.ova"
+    disks = (("d1.img", b"one".ljust(1 << 20)), ("d2.img", b"two".ljust(2 << 20)))
+    description = ovf_text(disk_item("d2", 1), disks=("d2",)).encode()
+    ova.write_bytes(gzip.compress(pack_tar(("two.ovf", description), *disks)))
+    made = task("vm_import", name="two", path=str(ova), root_disk="d2")["vm"]["spec"]
+    assert (made["disk_mib"], [disk["size_mib"] for disk in made["disks"]]) == (2, [1])
+
+
+def test_an_image_is_written_with_its_holes(task: Task, tmp_path: Path) -> None:
+    source, dest = tmp_path / "source.raw", tmp_path / "dest.raw"
+    source.write_bytes(bytes(4 << 20) + os.urandom(1 << 16) + bytes(4 << 20))
+    export = partial(task, "image_export", name="holey", dest=str(dest))
+    assert export(check=True)["warnings"]
+    task("image", name="holey", path=str(source))
+    assert export(check=True)["changed"] and not dest.exists()
+    assert [export()["changed"] for _ in range(2)] == [True, False]
+    assert dest.read_bytes() == source.read_bytes()
+    assert dest.stat().st_blocks * 512 < 4 << 20
+    failed = task("image_export", fails=True, name="holey", dest=str(tmp_path / "no" / "x"))
+    assert failed["msg"].startswith("cannot write")
+
+
+def test_a_damaged_download_leaves_the_old_file(api: ApiServer, tmp_path: Path) -> None:
+    dest = tmp_path / "kept.raw"
+    dest.write_text("old")
+    api.script("VmImageService/GetVmImage", reply({"image": image()}))
+    wrong = {"zeros": 0, "data": base64.b64encode(b"other").decode()}
+    api.script("VmImageService/ExportVmImage", lines(wrong))
+    result = result_of("image_export", fails=True, name="x", dest=str(dest), endpoint=api.endpoint)
+    assert "damaged" in result["msg"]
+    assert [file.read_text() for file in tmp_path.iterdir()] == ["old"]
+
+
+def test_a_backup_has_the_state(task: Task, tmp_path: Path) -> None:
+    dest = tmp_path / "state.backup"
+    backup = partial(task, "cluster_backup", dest=str(dest))
+    assert backup(check=True)["changed"] and not dest.exists()
+    backup()
+    # The node's own reports change the state too, but not between every two calls.
+    assert not all(backup()["changed"] for _ in range(10))
+    task("vm", name="a", **SMALL)
+    assert not backup(force=False)["changed"]
+    assert backup()["changed"]
+    assert unpack(dest.read_bytes()).vm("a") is not None

@@ -1,0 +1,226 @@
+"""The same playbook with three daemons, whose guests are fake and whose hosts boot when told."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import sys
+import threading
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._vm import ensure
+from ansible_collections.blixard.core.tests.unit.values import options
+from blixard.client.aio import AsyncClient
+from blixard.config import settings as s
+from blixard.daemon.wiring import Daemon
+from blixard.hypervisor.fake.backend import FakeBackend
+from blixard.model.cluster import Member, MemberState
+from blixard.model.member import MemberRole
+from blixard.model.placement import NodeState
+from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
+from tests.collection.conftest import TIMEOUT_S, Begin
+from tests.collection.hosts import Hosts
+from tests.support.clusters.seed_node import ANY_PORT, SeedNode, free_address, node_settings
+from tests.support.programs.daemon import scratch_directory
+
+pytestmark = pytest.mark.slow
+NAMES = ("node1", "node2", "node3")
+MIB = 1 << 20
+REBOOT = """\
+#!{python}
+import socket, sys
+with socket.socket(socket.AF_UNIX) as line:
+    line.connect("{socket}")
+    line.sendall(sys.argv[1].encode() + b"\\n")
+    line.recv(1)
+"""
+
+
+def settings(root: Path, name: str, **cluster: object) -> s.Settings:
+    (root / name / "data").mkdir(parents=True)
+    made = node_settings(root / name, name, bind_address=free_address(), **cluster)
+    p2p = replace(made.p2p, bind_address=ANY_PORT)
+    backup = s.Backup(stores={"nas": str(root / "nas")})
+    return replace(made, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT), backup=backup)
+
+
+def is_ready(member: Member, role: MemberRole) -> bool:
+    """As the leader sees it, who does not know how far an agent is."""
+    if member.leads or role is MemberRole.VOTER:
+        return member.votes and member.state is MemberState.READY
+    return member.state is MemberState.UNKNOWN
+
+
+class Cluster:
+    """The daemons of the hosts, which share this process: fake guests go no further."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.endpoints = {name: f"unix://{root}/{name}/api.sock" for name in NAMES}
+        self.booting = asyncio.Event()
+        self.may_boot = asyncio.Event()
+        self._settings: dict[str, s.Settings] = {}
+        self._daemons: dict[str, Daemon] = {}
+
+    async def start(self, role: MemberRole) -> None:
+        """`role` is what all but the first are."""
+        first, *others = NAMES
+        self._settings[first] = settings(self.root, first)
+        founder = SeedNode(self.root, settings=self._settings[first])
+        await founder.start()
+        self._daemons[first] = founder.daemon
+        for name in others:
+            token = self.root / f"{name}.token"
+            token.write_text(await founder.token(role=role))
+            token.chmod(0o600)
+            joining = {"join": (founder.address(),), "join_token_file": str(token)}
+            self._settings[name] = settings(self.root, name, **joining)
+            self._daemons[name] = Daemon(self._settings[name])
+            await self._daemons[name].start()
+        async with AsyncClient(self.endpoints[first]) as client, asyncio.timeout(TIMEOUT_S):
+            while not all(is_ready(one, role) for one in (await client.members()).members):
+                await asyncio.sleep(0.1)  # a member tells when it is asked
+
+    async def boot(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """A host's reboot: its daemon ends, and starts again once the caller has been answered."""
+        here = Path((await reader.readline()).decode().strip())
+        await self._daemons.pop(here.name).stop()
+        (here / "boot").write_text(str(random.random()))
+        (here / "why").unlink(missing_ok=True)
+        with (here.parent / "reboots").open("a") as log:
+            log.write(f"{here.name}\n")
+        writer.close()
+        self.booting.set()
+        await self.may_boot.wait()
+        daemon = Daemon(self._settings[here.name])
+        await daemon.start()
+        self._daemons[here.name] = daemon
+
+    def backend(self, name: str) -> FakeBackend:
+        """The hypervisor of a host."""
+        runtime = self._daemons[name].runtime
+        assert runtime is not None
+        backend = runtime.node_ctx.hypervisor()
+        assert isinstance(backend, FakeBackend)
+        return backend
+
+    async def stop(self) -> None:
+        await asyncio.gather(*(daemon.stop() for daemon in self._daemons.values()))
+
+
+@pytest.fixture(params=[MemberRole.VOTER])
+async def cluster(request: pytest.FixtureRequest) -> AsyncIterator[Cluster]:
+    with scratch_directory() as root:
+        made = Cluster(root)
+        await made.start(request.param)
+        yield made
+        await made.stop()
+
+
+@pytest.fixture
+async def hosts(cluster: Cluster, begin: Begin, tmp_path: Path) -> AsyncIterator[Hosts]:
+    script = cluster.root / "reboot"
+    script.write_text(REBOOT.format(python=sys.executable, socket=cluster.root / "boot.sock"))
+    script.chmod(0o755)
+    server = await asyncio.start_unix_server(cluster.boot, cluster.root / "boot.sock")
+    yield Hosts(tmp_path, begin, cluster.endpoints, str(script))
+    server.close()
+
+
+class Schedule:
+    """A playbook that runs again and again, and has web1 on node1. `changes` are what it did."""
+
+    def __init__(self, endpoints: list[str]) -> None:
+        self.changes: list[str] = []
+        self.away: set[str] = set()
+        self._client = Client(endpoints, timeout=60)
+        self._ends = threading.Event()
+
+    def run(self) -> None:
+        params = options(VM, name="web1", state="started", node="node1", vcpus=1)
+        while not self._ends.wait(0.2):  # as often as somebody may run it
+            try:
+                result = ensure(self._client, params, check_mode=False)
+            except ApiError as error:
+                result = {"changed": True, "away": "", "msg": f"it failed: {error}"}
+            self.away.add(result["away"])
+            if result["changed"]:
+                self.changes.append(result["msg"])
+        self._client.close()
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(asyncio.to_thread(self.run))
+            try:
+                yield
+            finally:
+                self._ends.set()
+
+
+async def put_vms(client: AsyncClient, root: Path) -> dict[str, str]:
+    """A VM at home on each node, which runs; the nodes by the VMs' names."""
+    disk = root / "disk.img"
+    disk.write_bytes(b"x" * MIB)
+    await client.upload_image(disk, "tiny", "1")
+    at = {"web1": "node1", "web2": "node2", "db1": "node3"}
+    for name, node in at.items():
+        spec = VmSpec(name=name, image="tiny:1", vcpus=1, memory_mib=128)
+        await client.create_vm(spec, power=Power.RUNNING, on_node=node)
+        await client.wait_vm(name, [WaitCondition.RUNNING])
+    return at
+
+
+async def running(client: AsyncClient) -> dict[str, str]:
+    """The nodes of the VMs that run, on nodes that take VMs."""
+    active = {one.name for one in (await client.nodes()).nodes if one.state is NodeState.ACTIVE}
+    vms = [vm for vm in await client.list_vms() if vm.status.state is VmState.RUNNING]
+    return {vm.spec.name: vm.node for vm in vms if vm.node in active}
+
+
+async def test_a_run_that_is_killed_goes_on_when_it_is_started_again(
+    cluster: Cluster, hosts: Hosts
+) -> None:
+    """It is killed while the first host boots. Each host boots once, every VM runs on and comes
+    home, and a playbook that wants one there meanwhile has nothing to do.
+    """
+    schedule = Schedule(list(cluster.endpoints.values()))
+    async with AsyncClient(cluster.endpoints["node1"], timeout=60) as client:
+        at = await put_vms(client, cluster.root)
+        hosts.need_reboot(NAMES)
+        async with schedule.running():
+            killed = hosts.begin()
+            async with asyncio.timeout(TIMEOUT_S):
+                await cluster.booting.wait()
+            hosts.kill(killed)
+            cluster.may_boot.set()
+            code, said = await asyncio.to_thread(hosts.run)
+        assert code == 0, said
+        assert sorted(hosts.reboots) == list(NAMES)
+        assert await running(client) == at
+    assert schedule.changes == []
+    assert any("rolling migration" in why for why in schedule.away), schedule.away
+
+
+@pytest.mark.parametrize("cluster", [MemberRole.AGENT], indirect=True)
+@pytest.mark.long
+async def test_two_agents_are_away_at_a_time(cluster: Cluster, hosts: Hosts) -> None:
+    """They are emptied one after the other, since the cluster does that with one node at a time."""
+    cluster.may_boot.set()
+    async with AsyncClient(cluster.endpoints["node1"], timeout=60) as client:
+        at = await put_vms(client, cluster.root)
+        hosts.need_reboot(["node2", "node3"])
+        code, said = await asyncio.to_thread(hosts.run, blixard_at_once=2)
+        assert code == 0, said
+        order = [said.index(words) for words in ("node2 is drained", "node3 is drained", "Reboot")]
+        assert max(order) == order[2], "both are empty before one boots"
+        assert sorted(hosts.reboots) == ["node2", "node3"]
+        assert await running(client) == at

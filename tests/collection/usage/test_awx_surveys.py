@@ -1,0 +1,126 @@
+"""Survey answers reach the cluster unchanged when they are passed the way AWX passes them."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.collection.conftest import ROOT, Play
+from tests.collection.modules.conftest import SMALL, Task, daemon, task
+from tests.collection.usage.awx_jobs import answered, extra_vars
+from tests.support.programs.daemon import DaemonProcess
+
+__all__ = ["daemon", "task"]
+
+SURVEYS = yaml.safe_load((ROOT / "awx/vars/surveys.yml").read_text())["awx_surveys"]
+# YAML would read all but the last three as something other than a string.
+TEXTS = (
+    *("", "3.20", "0042", "0", "0x1f", "1_000", "12:45", "off", "Yes", "null", "~", ".inf"),
+    *("2025-03-01", "7\n", "[1,2]", "it's", "{{ 6 * 7 }}"),
+)
+Job = Callable[..., str]
+
+
+@pytest.fixture
+def job(daemon: DaemonProcess, play: Play, tmp_path: Path) -> Job:
+    """Runs a playbook of awx/ with the answers and the defaults of its survey."""
+
+    def run(playbook: str, *arguments: str, **answers: object) -> str:
+        file = tmp_path / "extravars"
+        file.write_text(extra_vars(answered({"spec": SURVEYS[playbook]}, answers)))
+        book = ROOT / f"awx/playbooks/{playbook}.yml"
+        done = play(book, "-e", f"@{file}", *arguments, BLIXARD_ENDPOINT=daemon.endpoint)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    return run
+
+
+def reading(*names: str) -> list[dict[str, object]]:
+    """A task that prints the answers as JSON, in hexadecimal so that no callback reformats them."""
+    answers = f"query('blixard.core.answer', *{list(names)}) | to_json"
+    return [{"debug": {"msg": f"<{{{{ ({answers}).encode().hex() }}}}>"}}]
+
+
+def printed(output: str) -> object:
+    (digits,) = re.findall(r"<([0-9a-f]+)>", output)
+    return json.loads(bytes.fromhex(digits))
+
+
+@pytest.mark.slow
+def test_the_lookup_returns_the_text_that_takes_effect(play: Play, tmp_path: Path) -> None:
+    texts = {f"text{number}": text for number, text in enumerate(TEXTS)}
+    replaced = dict.fromkeys(("by_json", "by_pair", "by_yaml"), "01")
+    (tmp_path / "answers").write_text(extra_vars({**texts, **replaced, "number": 3}))
+    later = ('{"by_json": 5}', "by_pair=02", "{by_yaml: !unsafe '03'}")
+    arguments = [f"--extra-vars={text}" for text in ("@answers", *later)]
+    done = play(reading(*texts, *replaced, "number", "undefined"), *arguments)
+    assert printed(done.stdout) == [*TEXTS, 5, "02", "03", 3, ""], done.stderr
+
+
+@pytest.mark.slow
+def test_an_answer_that_cannot_be_read_again_is_never_changed(play: Play, tmp_path: Path) -> None:
+    file = tmp_path / "answers"
+    file.write_text(extra_vars({"version": "3.20"}))
+    remove = {"file": {"path": str(file), "state": "absent"}}
+    done = play([remove, *reading("version")], "-e", f"@{file}")
+    if done.returncode == 0:  # ansible-core 2.18 keeps the text
+        assert printed(done.stdout) == ["3.20"]
+    else:
+        assert "may have changed the value of version" in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("playbook", SURVEYS)
+def test_playbooks_read_every_text_answer_with_the_lookup(playbook: str) -> None:
+    files = [ROOT / f"{directory}/{playbook}.yml" for directory in ("awx/playbooks", "playbooks")]
+    text = "".join(file.read_text() for file in files if file.exists())
+    expressions = " ".join(re.findall(r"\{\{.*?\}\}|when: .*", text))
+    for question in SURVEYS[playbook]:
+        if question["type"] in ("text", "textarea"):
+            lookup = f"lookup('blixard.core.answer', '{question['variable']}')"
+            assert lookup in expressions
+            others = re.sub(r"'[^']*'", "", expressions)
+            assert not re.search(rf"\b{question['variable']}\b", others)
+
+
+@pytest.mark.slow
+def test_a_vm_is_created_without_keys_and_only_answered_settings_change(
+    job: Job, task: Task, tmp_path: Path
+) -> None:
+    disk = tmp_path / "disk.raw"
+    disk.write_bytes(bytes(2**20))
+    task("image", name="alpine", version="3.20", path=str(disk))
+    assert "alpine:3.20" in job("share_image", "--check", image_name="alpine", image_version="3.20")
+    job("create_vm", vm_name="0042", vm_image="alpine:3.20", vm_vcpus=3, vm_memory="96MiB")
+    (before,) = task("vm_info", name="0042")["vms"]
+    assert (before["spec"]["vcpus"], before["spec"]["memory_mib"]) == (3, 96)
+    job("create_vm", vm_name="0042", vm_disk="8MiB")
+    (after,) = task("vm_info", name="0042")["vms"]
+    assert after["spec"] == before["spec"] | {"disk_mib": 8}
+
+
+@pytest.mark.long
+def test_a_check_job_shows_the_diff_and_the_result(job: Job, task: Task) -> None:
+    output = job("create_vm", "--check", "--diff", vm_name="off", vm_image="tiny:1", vm_vcpus=2)
+    assert "+vcpus: 2" in output and "off would be started" in output
+    assert task("vm_info")["vms"] == []
+
+
+@pytest.mark.long
+def test_backup_restore_and_node_jobs_keep_their_answers(job: Job, task: Task) -> None:
+    for name in ("0", "other"):
+        task("vm", name=name, **SMALL)
+    task("backup", state="initialized")
+    job("backup", backup_vm="0", backup_max_age="0")
+    assert [backup["name"] for backup in task("backup_info")["backups"]] == ["0"]
+    job("restore", restore_vm="0", restore_new_name="010", restore_start="no")
+    assert task("vm_info", name="010")["vms"][0]["power"] == "stopped"
+    for reason in ("12:45", "[1,2]"):
+        job("drain_node", node_name="n1", node_reason=reason, blixard_unmovable="leave")
+        assert task("node", name="n1", state="cordoned")["node"]["reason"] == reason
+        job("activate_node", node_name="n1")

@@ -1,0 +1,296 @@
+"""A snapshot from the leader: in pieces, resumed, verified, installed."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.msgpack import encode
+from msgspec.structs import replace
+
+from blixard.consensus.core.messages import ConfState, HardState, Snapshot, SnapshotMeta
+from blixard.consensus.storage.files import StorageError
+from blixard.consensus.storage.raft import snapshot_receiver
+from blixard.consensus.storage.raft.snapshot_file import (
+    SnapshotFile,
+    SnapshotRef,
+    read_snapshot,
+    write_snapshot,
+)
+from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer, SnapshotReceiver
+from blixard.consensus.storage.raft.store import RaftStore
+from blixard.model.errors import BlixardError, Code
+from tests.consensus.storage.raft.inbound_snapshots import (
+    DATA,
+    META,
+    fully_received,
+    offer_of,
+    pieces,
+    snapshot_of,
+)
+from tests.consensus.storage.raft.power_loss import quick_directory
+from tests.consensus.storage.raft.samples import entries, everything, failing, flip, put, reopened
+
+
+def test_what_the_leader_sends_is_its_file(sent: SnapshotFile) -> None:
+    content = sent.path.read_bytes()
+    assert b"".join(sent.read_raw()) == content
+    assert b"".join(sent.read_raw(777)) == content[777:]
+    assert b"".join(sent.read_data()) == b"".join(DATA)
+    assert read_snapshot(sent.path) == sent
+
+
+@given(st.binary(max_size=200), st.data())
+def test_any_change_of_a_snapshot_file_is_seen(content: bytes, data: st.DataObject) -> None:
+    with quick_directory() as directory:
+        saved = write_snapshot(directory / "a.snapshot", META, [content])
+        whole = saved.path.read_bytes()
+        position = data.draw(st.integers(0, len(whole) - 1))
+        flip(saved.path, position)
+        assert isinstance(read_snapshot(saved.path), str)
+        saved.path.write_bytes(whole[:position])
+        assert isinstance(read_snapshot(saved.path), str)
+        saved.path.write_bytes(whole + b"\0")
+        assert isinstance(read_snapshot(saved.path), str)
+
+
+def test_it_replaces_the_log_with_what_follows_it(
+    store: RaftStore, root: Path, sent: SnapshotFile
+) -> None:
+    put(store, entries(1, 30, term=2, size=200), commit=9)
+    store.save_snapshot(SnapshotMeta(5, 2, ConfState()), [b"five"])
+    fully_received(store, sent)
+    # Received is not installed: the core may still say that it is not wanted.
+    assert store.snapshot().meta.index == 5
+    assert store.last_index() == 30
+    state = HardState(4, 0, 50)
+    store.save(state, entries(51, 53, term=4), must_sync=True, snapshot=snapshot_of(sent))
+    for found in (store, reopened(store, root)):
+        assert found.initial_state() == (state, META.conf_state)
+        assert (found.first_index(), found.term(50)) == (51, 4)
+        assert everything(found) == entries(51, 53, term=4)
+        assert found.newest_snapshot is not None
+        assert b"".join(found.newest_snapshot.read_data()) == b"".join(DATA)
+    assert [path.stem.lstrip("0") for path in (root / "states").iterdir()] == ["50"]
+    assert list((root / "incoming").iterdir()) == []
+    found.compact(50)
+    assert len(list((root / "entries").iterdir())) == 1
+    found.close()
+
+
+def test_a_stop_between_the_snapshot_and_the_log_is_made_up_for(
+    store: RaftStore, root: Path, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put(store, entries(1, 60, term=2), commit=9)
+    fully_received(store, sent)
+    failing(monkeypatch, "fdatasync", errno.EIO, where=lambda fd: fd == store._log._log._fd)
+    with pytest.raises(StorageError):
+        store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
+    segment = max((root / "entries").glob("*.log"))
+    with segment.open("r+b") as file:  # what was not synced is gone
+        file.truncate(store._log._log._segments[-1].size)
+    store = reopened(store, root)
+    assert store.initial_state() == (HardState(4, 0, 50), META.conf_state)
+    assert (store.first_index(), store.last_index()) == (51, 50)
+    store.close()
+
+
+def test_a_full_disk_in_the_middle_of_it_can_be_tried_again(
+    store: RaftStore, root: Path, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put(store, entries(1, 20, term=2), commit=9)
+    fully_received(store, sent)
+    failing(monkeypatch, "fdatasync", errno.ENOSPC, times=2)
+    step = (HardState(4, 0, 50), entries(51, 51, term=4))
+    with pytest.raises(BlixardError) as caught:
+        store.save(*step, must_sync=True, snapshot=snapshot_of(sent))
+    assert caught.value.code is Code.UNAVAILABLE
+    store.save(*step, must_sync=True, snapshot=snapshot_of(sent))
+    store = reopened(store, root)
+    assert everything(store) == step[1]
+    store.close()
+
+
+def test_a_snapshot_that_is_not_here_is_refused(store: RaftStore, sent: SnapshotFile) -> None:
+    put(store, entries(1, 20, term=2), commit=9)
+    with pytest.raises(BlixardError, match="nothing of it is here") as caught:
+        store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
+    assert caught.value.code is Code.FAILED_PRECONDITION
+    receiver = store.receive_snapshot(offer_of(sent))
+    receiver.write(0, sent.path.read_bytes()[:9000])
+    receiver.close()
+    with pytest.raises(BlixardError, match="has not been received"):
+        store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
+    assert everything(store) == entries(1, 20, term=2)
+
+
+def test_it_goes_on_where_a_broken_connection_left_it_also_after_a_restart(
+    store: RaftStore, root: Path, sent: SnapshotFile
+) -> None:
+    content = sent.path.read_bytes()
+    receiver = store.receive_snapshot(offer_of(sent))
+    receiver.write(0, content[:10_000])
+    receiver.close()
+    receiver.close()
+    store = reopened(store, root)
+    receiver = store.receive_snapshot(offer_of(sent))
+    assert receiver.offset == 10_000
+    for offset, piece in pieces(sent, start=10_000):
+        receiver.write(offset, piece)
+    assert receiver.finish().meta == META
+    receiver.close()
+    # All of it is here, also for another attempt.
+    store = reopened(store, root)
+    again = store.receive_snapshot(offer_of(sent))
+    assert again.offset == len(content)
+    assert again.finish().ref == sent.ref
+    store.close()
+
+
+def test_a_killed_receiver_goes_on_from_what_was_synced(
+    store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(snapshot_receiver, "SYNC_BYTES", 5000)
+    receiver = store.receive_snapshot(offer_of(sent))
+    for offset, piece in list(pieces(sent))[:5]:
+        receiver.write(offset, piece)
+    assert receiver.offset == 15_000
+    again = store.receive_snapshot(offer_of(sent))
+    assert again.offset == 12_000
+    receiver._close_file()
+    again.close()
+
+
+@pytest.mark.parametrize("change", ["flip", "cut", "gone", "progress"])
+def test_a_part_that_is_not_what_was_noted_is_begun_anew(
+    store: RaftStore, root: Path, sent: SnapshotFile, change: str
+) -> None:
+    receiver = store.receive_snapshot(offer_of(sent))
+    receiver.write(0, sent.path.read_bytes()[:10_000])
+    receiver.close()
+    part = root / "incoming" / "incoming.part"
+    if change == "flip":
+        flip(part, 5000)
+    elif change == "cut":
+        part.write_bytes(part.read_bytes()[:-1])
+    elif change == "gone":
+        part.unlink()
+    else:
+        flip(root / "incoming" / "progress", 9)
+    receiver = store.receive_snapshot(offer_of(sent))
+    assert receiver.offset == 0
+    receiver.close()
+    fully_received(store, sent)
+
+
+def test_another_offer_replaces_what_is_here(store: RaftStore, sent: SnapshotFile) -> None:
+    receiver = store.receive_snapshot(offer_of(sent))
+    receiver.write(0, sent.path.read_bytes()[:10_000])
+    receiver.close()
+    other = replace(offer_of(sent), ref=SnapshotRef(sent.ref.size, bytes(32)))
+    second = store.receive_snapshot(other)
+    assert second.offset == 0
+    second.discard()
+    first = store.receive_snapshot(offer_of(sent))
+    assert first.offset == 0
+    first.close()
+
+
+def test_pieces_lost_doubled_or_beyond_the_end_change_nothing(
+    store: RaftStore, sent: SnapshotFile
+) -> None:
+    content = sent.path.read_bytes()
+    receiver = store.receive_snapshot(offer_of(sent))
+    receiver.write(0, content[:5000])
+    for offset in (0, 4999, 5001, 9000):
+        with pytest.raises(BlixardError, match="here up to 5000") as caught:
+            receiver.write(offset, content[offset : offset + 100])
+        assert caught.value.code is Code.CONFLICT
+    with pytest.raises(BlixardError, match="bytes that were promised"):
+        receiver.write(5000, content[5000:] + b"\0")
+    with pytest.raises(BlixardError, match=r"5000 of \d+ bytes of the snapshot are here"):
+        receiver.finish()
+    receiver.write(5000, content[5000:])
+    receiver.finish()
+
+
+@pytest.mark.parametrize("wrong", ["byte", "meta", "seal", "other"])
+def test_what_is_not_what_was_promised_never_counts(
+    store: RaftStore, root: Path, sent: SnapshotFile, wrong: str
+) -> None:
+    content = bytearray(sent.path.read_bytes())
+    offer = offer_of(sent)
+    if wrong == "byte":
+        content[2000] ^= 1
+    elif wrong == "seal":
+        content[-1] ^= 1
+    elif wrong == "meta":
+        offer = replace(offer, meta=SnapshotMeta(51, 4, META.conf_state))
+    else:
+        other = write_snapshot(sent.path, META, [bytes(40_000)])
+        content = bytearray(other.path.read_bytes())
+    receiver = store.receive_snapshot(offer)
+    receiver.write(0, bytes(content))
+    with pytest.raises(BlixardError, match="did not arrive whole") as caught:
+        receiver.finish()
+    assert caught.value.code is Code.INTERNAL
+    assert list((root / "incoming").iterdir()) == []
+    with pytest.raises(BlixardError, match="has not been received"):
+        snapshot = Snapshot(offer.meta, encode(offer.ref))
+        store.save(HardState(4, 0, 51), (), must_sync=True, snapshot=snapshot)
+
+
+@pytest.mark.parametrize("step", ["write", "fdatasync", "replace"])
+def test_without_space_it_goes_on_from_what_is_surely_here(
+    store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    monkeypatch.setattr(snapshot_receiver, "SYNC_BYTES", 5000)
+    receiver = store.receive_snapshot(offer_of(sent))
+    content = sent.path.read_bytes()
+    receiver.write(0, content[:6000])
+    receiver.write(6000, content[6000:8000])
+    failing(monkeypatch, step, errno.ENOSPC)
+    with pytest.raises(BlixardError) as caught:
+        receiver.write(8000, content[8000:12_000])
+    assert caught.value.code is Code.UNAVAILABLE
+    assert receiver.offset == 6000
+    receiver.write(6000, content[6000:])
+    receiver.finish()
+
+
+def test_a_failed_sync_ends_the_process(
+    store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    receiver = store.receive_snapshot(offer_of(sent))
+    receiver.write(0, sent.path.read_bytes())
+    failing(monkeypatch, "fdatasync", errno.EIO)
+    with pytest.raises(StorageError):
+        receiver.finish()
+    receiver.close()
+
+
+def test_what_an_older_snapshot_left_is_removed_at_the_start(
+    store: RaftStore, root: Path, sent: SnapshotFile
+) -> None:
+    receiver = store.receive_snapshot(offer_of(sent))
+    receiver.write(0, sent.path.read_bytes()[:10_000])
+    receiver.close()
+    put(store, entries(1, 60), commit=60)
+    store = reopened(store, root)
+    assert len(list((root / "incoming").iterdir())) == 2
+    store.save_snapshot(SnapshotMeta(55, 1, ConfState()), [b"state"])
+    store = reopened(store, root)
+    assert list((root / "incoming").iterdir()) == []
+    store.close()
+
+
+@pytest.mark.parametrize(
+    "ref", [SnapshotRef(32, bytes(32)), SnapshotRef(0, bytes(32)), SnapshotRef(900, b"short")]
+)
+def test_an_offer_that_can_be_no_snapshot_is_refused(tmp_path: Path, ref: SnapshotRef) -> None:
+    with pytest.raises(BlixardError) as caught:
+        SnapshotReceiver(tmp_path, SnapshotOffer(meta=META, ref=ref))
+    assert caught.value.code is Code.INVALID_ARGUMENT

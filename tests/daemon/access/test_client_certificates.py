@@ -1,0 +1,97 @@
+"""A certificate of the cluster's in place of a token: for whom it was made, until it is revoked."""
+
+from __future__ import annotations
+
+import ssl
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from blixard.client import Client
+from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError, Code
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
+
+
+@pytest.fixture(scope="module")
+def daemon() -> Iterator[DaemonProcess]:
+    with scratch_directory() as root:
+        daemon = DaemonProcess(root, settings={"transport.mode": "dual"})
+        daemon.start()
+        yield daemon
+        daemon.close()
+
+
+def certified(daemon: DaemonProcess, file: Path, wire: str = "https") -> Client:
+    endpoint = daemon.https_endpoint if wire == "https" else f"quic://{daemon.ready['quic']}"
+    return Client(endpoint, ca_file=daemon.ca_file, cert_file=str(file))
+
+
+@pytest.mark.parametrize("wire", ["https", "quic"])
+def test_it_acts_as_its_token_until_that_is_revoked(
+    daemon: DaemonProcess, tmp_path: Path, wire: str
+) -> None:
+    file = tmp_path / "ci.pem"
+    with Client(daemon.endpoint) as local:
+        file.write_bytes(local.create_certificate("ci", Role.VIEWER, tenants=("acme",)))
+        (token,) = (one for one in local.tokens() if not one.revoked)
+        assert (token.name, token.role, token.tenants) == ("ci", Role.VIEWER, ("acme",))
+        with certified(daemon, file, wire) as client:
+            assert client.list_vms() == ()
+            with pytest.raises(BlixardError, match=r"certificate:ci \(viewer\) lacks") as caught:
+                client.create_volume("data", 1)
+            assert caught.value.code is Code.PERMISSION_DENIED
+            local.revoke_token(token.id)
+            with pytest.raises(BlixardError, match="certificate ci has been revoked") as caught:
+                client.list_vms()
+            assert caught.value.code is Code.UNAUTHENTICATED
+
+
+def test_a_members_certificate_is_no_callers(daemon: DaemonProcess) -> None:
+    member = daemon.data_dir / "pki" / "node.pem"
+    with (
+        certified(daemon, member) as client,
+        pytest.raises(BlixardError, match="nobody's who may call here") as caught,
+    ):
+        client.list_vms()
+    assert caught.value.code is Code.UNAUTHENTICATED
+
+
+def test_another_clusters_certificate_ends_the_connection(
+    daemon: DaemonProcess, tmp_path: Path
+) -> None:
+    with scratch_directory() as root:
+        other = DaemonProcess(root)
+        other.start()
+        with Client(other.endpoint) as client:
+            (tmp_path / "ci.pem").write_bytes(client.create_certificate("ci", Role.ADMIN))
+        other.close()
+    with certified(daemon, tmp_path / "ci.pem") as client, pytest.raises(BlixardError) as caught:
+        client.list_vms()
+    assert caught.value.code is Code.UNAVAILABLE
+
+
+def test_web_pages_cannot_use_the_certificate_of_a_browser(
+    daemon: DaemonProcess, tmp_path: Path
+) -> None:
+    """A browser shows it for whatever page asks, and says with Origin that one does."""
+    file = tmp_path / "ci.pem"
+    with Client(daemon.endpoint) as local:
+        file.write_bytes(local.create_certificate("browser", Role.ADMIN))
+    context = ssl.create_default_context(cafile=daemon.ca_file)
+    context.load_cert_chain(file)
+
+    def ask(**headers: str) -> int:
+        url = f"{daemon.https_endpoint}/v1/VmService/ListVms"
+        request = urllib.request.Request(url, data=b"{}", headers=headers)
+        try:
+            with urllib.request.urlopen(request, context=context, timeout=60) as reply:
+                return int(reply.status)
+        except urllib.error.HTTPError as error:
+            return error.code
+
+    assert ask() == 200
+    assert ask(Origin="https://elsewhere.example") == 403

@@ -1,0 +1,85 @@
+"""Real daemons as agents: they have their VMs and the cluster's state, whatever the others do."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from blixard.client.aio import AsyncClient
+from blixard.model.cluster import Member, Role
+from blixard.model.member import MemberRole
+from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
+from tests.daemon.cluster.test_cluster import until
+from tests.daemon.test_lifecycle import get
+from tests.support.clusters.daemons import Cluster
+from tests.support.programs.daemon import scratch_directory
+
+pytestmark = pytest.mark.slow
+
+
+async def has_token(client: AsyncClient, name: str) -> bool:
+    return name in {token.name for token in await client.tokens()}
+
+
+async def test_an_agent_runs_vms_and_outlives_each_member(tmp_path: Path) -> None:
+    disk = tmp_path / "disk.raw"
+    disk.write_bytes(bytes(2**20))
+    with scratch_directory() as root:
+        async with Cluster(root, agents=1) as cluster, AsyncClient(cluster.endpoint("a1")) as agent:
+            await agent.upload_image(disk, "disk", "1")
+            await agent.create_vm(VmSpec(name="web1", image="disk:1"), power=Power.RUNNING)
+            async with AsyncClient(cluster.endpoint("n2")) as other:
+                # Asked elsewhere, done there.
+                await other.wait_vm("web1", [WaitCondition.RUNNING])
+                assert (await other.vm("web1")).node == "a1"
+                await other.restart_vm("web1")
+
+            # One after the other, so that it is also the one that the agent follows.
+            for name in ("n1", "n2", "n3"):
+                await cluster.kill(name)
+                await agent.create_token(f"without-{name}", Role.VIEWER)
+                assert await has_token(agent, f"without-{name}")
+                await cluster.recover()
+
+            await agent.wait_vm("web1", [WaitCondition.RUNNING])
+            before = (await agent.vm("web1")).status
+            daemon = cluster.daemons["a1"]
+            await asyncio.to_thread(daemon.stop)
+            for name in ("n1", "n2", "n3"):
+                cluster.freeze(name)
+            await asyncio.to_thread(daemon.start)
+
+            async def says_so() -> bool:
+                status, body = await asyncio.to_thread(get, daemon, "/ready")
+                return status == 503 and "does not follow the cluster" in str(body)
+
+            await until(says_so)
+            await cluster.recover()
+            after = (await agent.vm("web1")).status
+            assert (after.state, after.since_ms) == (VmState.RUNNING, before.since_ms)
+
+
+async def test_members_become_agents_and_agents_members() -> None:
+    with scratch_directory() as root:
+        async with Cluster(root, agents=1) as cluster, AsyncClient(cluster.endpoint("n1")) as first:
+
+            async def seen(name: str, holds: Callable[[Member], bool]) -> None:
+                async def now() -> bool:
+                    members = {one.name: one for one in (await first.members()).members}
+                    return holds(members[name])
+
+                await until(now)
+
+            await first.set_member_role("a1", MemberRole.VOTER)
+            await seen("a1", lambda member: member.votes)
+            await first.set_member_role("n3", MemberRole.AGENT)
+            await asyncio.to_thread(cluster.daemons["n3"].wait_event, "follows_member")
+            await seen("n3", lambda member: not member.votes)
+
+            await cluster.kill("n2")  # of n1, n2 and a1, so that a1's vote is needed
+            async with AsyncClient(cluster.endpoint("n3")) as third:
+                await third.create_token("kept", Role.VIEWER)
+                assert await has_token(third, "kept")

@@ -1,0 +1,220 @@
+"""Data and clusters of earlier versions, taken over by today's."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.client.address import Credentials, parse
+from blixard.client.aio import AsyncClient
+from blixard.client.connect import open_wire
+from blixard.model.cluster import Role
+from blixard.model.command import FEATURE_LEVEL, MEMBERS_LEVEL
+from blixard.model.member import MemberRole
+from blixard.model.tenant import DEFAULT
+from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
+from blixard.security.peer_id import ensure_peer_key, id_of
+from tests.conftest import Daemons
+from tests.daemon.cluster.test_cluster import free_address, join, until
+from tests.support.clusters.daemons import TIMEOUT_SECONDS, Cluster
+from tests.support.clusters.load import Load
+from tests.support.programs.daemon import ROOT, scratch_directory
+from tests.support.programs.released_versions import extract_version
+from tests.system.linearizable.vms import IMAGE, prepare
+
+RELEASE = "833dc1959638d426c7e4c3fed1857644346a2647"
+"""Version 0.2.0, which knows clusters of one node."""
+FIRST_CLUSTERS = "9319279ff329d80e86ce4153b57b83ec50057293"
+"""One of the first commits whose daemons form clusters; it knows feature level 3."""
+WITHOUT_PEER_IDS = "c377da54f801e95b280186d3b94133ddcdf5a69c"
+"""Version 0.3.0."""
+
+
+class VmLoad(Load):
+    """Each client changes a VM of its own as well."""
+
+    async def set_up(self, client: AsyncClient, number: int) -> None:
+        """See Load."""
+        spec = VmSpec(name=f"vm{number}", image=":".join(IMAGE))
+        await client.create_vm(spec, power=Power.RUNNING)
+
+    async def run_round(
+        self, writer: AsyncClient, other: AsyncClient, number: int, mark: str
+    ) -> None:
+        """See Load."""
+        changed = await writer.update_vm(VmSpec(name=f"vm{number}", description=mark))
+        seen = await other.vm(f"vm{number}")
+        assert (seen.spec.description, seen.revision) == (mark, changed.revision)
+        await super().run_round(writer, other, number, mark)
+
+    async def check(self, client: AsyncClient) -> None:
+        """See Load."""
+        await super().check(client)
+        tokens = {token.name for token in await client.tokens()}
+        for vm in await client.list_vms():
+            assert vm.spec.description in tokens, "its last change is acknowledged"
+            await client.wait_vm(vm.spec.name, [WaitCondition.RUNNING])
+
+
+async def upgrade(cluster: Cluster, name: str, load: Load) -> None:
+    """Replace the program of a member, as a package's upgrade does, while others serve."""
+    daemon = cluster.daemons[name]
+    load.targets.remove(name)
+    assert await asyncio.to_thread(daemon.stop) == 0
+    await load.wait_for_rounds()
+    daemon.program = ROOT
+    await asyncio.to_thread(daemon.start)
+    await cluster.wait_converged()
+    load.targets.append(name)
+    await load.wait_for_rounds()
+
+
+async def level(cluster: Cluster, name: str) -> int:
+    async with AsyncClient(cluster.endpoint(name)) as client:
+        return (await client.members()).level
+
+
+async def states(cluster: Cluster, directory: Path) -> set[bytes]:
+    """The replicated state as each member has it."""
+    found = set()
+    for name in cluster.names:
+        async with AsyncClient(cluster.endpoint(name)) as client:
+            file = directory / f"{name}.state"
+            await client.backup_state(file, overwrite=True)
+            found.add(file.read_bytes())
+    return found
+
+
+@pytest.mark.long
+async def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path) -> None:
+    earlier = extract_version(FIRST_CLUSTERS, tmp_path / "earlier")
+    settings = {"consensus.snapshot_every_entries": "100"}  # so that some are read by the other
+    with scratch_directory() as root:
+        async with Cluster(root, program=earlier, settings=settings) as cluster:
+            await prepare(cluster, root)
+            first, second, last = cluster.names
+            ways = {
+                name: open_wire(parse(at), Credentials()) for name, at in cluster.endpoints.items()
+            }
+            async with VmLoad(ways) as load:
+                await load.wait_for_rounds()
+                await upgrade(cluster, first, load)
+                async with AsyncClient(cluster.endpoint(first)) as client:
+                    await client.transfer_leadership(first)  # the new program leads the old one
+                await load.wait_for_rounds()
+                await upgrade(cluster, second, load)
+                assert await level(cluster, first) == MEMBERS_LEVEL
+                await upgrade(cluster, last, load)
+
+                async def activated() -> bool:
+                    return await level(cluster, last) == FEATURE_LEVEL
+
+                await until(activated)
+                await load.wait_for_rounds()
+
+            async with AsyncClient(cluster.endpoint(last)) as client:
+                await load.check(client)
+            await until(agreed(cluster, tmp_path))
+
+
+def agreed(cluster: Cluster, directory: Path) -> Callable[[], Awaitable[bool]]:
+    """Whether all members have the same state; one may be about to hear of the last change."""
+
+    async def same() -> bool:
+        return len(await states(cluster, directory)) == 1
+
+    return same
+
+
+@pytest.mark.slow
+async def test_members_of_0_3_0_get_peer_ids_one_after_the_other(tmp_path: Path) -> None:
+    earlier = extract_version(WITHOUT_PEER_IDS, tmp_path / "earlier")
+    with scratch_directory() as root:
+        async with Cluster(root, size=1, agents=1, program=earlier) as cluster:
+
+            async def upgrade_to_today(name: str) -> None:
+                daemon = cluster.daemons[name]
+                assert await asyncio.to_thread(daemon.stop) == 0
+                daemon.program = ROOT
+                await asyncio.to_thread(daemon.start)
+                await cluster.wait_converged()
+
+            def peer_id(name: str) -> str:
+                return id_of(ensure_peer_key(cluster.daemons[name].data_dir / "pki"))
+
+            async def renewed_with(peer_id: str) -> None:
+                """Its renewal works as soon as the agent follows the voter again."""
+                async with AsyncClient(cluster.endpoint("a1")) as agent:
+
+                    async def renewed() -> bool:
+                        return (await agent.renew_certificate()).peer_id == peer_id
+
+                    await until(renewed)
+
+            await upgrade_to_today("a1")
+            await renewed_with("")  # by a voter that knows of none
+            await upgrade_to_today("n1")
+            async with AsyncClient(cluster.endpoint("n1")) as voter:
+                assert (await voter.member_certificate()).peer_id == peer_id("n1")
+            await renewed_with(peer_id("a1"))
+
+
+def known_before(vm: Vm) -> Vm:
+    """A VM without what earlier versions do not tell: its tenant, and its guest's machine type."""
+    return replace(vm, tenant=vm.tenant or DEFAULT, status=replace(vm.status, machine=""))
+
+
+async def everything(client: AsyncClient) -> tuple[object, ...]:
+    """What the cluster has, as callers see it. Earlier versions know no tenants: all is one's."""
+    return (
+        [known_before(vm) for vm in await client.list_vms()],
+        [replace(image, tenant=image.tenant or DEFAULT) for image in await client.images()],
+        await client.tokens(),
+        [replace(volume, tenant=volume.tenant or DEFAULT) for volume in await client.volumes()],
+    )
+
+
+@pytest.mark.slow
+async def test_a_node_of_0_2_0_is_taken_over_and_others_join_it(
+    daemons: Daemons, tmp_path: Path
+) -> None:
+    earlier = extract_version(RELEASE, tmp_path / "earlier")
+    daemon = daemons(program=earlier, settings={"cluster.bind_address": None})
+    await asyncio.to_thread(daemon.start)
+    disk = tmp_path / "base.raw"
+    disk.write_bytes(b"boot" * 2**18)
+    async with AsyncClient(daemon.endpoint) as client:
+        await client.upload_image(disk, *IMAGE)
+        image = ":".join(IMAGE)
+        await client.create_volume("data", 16)
+        await client.volume("data", wait_seconds=TIMEOUT_SECONDS)
+        with_all = VmSpec(name="web", image=image, user_data="#cloud-config\n")
+        await client.create_vm(with_all, power=Power.RUNNING)
+        await client.create_vm(VmSpec(name="off", image=image), power=Power.STOPPED)
+        await client.wait_vm("web", [WaitCondition.RUNNING])
+        await client.wait_vm("off", [WaitCondition.STOPPED])
+        token = await client.create_token("ci", Role.ADMIN)
+        before = await everything(client)
+    assert await asyncio.to_thread(daemon.stop) == 0
+
+    daemon.program = ROOT
+    daemon.settings["cluster.bind_address"] = free_address()
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.https_endpoint, token=token, ca_file=daemon.ca_file) as client:
+        assert await everything(client) == before
+
+    joining = daemons(name="n2", settings={"cluster.bind_address": free_address()})
+    await asyncio.to_thread(joining.start)
+    await join(daemon, joining, MemberRole.VOTER)
+    async with AsyncClient(joining.endpoint) as client:
+        assert await everything(client) == before
+
+        async def both_vote() -> bool:
+            return [one.votes for one in (await client.members()).members] == [True, True]
+
+        await until(both_vote)
+        await client.update_vm(VmSpec(name="web", description="changed by the other"))

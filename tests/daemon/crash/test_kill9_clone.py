@@ -1,0 +1,203 @@
+"""kill -9 of the daemon at each step of a clone, a rename, an export and an import."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+
+from blixard.client.aio import AsyncClient
+from blixard.client.retry import RetryPolicy
+from blixard.model.errors import BlixardError
+from blixard.model.vm import Power, VmSpec, WaitCondition
+from tests.conftest import Daemons
+from tests.support.programs.daemon import AFTER_IMPORTS, DaemonProcess
+
+W = WaitCondition
+# Dies at the first call of a function, before or after the work that it does.
+PRELUDE = """
+import os
+from blixard.{module} import {owner}
+def plant(owner, name, before):
+    real = getattr(owner, name)
+    def die():
+        if not os.path.exists({mark!r}):
+            open({mark!r}, "x").close()
+            os.kill(os.getpid(), 9)
+    def sync(*given, **named):
+        {first}die()
+        done = real(*given, **named)
+        {last}die()
+        return done
+    async def work(*given, **named):
+        {first}die()
+        done = await real(*given, **named)
+        {last}die()
+        return done
+    setattr(owner, name, work if __import__("inspect").iscoroutinefunction(real) else sync)
+plant({owner}, {name!r}, {before})
+"""
+
+STEPS = {
+    "nothing is copied yet": ("hypervisor.disks.copy", "DiskCopy", "step", True),
+    "half is copied": ("hypervisor.disks.copy", "DiskCopy", "step", False),
+    "all is copied": ("hypervisor.disks.copy", "DiskCopy", "finish", True),
+    "the copy has its name": ("hypervisor.disks.copy", "DiskCopy", "finish", False),
+    "the copy is noted": ("hypervisor.fake", "FakeBackend", "_define", True),
+    "the clone is defined": ("hypervisor.fake", "FakeBackend", "_define", False),
+}
+
+
+def planted(mark: Path, step: tuple[str, str, str, bool]) -> str:
+    module, owner, name, before = step
+    return AFTER_IMPORTS + PRELUDE.format(
+        module=module,
+        owner=owner,
+        name=name,
+        before=before,
+        mark=str(mark),
+        first="" if before else "None and ",
+        last="None and " if before else "",
+    )
+
+
+async def a_source(daemon: DaemonProcess, tmp_path: Path) -> tuple[str, bytes]:
+    """web1, off, with 100 MiB of its own; its UUID and those bytes."""
+    image = tmp_path / "base.raw"
+    image.write_bytes(b"boot" * 1024)
+    async with AsyncClient(daemon.endpoint) as client:
+        await client.upload_image(image, "base", "1")
+        vm = await client.create_vm(VmSpec(name="web1", image="base"), power=Power.STOPPED)
+        await client.wait_vm("web1", [W.DEFINED])
+    disk = daemon.data_dir / "vms" / vm.uuid / "root.qcow2"
+    with disk.open("ab") as file:
+        file.write(os.urandom(1 << 20) * 100)
+    return vm.uuid, disk.read_bytes()
+
+
+def stored(daemon: DaemonProcess) -> set[str]:
+    """The names of the image store's files."""
+    return {path.name for path in (daemon.data_dir / "images").rglob("*") if path.is_file()}
+
+
+def clones(daemon: DaemonProcess, source: str) -> list[Path]:
+    return [path for path in (daemon.data_dir / "vms").iterdir() if path.name != source]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", STEPS)
+async def test_a_clone_is_finished(daemons: Daemons, tmp_path: Path, step: str) -> None:
+    daemon = daemons()
+    await asyncio.to_thread(daemon.start)
+    uuid, content = await a_source(daemon, tmp_path)
+    await asyncio.to_thread(daemon.stop)
+    mark = tmp_path / "died"
+    daemon.prelude = planted(mark, STEPS[step])
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.endpoint) as client:
+        made = await client.clone_vm("web1", VmSpec(name="web2"), power=Power.RUNNING)
+        assert await asyncio.to_thread(daemon.wait) == -9
+    assert mark.exists()
+    left = clones(daemon, uuid)
+    whole = [path for path in left if (path / "root.qcow2").exists()]
+    for path in whole:
+        assert (path / "root.qcow2").read_bytes() == content, "whole or not at all"
+    if not whole:
+        # Whoever gives up instead of waiting leaves nothing.
+        assert step not in {"the copy has its name", "the copy is noted", "the clone is defined"}
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.endpoint) as client:
+        vm = (await client.wait_vm("web2", [W.RUNNING], timeout_seconds=60)).vm
+        assert vm is not None
+        assert vm.uuid == made.uuid
+        disk = daemon.data_dir / "vms" / vm.uuid / "root.qcow2"
+        assert disk.read_bytes() == content
+        assert not list(disk.parent.glob("*.partial"))
+        await client.start_vm("web1")
+        await client.wait_vm("web1", [W.RUNNING], timeout_seconds=60)
+        await client.delete_vm("web2", force=True)
+        await client.wait_vm("web2", [W.ABSENT], timeout_seconds=60)
+    assert clones(daemon, uuid) == []
+    assert await asyncio.to_thread(daemon.stop) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("before", [True, False])
+async def test_a_rename_is_finished(daemons: Daemons, tmp_path: Path, before: bool) -> None:
+    daemon = daemons()
+    await asyncio.to_thread(daemon.start)
+    await a_source(daemon, tmp_path)
+    await asyncio.to_thread(daemon.stop)
+    daemon.prelude = planted(
+        tmp_path / "died", ("hypervisor.fake", "FakeBackend", "_rename", before)
+    )
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.endpoint) as client:
+        await client.rename_vm("web1", "shop")
+        assert await asyncio.to_thread(daemon.wait) == -9
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.endpoint) as client:
+        await client.start_vm("shop")
+        await client.wait_vm("shop", [W.RUNNING], timeout_seconds=60)
+        assert [vm.spec.name for vm in await client.list_vms()] == ["shop"]
+    (record,) = (daemon.data_dir / "fake").glob("*.json")
+    assert '"name":"shop"' in record.read_text()
+    assert await asyncio.to_thread(daemon.stop) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("before", [True, False])
+async def test_an_import_is_made_whole_or_leaves_nothing(
+    daemons: Daemons, tmp_path: Path, before: bool
+) -> None:
+    daemon = daemons()
+    await asyncio.to_thread(daemon.start)
+    image = tmp_path / "base.raw"
+    image.write_bytes(b"boot" * 1024)
+    archive = tmp_path / "web1.tar"
+    async with AsyncClient(daemon.endpoint) as client:
+        await client.upload_image(image, "base", "1")
+        await client.create_vm(VmSpec(name="web1", image="base"), power=Power.STOPPED)
+        await client.wait_vm("web1", [W.DEFINED])
+        await client.export_vm("web1", archive)
+        recorded = stored(daemon)
+    await asyncio.to_thread(daemon.stop)
+    daemon.prelude = planted(
+        tmp_path / "died", ("images.importing.upload", "Upload", "commit", before)
+    )
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.endpoint, retry=RetryPolicy(attempts=1)) as client:
+        with pytest.raises(BlixardError):
+            await client.import_vm(archive, name="web2")
+    assert await asyncio.to_thread(daemon.wait) == -9
+    whole = {name for name in stored(daemon) if not name.endswith(".partial")}
+    assert (whole == recorded) is before
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.endpoint) as client:
+        assert stored(daemon) == recorded, "bytes without a record go at the start"
+        assert [vm.spec.name for vm in await client.list_vms()] == ["web1"]
+        await client.import_vm(archive, name="web2", power=Power.RUNNING)
+        await client.wait_vm("web2", [W.RUNNING], timeout_seconds=60)
+    assert await asyncio.to_thread(daemon.stop) == 0
+
+
+@pytest.mark.slow
+async def test_an_export_that_is_killed_leaves_nothing(daemons: Daemons, tmp_path: Path) -> None:
+    daemon = daemons()
+    await asyncio.to_thread(daemon.start)
+    uuid, _ = await a_source(daemon, tmp_path)
+    await asyncio.to_thread(daemon.stop)
+    daemon.prelude = planted(tmp_path / "died", ("images.blobs.verify", "Rehash", "step", False))
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.endpoint, retry=RetryPolicy(attempts=1)) as client:
+        with pytest.raises(BlixardError):
+            await client.export_vm("web1", tmp_path / "web1.tar")
+    assert await asyncio.to_thread(daemon.wait) == -9
+    assert [path.name for path in (daemon.data_dir / "vms").iterdir()] == [uuid]
+    assert not list(tmp_path.glob("*web1.tar*"))
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.endpoint) as client:
+        assert await client.export_vm("web1", tmp_path / "web1.tar")
+    assert await asyncio.to_thread(daemon.stop) == 0

@@ -1,0 +1,341 @@
+"""Hosts join over real TLS: what a member gets, and each way in which one is refused."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import grpc
+import pytest
+from cryptography import x509
+from msgspec.structs import replace
+
+from blixard.client.pinned import open_pinned
+from blixard.consensus.storage.raft.identity import Identity, read_identity
+from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.daemon.joining import attempt, staging
+from blixard.daemon.joining import joiner as joiner_module
+from blixard.daemon.joining.joiner import Joiner
+from blixard.daemon.peers.certificate import renew_via_voter
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.audit import AuditEvent
+from blixard.model.errors import BlixardError, Code
+from blixard.model.member import MemberRole
+from blixard.schema.methods import BY_KEY, Kind
+from blixard.security import enrolment, pki
+from blixard.security.certificate_request import new_request
+from blixard.security.certificates import new_key
+from blixard.security.identity import local
+from blixard.security.node_identity import NodeIdentity
+from blixard.security.peer_id import certified_id, ensure_peer_key, id_of
+from blixard.services.base.call import Call
+from blixard.transport.endpoint import Endpoint
+from tests.support.clusters.seed_node import SeedNode, node_settings, seed_node
+from tests.support.network.response_dropping_proxy import response_dropping_proxy
+from tests.support.programs.daemon import scratch_directory
+
+HOST = "127.0.0.1:7102"
+
+
+@pytest.fixture
+async def first() -> AsyncIterator[SeedNode]:
+    with scratch_directory() as root:
+        async with seed_node(root) as made:
+            yield made
+
+
+def joiner(root: Path, name: str = "second", address: str = HOST) -> Joiner:
+    (root / "data").mkdir(parents=True, exist_ok=True)
+    return Joiner(node_settings(root, name, advertise_address=address), old_cluster_id="")
+
+
+async def denied(first: SeedNode) -> list[AuditEvent]:
+    """What the audit log has of calls that were refused."""
+    trail = first.node.audit
+    await asyncio.to_thread(trail.flush)
+    return [
+        event for event in await asyncio.to_thread(lambda: list(trail.read())) if event.code != "ok"
+    ]
+
+
+@pytest.mark.parametrize("wire", ["grpc", "https"])
+async def test_a_host_gets_what_a_voter_has(first: SeedNode, tmp_path: Path, wire: str) -> None:
+    token = await first.token()
+    who = await joiner(tmp_path).stage([first.address(wire)], token)
+    data = tmp_path / "data"
+    staging.commit(data)
+    assert staging.complete(data)
+
+    member = first.state.members["second"]
+    assert (member.role, member.address, member.id) == (MemberRole.VOTER, HOST, who.number)
+    assert read_identity(data / "raft")[0] == Identity(  # type: ignore[index]
+        cluster_id=first.state.cluster_id, node_id=who.number, incarnation=1
+    )
+    founders = Path(first.daemon.settings.node.data_dir, "pki")
+    for name in ("ca.pem", "ca.key", "secrets.key"):
+        assert (data / "pki" / name).read_bytes() == (founders / name).read_bytes()
+    own = first.state.members["founder"]
+    assert [(one.name, one.id) for one in staging.initial_members(data)] == [("founder", own.id)]
+    held = pki.ensure(data / "pki", identity=who, names=["localhost"], now=datetime.now(UTC))
+    assert held.ca_fingerprint == first.ca_sha256
+    joined = x509.load_pem_x509_certificate((data / "pki" / "node.pem").read_bytes())
+    assert certified_id(joined) == id_of(ensure_peer_key(data / "pki"))
+
+
+async def test_a_learner_does_not_get_the_cas_key(first: SeedNode, tmp_path: Path) -> None:
+    token = await first.token(role=MemberRole.LEARNER, uses=2)
+    who = await joiner(tmp_path).stage([first.address()], token)
+    staging.commit(tmp_path / "data")
+    staging.complete(tmp_path / "data")
+    keys = tmp_path / "data" / "pki"
+    assert {path.name for path in keys.iterdir()} == {
+        *("ca.pem", "ca.key.with-voters", "node.pem", "peer.key", "secrets.key")
+    }
+    held = pki.ensure(keys, identity=who, names=["another"], now=datetime.now(UTC))
+    assert (held.issue_reason, held.renewal_reason) == ("", "the names changed")
+
+
+async def test_asked_again_it_is_the_same_member_and_one_use(
+    first: SeedNode, tmp_path: Path
+) -> None:
+    token = await first.token()
+    one = await joiner(tmp_path).stage([first.address()], token)
+    again = await joiner(tmp_path).stage([first.address("https")], token)
+    assert one == again
+    assert len(first.state.members) == 2
+    assert first.state.enrolments[enrolment.parse(token).id].uses_left == 0
+    # The answer is lost, and the token is revoked before the host asks again.
+    await first.commit(c.RevokeEnrolment(id=enrolment.parse(token).id))
+    assert await joiner(tmp_path).stage([first.address()], token) == one
+
+
+async def test_a_token_lets_no_further_host_in(first: SeedNode, tmp_path: Path) -> None:
+    token = await first.token()
+    await joiner(tmp_path / "a").stage([first.address()], token)
+    with pytest.raises(BlixardError, match="is used up") as caught:
+        await joiner(tmp_path / "b", "third").stage([first.address()], token)
+    assert caught.value.code is Code.UNAUTHENTICATED
+    assert sorted(first.state.members) == ["founder", "second"]
+    assert any(event.resource == "member/third" for event in await denied(first))
+
+
+async def test_bad_tokens_are_refused_and_recorded(first: SeedNode, tmp_path: Path) -> None:
+    good, revoked = await first.token(), await first.token()
+    expired = await first.token(valid_ms=-1)
+    await first.commit(c.RevokeEnrolment(id=enrolment.parse(revoked).id))
+    part = enrolment.parse(good)
+    wrong = good.replace(part.secret, enrolment.parse(revoked).secret)
+    for token, says in ((revoked, "was revoked"), (expired, "has expired"), (wrong, "is unknown")):
+        before = len(await denied(first))
+        with pytest.raises(BlixardError, match=says) as caught:
+            await joiner(tmp_path).stage([first.address()], token)
+        assert caught.value.code is Code.UNAUTHENTICATED
+        assert len(await denied(first)) > before
+    assert list(first.state.members) == ["founder"]
+
+
+async def test_a_taken_name_is_refused_until_it_is_free(first: SeedNode, tmp_path: Path) -> None:
+    await joiner(tmp_path / "a").stage([first.address()], await first.token())
+    token = await first.token()
+    with pytest.raises(BlixardError, match="second is a member already"):
+        await joiner(tmp_path / "b").stage([first.address()], token)
+    member = first.state.members["second"]
+    await first.commit(c.ChangeMember(name="second", role=MemberRole.LEARNER))
+    await first.commit(c.RemoveMember(name="second", id=member.id))
+    who = await joiner(tmp_path / "b").stage([first.address()], token)
+    assert who.number != member.id
+
+
+async def test_who_was_removed_meanwhile_does_not_come_back(
+    first: SeedNode, tmp_path: Path
+) -> None:
+    token = await first.token(role=MemberRole.LEARNER)
+    who = await joiner(tmp_path).stage([first.address()], token)
+    await first.commit(c.RemoveMember(name="second", id=who.number))
+    with pytest.raises(BlixardError, match="has been removed since"):
+        await joiner(tmp_path).stage([first.address()], token)
+
+
+async def test_a_clock_far_off_is_refused(first: SeedNode, tmp_path: Path) -> None:
+    token = await first.token()
+    for off_ms, says in ((-1_000_000, "behind the cluster's"), (1_000_000, "ahead of")):
+        (tmp_path / says / "data").mkdir(parents=True)
+        settings = node_settings(tmp_path / says, "second", advertise_address=HOST)
+        host = Joiner(settings, old_cluster_id="", now_ms=lambda off=off_ms: unix_ms() + off)  # type: ignore[misc]
+        with pytest.raises(BlixardError, match=says):
+            await host.stage([first.address()], token)
+    assert list(first.state.members) == ["founder"]
+    assert {event.code for event in await denied(first)} == {
+        *("failed_precondition", "invalid_argument")
+    }
+
+
+async def ask(first: SeedNode, token: str, key: str, request: object) -> object:
+    """One call with an enrolment token."""
+    host, _, port = first.address().rpartition(":")
+    wire = await open_pinned(host, int(port), pins=enrolment.parse(token).pins, token=token)
+    try:
+        return await wire.unary(BY_KEY[key], request, timeout=60)  # type: ignore[arg-type]
+    finally:
+        await wire.close()
+
+
+async def test_a_request_for_another_name_is_refused(first: SeedNode) -> None:
+    token = await first.token()
+    request = r.JoinClusterRequest(
+        name="second",
+        address=HOST,
+        certificate_request=new_request(new_key(), name="founder", names=["a"]).decode(),
+        level=c.FEATURE_LEVEL,
+        now_ms=unix_ms(),
+    )
+    with pytest.raises(BlixardError, match="is for 'founder', and 'second' joins"):
+        await ask(first, token, "ClusterService/JoinCluster", request)
+    older = new_request(new_key(), name="second", names=["a"]).decode()
+    with pytest.raises(BlixardError, match="install the version that its members run"):
+        await ask(
+            first,
+            token,
+            "ClusterService/JoinCluster",
+            replace(request, certificate_request=older, level=1),
+        )
+
+
+@pytest.mark.slow
+async def test_an_enrolment_token_is_good_for_joining_alone(first: SeedNode) -> None:
+    token = await first.token()
+    for key, method in BY_KEY.items():
+        if method.kind is Kind.UNARY and key != "ClusterService/JoinCluster":
+            with pytest.raises(BlixardError) as caught:
+                await ask(first, token, key, method.request())
+            assert caught.value.code is Code.PERMISSION_DENIED, key
+
+
+async def test_nor_does_it_open_pages_health_or_reflection(first: SeedNode) -> None:
+    token, ca = await first.token(), Path(first.daemon.settings.node.data_dir, "ca.pem")
+    context = ssl.create_default_context(cafile=ca)
+    bearer = {"Authorization": f"Bearer {token}"}
+    async with aiohttp.ClientSession(headers=bearer) as session:
+        for page in ("/health", "/ready", "/metrics", "/openapi.json"):
+            url = f"https://{first.address('https')}{page}"
+            async with session.get(url, ssl=context) as reply:
+                assert reply.status == 403, page
+    credentials = grpc.ssl_channel_credentials(ca.read_bytes())
+    async with grpc.aio.secure_channel(first.address(), credentials) as channel:
+        check = channel.unary_unary("/grpc.health.v1.Health/Check")
+        with pytest.raises(grpc.aio.AioRpcError) as caught:
+            await check(b"", metadata=(("authorization", f"Bearer {token}"),))
+        assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
+
+
+async def test_nobody_in_between_learns_the_secret(first: SeedNode, tmp_path: Path) -> None:
+    """He has a CA of his own, and shows the right one's certificate behind his as well."""
+    token, heard = await first.token(), bytearray()
+    false = pki.ensure(
+        tmp_path / "pki",
+        identity=NodeIdentity(cluster_id=first.state.cluster_id, name="founder", number=1),
+        names=["127.0.0.1"],
+        now=datetime.now(UTC),
+    )
+    true = Path(first.daemon.settings.node.data_dir, "ca.pem").read_bytes()
+
+    async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        heard.extend(await reader.read(65536))
+        writer.close()
+
+    for shown, code in ((b"", Code.UNAUTHENTICATED), (true, Code.UNAVAILABLE)):
+        for protocol in ("h2", "http/1.1"):
+            false.node_file.write_bytes(false.key_pem + false.cert_pem + shown)
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(false.node_file)
+            context.set_alpn_protocols([protocol])
+            server = await asyncio.start_server(listen, "127.0.0.1", 0, ssl=context)
+            port = server.sockets[0].getsockname()[1]
+            with pytest.raises(BlixardError) as caught:
+                await joiner(tmp_path).stage([f"127.0.0.1:{port}"], token)
+            assert caught.value.code is code
+            server.close()
+            await server.wait_closed()
+    assert not heard
+    assert list(first.state.members) == ["founder"]
+
+
+async def test_the_next_address_is_tried_where_nobody_answers(
+    first: SeedNode, tmp_path: Path
+) -> None:
+    nobody = "127.0.0.1:1"
+    token = await first.token()
+    with pytest.raises(BlixardError, match=r"127\.0\.0\.1:1: ") as caught:
+        await joiner(tmp_path).stage([nobody], token)
+    assert caught.value.code is Code.UNAVAILABLE
+    assert (await joiner(tmp_path).stage([nobody, first.address()], token)).name == "second"
+
+
+async def test_the_next_address_is_tried_where_a_member_falls_silent(
+    first: SeedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, _, port = first.address().rpartition(":")
+    async with response_dropping_proxy(int(port)) as proxy:
+
+        async def open_then_silence(host: str, port: int, **how: Any) -> Endpoint:
+            opened = await open_pinned(host, port, **how)
+            if port == proxy.port:
+                proxy.drop_responses()
+            return opened
+
+        monkeypatch.setattr(joiner_module, "open_pinned", open_then_silence)
+        monkeypatch.setattr(joiner_module, "_JOIN_TIMEOUT_SECONDS", 3.0)
+        addresses = [f"127.0.0.1:{proxy.port}", first.address()]
+        assert (await joiner(tmp_path).stage(addresses, await first.token())).name == "second"
+
+
+async def test_an_attempt_that_has_its_answer_is_not_kept(first: SeedNode, tmp_path: Path) -> None:
+    token = await first.token()
+    with pytest.raises(BlixardError, match="founder is a member already"):
+        await joiner(tmp_path, "founder").stage([first.address()], token)
+    assert not (tmp_path / "data" / attempt.DIRECTORY).exists()
+
+
+async def test_a_voter_renews_what_a_learner_cannot(first: SeedNode, tmp_path: Path) -> None:
+    token = await first.token(role=MemberRole.LEARNER)
+    who = await joiner(tmp_path).stage([first.address()], token)
+    staging.commit(tmp_path / "data")
+    staging.complete(tmp_path / "data")
+    keys, now = tmp_path / "data" / "pki", datetime.now(UTC)
+
+    async def ask(request: r.RenewCertificateRequest, asked: str = "second") -> Any:
+        """As the members' listener hands it on: who asked is in the certificate."""
+        method = BY_KEY["ClusterService/RenewCertificate"]
+        call = Call(
+            method=method, request=request, principal=local(), transport="peer", entry_node=asked
+        )
+        return await first.runtime.pipeline.unary(call)
+
+    before = pki.ensure(keys, identity=who, names=["renamed"], now=now)
+    assert before.renewal_reason
+    after = await renew_via_voter(keys, identity=who, names=["renamed"], call_voter=ask)
+    assert (after.renewal_reason, after.has_ca_key, after.key_pem == before.key_pem) == (
+        "",
+        False,
+        False,
+    )
+    assert pki.ensure(keys, identity=who, names=["renamed"], now=now).cert_pem == after.cert_pem
+
+    await first.commit(c.ChangeMember(name="second", role=MemberRole.VOTER))
+    assert (await renew_via_voter(keys, identity=who, names=["renamed"], call_voter=ask)).has_ca_key
+
+    for asked, says in (("", "only members"), ("founder", "is for 'second', and founder asks")):
+        with pytest.raises(BlixardError, match=says) as caught:
+            await renew_via_voter(
+                keys,
+                identity=who,
+                names=["a"],
+                call_voter=lambda q, a=asked: ask(q, a),  # type: ignore[misc]
+            )
+        assert caught.value.code is Code.PERMISSION_DENIED

@@ -1,0 +1,117 @@
+"""A real daemon leaves its own cluster for another one, and is the same process afterwards."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from blixard.client.aio import AsyncClient
+from blixard.client.retry import NEVER
+from blixard.consensus.storage.raft.identity import read_identity
+from blixard.daemon.joining import staging
+from blixard.daemon.joining.joiner import Joiner
+from blixard.model import command as c
+from blixard.model.errors import BlixardError, Code
+from blixard.model.member import MemberRole
+from tests.conftest import Daemons
+from tests.support.clusters.seed_node import SeedNode, node_settings, seed_node
+from tests.support.programs.daemon import scratch_directory
+
+HOST = "127.0.0.1:7102"
+NOBODY = "127.0.0.1:1"
+
+
+@pytest.fixture
+async def first() -> AsyncIterator[SeedNode]:
+    with scratch_directory() as root:
+        async with seed_node(root) as made:
+            yield made
+
+
+async def test_a_daemon_in_use_stays_and_an_empty_one_joins(
+    first: SeedNode, daemons: Daemons, tmp_path: Path
+) -> None:
+    host = daemons(name="second", settings={"cluster.advertise_address": HOST})
+    await asyncio.to_thread(host.start)
+    token = await first.token()
+    disk = tmp_path / "disk.raw"
+    disk.write_bytes(b"\1" * 4096)
+    async with AsyncClient(host.endpoint) as client:
+        own = (await client.status()).cluster_id
+        await client.upload_image(disk, "mine", "1")
+        with pytest.raises(BlixardError, match="second has the images mine:1: delete") as caught:
+            await client.enter_cluster([first.address()], token)
+        assert caught.value.code is Code.FAILED_PRECONDITION
+        assert list(first.state.members) == ["founder"]
+        await client.delete_image("mine", "1")
+
+        with pytest.raises(BlixardError, match="no member lets this host in"):
+            await client.enter_cluster(["127.0.0.1:1"], token)
+        assert (await client.health()).healthy, "it goes on as it was"
+
+        made = await client.enter_cluster([first.address("https")], token)
+    assert made.cluster_id == first.state.cluster_id
+    assert first.state.members["second"].id == made.id
+    await asyncio.to_thread(host.wait_event, "took the files of a new member")
+    identity = read_identity(host.data_dir / "raft")
+    assert identity is not None
+    assert (identity[0].cluster_id, identity[0].node_id) == (made.cluster_id, made.id)
+    assert (host.data_dir / "left" / own / "audit").is_dir()
+
+
+async def test_a_host_joins_at_its_first_start(first: SeedNode, daemons: Daemons) -> None:
+    """It waits for a member that is not there yet, and tries the others."""
+    host = daemons(name="third")
+    secret = host.root / "token"
+    secret.write_text(f"{await first.token()}\n")
+    host.settings |= {
+        "cluster.advertise_address": HOST,
+        "cluster.join": f"127.0.0.1:1,{first.address()}",
+        "cluster.join_token_file": str(secret),
+    }
+    await asyncio.to_thread(host.launch)
+    await asyncio.to_thread(host.wait_event, "was admitted to a cluster")
+    member = first.state.members["third"]
+    assert member.address == HOST
+
+
+@pytest.mark.parametrize("leaves", [True, False])
+@pytest.mark.slow
+async def test_a_host_that_never_got_the_state_leaves_or_joins_anew(
+    first: SeedNode, daemons: Daemons, leaves: bool
+) -> None:
+    """The members were told an address of it at which nobody answers."""
+    host = daemons(name="second", settings={"cluster.advertise_address": NOBODY})
+    host.data_dir.mkdir()
+    settings = node_settings(host.root, "second", advertise_address=NOBODY)
+    who = await Joiner(settings, old_cluster_id="").stage([first.address()], await first.token())
+    staging.commit(host.data_dir)
+    own_file = host.data_dir / "vms" / "mine" / "disk.qcow2"
+    own_file.parent.mkdir(parents=True)
+    own_file.write_bytes(b"precious")
+
+    await asyncio.to_thread(host.launch)
+    await asyncio.to_thread(host.wait_event, "waits for the cluster's state")
+    async with AsyncClient(host.endpoint, retry=NEVER) as client:
+        health = await client.health()
+        assert (health.healthy, "waiting for the cluster" in health.message) == (False, True)
+        with pytest.raises(BlixardError, match="not ready: waiting for the cluster"):
+            await client.list_vms()
+        if leaves:
+            await client.leave_cluster()
+        else:
+            await first.commit(c.ChangeMember(name="second", role=MemberRole.LEARNER))
+            await first.commit(c.RemoveMember(name="second", id=who.number))
+            with pytest.raises(BlixardError, match="no member lets this host in"):
+                await client.enter_cluster([NOBODY], await first.token())
+            assert "waiting for the cluster" in (await client.health()).message
+            made = await client.enter_cluster([first.address()], await first.token())
+            assert first.state.members["second"].id == made.id != who.number
+            return
+    await asyncio.to_thread(host.wait_ready)
+    async with AsyncClient(host.endpoint) as client:
+        assert (await client.status()).cluster_id != first.state.cluster_id
+    assert own_file.read_bytes() == b"precious"

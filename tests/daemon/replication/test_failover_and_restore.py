@@ -1,0 +1,242 @@
+"""Failover, restore and removal among real daemons, when a VM's host or disk is lost."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.cli.main import main
+from blixard.client.aio import AsyncClient
+from blixard.client.retry import RetryPolicy
+from blixard.config import settings as s
+from blixard.daemon.wiring import Daemon
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.layout import Layout
+from blixard.model.errors import BlixardError, Code
+from blixard.model.member import MemberRole
+from blixard.model.standby import Protect
+from blixard.model.vm import DiskSpec, NicSpec, Power, Vm, VmSpec, VmState, WaitCondition
+from blixard.reconcile.cluster import liveness_loop
+from blixard.security.identity import local
+from blixard.services.replication import newer_backups
+from blixard.state.cluster import ClusterState
+from tests.collection.modules.conftest import result_of
+from tests.daemon.migration.test_migration import MIB, settings
+from tests.support.clusters.seed_node import SeedNode
+from tests.support.programs.daemon import scratch_directory
+
+pytestmark = pytest.mark.slow
+REPLICATED = Protect(copies=1, every_seconds=3600)
+
+
+@dataclass
+class Pair:
+    """node1 is the only voter, so the cluster keeps its quorum while node2 is down."""
+
+    root: Path
+    first: SeedNode
+    second_settings: s.Settings
+    client: AsyncClient
+    capsys: pytest.CaptureFixture[str]
+    second: Daemon | None = None
+
+    @property
+    def endpoint(self) -> str:
+        return f"unix://{self.root}/node1/api.sock"
+
+    def layout(self, node: str) -> Layout:
+        return Layout(self.root / node / "data")
+
+    async def start_second(self) -> None:
+        self.second = Daemon(self.second_settings)
+        await self.second.start()
+
+    async def stop_second(self) -> None:
+        """Only the daemon stops. Its guests keep running, as on a host that is cut off."""
+        if self.second is not None:
+            await self.second.stop()
+        self.second = None
+
+    async def until(self, holds: Callable[[ClusterState], object]) -> None:
+        async for _ in self.first.node.consensus.watch():
+            if holds(self.first.state):
+                return
+
+    async def vm(self, name: str, node: str, **fields: Any) -> Vm:
+        """A running VM, with a complete replica if it is to have one."""
+        spec = VmSpec(name=name, image="tiny:1", memory_mib=64, disk_mib=8, **fields)
+        await self.client.create_vm(spec, power=Power.RUNNING, on_node=node)
+        await self.client.wait_vm(name, [WaitCondition.RUNNING])
+        if spec.protect.copies:
+            await self.until(lambda state: state.vm(name).has_copy)
+        return await self.client.vm(name)
+
+    async def run(self, words: str, code: int | None = 0) -> str:
+        """What a command prints, on both streams."""
+        self.capsys.readouterr()
+        ended = await asyncio.to_thread(main, ["--endpoint", self.endpoint, *words.split()])
+        printed = "".join(self.capsys.readouterr())
+        assert code is None or ended == code, printed
+        return printed
+
+    async def task(self, module: str, **options: Any) -> dict[str, Any]:
+        return await asyncio.to_thread(result_of, module, endpoint=self.endpoint, **options)
+
+
+@pytest.fixture
+async def pair(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> AsyncIterator[Pair]:
+    monkeypatch.setattr(liveness_loop, "PROBE_SECONDS", 0.2)
+    with scratch_directory() as root:
+        store = s.Backup(stores={"nas": str(root / "nas")})
+        first = SeedNode(root, settings=replace(settings(root, "node1"), backup=store))
+        await first.start()
+        token = root / "token"
+        token.write_text(await first.token(role=MemberRole.LEARNER))
+        token.chmod(0o600)
+        joining = settings(root, "node2", join=(first.address(),), join_token_file=str(token))
+        client = AsyncClient(f"unix://{root}/node1/api.sock", retry=RetryPolicy(attempts=1))
+        made = Pair(root, first, replace(joining, backup=store), client, capsys)
+        await made.start_second()
+        async with client:
+            (root / "disk.img").write_bytes(b"x" * MIB)
+            await client.upload_image(root / "disk.img", "tiny", "1")
+            await client.init_vm_backup_store("nas")
+            yield made
+        await made.stop_second()
+        await first.daemon.stop()
+
+
+def notice_silence(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(liveness_loop, "UNREACHABLE_SECONDS", 0.2)
+
+
+async def test_a_vm_is_restored_with_its_identity_while_its_host_is_down(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, disks = pair.client, (DiskSpec(volume="data", size_mib=4),)
+    vm = await pair.vm("db", "node2", disks=disks, nics=(NicSpec(network="user"),))
+    old_disk = pair.layout("node2").vm(vm.uuid).disk
+    content.write(old_disk, 2 * MIB, b"in the backup")
+    backup, saved = await client.backup_vm("db"), content.DiskContent(old_disk).blocks()
+    content.write(old_disk, 3 * MIB, b"after the backup")
+    restore = "vm backup restore db --replace"
+    assert "node2 answers" in await pair.run(f"{restore} --host-is-off --yes", 1)
+
+    await pair.stop_second()
+    assert [found.id for found in await client.vm_backups("db")] == [backup.id]
+    assert not pair.first.state.nodes["node2"].silent_since_ms, "the list did not wait for that"
+    notice_silence(monkeypatch)
+    way_out = f"{restore} --host-is-off"
+    assert way_out in await pair.run("vm recover db --host-is-off", 1)
+    assert way_out in await pair.run("vm backup restore db --keep-identity", 1)
+    assert "--host-is-off says so" in await pair.run(f"{restore} --yes", 1)
+    assert "not on node1" in await pair.run(f"{way_out} --from node1 --yes", 1)
+    assert "would be restored" in await pair.run(f"{way_out} --dry-run")
+
+    await client.delete_vm("db", force=True)  # cannot complete, and must not block the restore
+    options = {"name": "db", "replace": True, "host_is_off": True, "from_node": "node2"}
+    task = partial(pair.task, "backup", state="restored", start=True, **options)
+    assert (await task(check=True))["changed"]
+    assert (await client.vm("db")).node == "node2"
+    assert [(await task())["changed"] for _ in range(2)] == [True, False]
+    new = await client.vm("db")
+    assert (new.node, new.status.state) == ("node1", VmState.RUNNING)
+    assert (new.uuid, new.spec.nics, new.spec.disks) == (vm.uuid, vm.spec.nics, vm.spec.disks)
+    assert content.DiskContent(pair.layout("node1").vm(vm.uuid).disk).blocks() == saved
+    assert pair.first.state.vms[vm.uuid].permit_epoch == 1
+    assert "host_is_off=node2" in await pair.run("audit list -o json")
+
+
+async def test_the_old_host_keeps_its_disks_and_reports_the_split_brain(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = pair.client
+    vm = await pair.vm("db", "node2", disks=(DiskSpec(volume="data", size_mib=4),))
+    await client.backup_vm("db")
+    old_disk = pair.layout("node2").vm(vm.uuid).disk
+    content.write(old_disk, 3 * MIB, b"after the backup")
+    latest = content.DiskContent(old_disk).blocks()
+    await pair.stop_second()
+    notice_silence(monkeypatch)
+    await pair.run("vm backup restore db --replace --host-is-off --start --yes")
+    assert "split brain" not in await pair.run("status")
+
+    await pair.start_second()
+    await pair.until(lambda state: not any(old.awaited for old in state.old_disks.values()))
+    (old,) = await client.old_disks()
+    assert [Path(path).name for path in old.paths] == ["root.qcow2", "data.qcow2"]
+    assert content.DiskContent(Path(old.paths[0])).blocks() == latest
+    for command in ("status", "vm show db", "vm old-disk list"):
+        assert "split brain" in await pair.run(command), command
+    assert "split brain" in await pair.run("doctor --no-probe", None)
+    assert (await pair.run("audit list -o json")).count("still_ran_on=node2") == 1
+    metrics = partial(pair.first.runtime.pipeline.metrics_text, local())
+    assert b"blixard_cluster_split_brains 1.0" in await metrics()
+    await client.delete_old_disk(old.id)
+    await pair.until(lambda state: not state.old_disks)
+    assert b"blixard_cluster_split_brains 0.0" in await metrics()
+    assert "split brain" not in await pair.run("vm show db")
+
+
+async def test_all_vms_of_a_node_fail_over_to_a_cordoned_node(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = pair.client
+    web, _ = [await pair.vm(name, "node2", protect=REPLICATED) for name in ("web", "mail")]
+    await pair.vm("bare", "node2")
+    assert "keeps its replicas of VMs mail, web" in await pair.run("node cordon node1")
+    assert "keeps its replicas of VMs mail, web" in await pair.run("node plan node1")
+    await pair.stop_second()
+    notice_silence(monkeypatch)
+    planned = await pair.run("vm recover web --force --dry-run")
+    assert "would be recovered on node1" in planned
+    assert "needs host_is_off" in planned
+    assert "--from" in await pair.run("vm recover --all", 2)
+    assert "no node node9" in await pair.run("vm recover --all --from node9", 1)
+    planned = await pair.run("vm recover --all --from node2 --force --dry-run", 1)
+    assert planned.count("would be recovered") == 2
+
+    options = {"all": True, "from_node": "node2", "host_is_off": True, "force": True}
+    done = await pair.task("vm_recover", fails=True, **options)
+    assert (done["changed"], list(done["failures"])) == (True, ["bare"])
+    assert {(vm["node"], vm["status"]["state"]) for vm in done["vms"]} == {("node1", "running")}
+    assert (await client.vm("web")).uuid == web.uuid
+    await client.delete_vm("bare", force=True)
+    assert not (await pair.task("vm_recover", **options))["changed"]
+
+
+async def test_a_failover_names_a_newer_backup_and_does_not_wait_for_a_hung_store(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    vm = await pair.vm("web", "node2", protect=REPLICATED)
+    backup = await pair.client.backup_vm("web")
+    pair.layout("node2").vm(vm.uuid).disk.unlink()
+    assert f"restore web {backup.id} --store nas" in await pair.run("vm recover web --dry-run")
+
+    async def hangs(*_: object, **__: object) -> None:
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(newer_backups, "list_backups", hangs)
+    monkeypatch.setattr(newer_backups, "LOOKUP_SECONDS", 0.01)
+    assert "web is running on node1" in await pair.run("vm recover web")
+
+
+async def test_a_removal_checks_the_disks_of_the_vms_that_lose_their_replica(pair: Pair) -> None:
+    vm = await pair.vm("web", "node1", protect=REPLICATED)
+    disk = pair.layout("node1").vm(vm.uuid).disk
+    elsewhere = disk.rename(pair.root / "elsewhere")
+    with pytest.raises(BlixardError, match=r"last copy of VM web \(node1 has lost") as caught:
+        await pair.client.remove_member("node2")
+    assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "data_lost")
+    elsewhere.rename(disk)
+    removed = await pair.task("member", name="node2", state="absent")
+    assert removed["warnings"][0].startswith("no replica of VM web is left")

@@ -1,0 +1,138 @@
+"""A VM is copied from daemon to daemon, through the real tunnel, as users have it copied."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import shutil
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from blixard.client.aio import AsyncClient
+from blixard.hypervisor.fake import FakeBackend, content
+from blixard.hypervisor.host.layout import Layout
+from blixard.model.errors import BlixardError
+from blixard.model.image import ImageFormat
+from blixard.model.record import VmRecord
+from blixard.model.standby import Protect, Protection
+from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
+from blixard.replication.store import ReplicaStore
+from tests.daemon.migration.test_migration import MIB, command, root
+from tests.support.clusters.daemons import Cluster
+from tests.support.programs.daemon import scratch_directory
+
+__all__ = ["root"]
+pytestmark = pytest.mark.slow
+
+
+async def until(client: AsyncClient, holds: Callable[[Protection], object]) -> Vm:
+    async with asyncio.timeout(180):
+        while True:
+            vm = await client.vm("web1")
+            if vm.status.protection is not None and holds(vm.status.protection):
+                return vm
+            await asyncio.sleep(0.05)
+
+
+async def renewed(client: AsyncClient) -> None:
+    """Wait for a copy that has all that was written before."""
+    now_ms = time.time() * 1000
+    await until(client, lambda seen: seen.taken_at_ms >= now_ms)
+
+
+def record_of(vm: Vm) -> VmRecord:
+    """As much of it as a store looks at."""
+    return VmRecord(
+        name=vm.spec.name,
+        uuid=vm.uuid,
+        spec=vm.spec,
+        node="",
+        image=vm.image,
+        image_sha256=vm.image_sha256,
+        image_format=ImageFormat.RAW,
+        disk_bytes=0,
+    )
+
+
+async def recovered(vm: Vm, holder: Path, scratch: Path) -> dict[int, bytes]:
+    """The root disk that would come of the files of a holder that does not write."""
+    shutil.rmtree(scratch, ignore_errors=True)
+    layout, backend = Layout(scratch), FakeBackend(scratch / "fake")
+    shutil.copytree(Layout(holder).replicas, layout.replicas)
+    (image,) = holder.rglob(f"sha256/*/{vm.image_sha256}")
+    await backend.open()
+    await ReplicaStore(layout, backend, lambda _: image).promote(record_of(vm), ())
+    await backend.close()
+    return content.DiskContent(layout.vm(vm.uuid).disk).blocks()
+
+
+async def made(client: AsyncClient, directory: Path, node: str, protect: Protect) -> Vm:
+    disk = directory / "disk.img"
+    disk.write_bytes(b"x" * MIB)
+    await client.upload_image(disk, "tiny", "1")
+    spec = VmSpec(name="web1", image="tiny:1", memory_mib=128, disk_mib=64, protect=protect)
+    await client.create_vm(spec, power=Power.RUNNING, on_node=node)
+    await client.wait_vm("web1", [WaitCondition.RUNNING])
+    return await client.vm("web1")
+
+
+async def test_a_running_vm_is_protected_and_shown_so(root: Path) -> None:
+    endpoint = f"unix://{root}/node1/api.sock"
+    async with AsyncClient(endpoint) as client:
+        vm = await made(client, root, "node1", Protect())
+        assert vm.status.protection is None
+        disk = Layout(root / "node1" / "data").vm(vm.uuid).disk
+        content.write(disk, 2 * MIB, b"y" * (3 * MIB))
+        await asyncio.to_thread(command, endpoint, "vm", "update", "web1", "--copy-every", "1h")
+        vm = await until(client, lambda seen: not seen.late)
+        assert vm.spec.protect == Protect(copies=1, every_seconds=3600)
+        assert "node2" in (await client.images())[0].holders
+        with pytest.raises(BlixardError, match="the copy of VM web1 on node2 needs image"):
+            await client.drop_image_copy("tiny", "1", node="node2")
+
+        content.write(disk, 0, b"the last words")
+        await client.stop_vm("web1")
+        await client.wait_vm("web1", [WaitCondition.STOPPED])
+        stopped_ms = (await client.vm("web1")).status.since_ms
+        await until(client, lambda seen: seen.taken_at_ms >= stopped_ms)
+        shown = (await asyncio.to_thread(command, endpoint, "vm", "show", "web1")).stdout
+        assert "1 copy, every 60 min" in shown
+        assert "node2: up to date, 3" in shown
+        assert "the nodes have no zones" in shown
+        found = await recovered(vm, root / "node2" / "data", root / "scratch")
+        assert found == content.DiskContent(disk).blocks()
+
+
+@pytest.mark.long
+async def test_a_holder_has_a_whole_copy_whoever_is_killed_and_when() -> None:
+    """The guest writes one number to many blocks: in a whole copy they all have the same."""
+    chance = random.Random(19)
+    with scratch_directory() as root:
+        async with Cluster(root) as cluster, AsyncClient(cluster.endpoint("n1")) as client:
+            vm = await made(client, root, "n1", Protect(copies=1, every_seconds=1))
+            disk = Layout(cluster.daemons["n1"].data_dir).vm(vm.uuid).disk
+            seen = (await until(client, lambda seen: not seen.late)).status.protection
+            assert seen is not None
+            holder = seen.copies[0].node
+            for number, victim in enumerate([holder, "n1"] * 3, start=1):
+                await renewed(client)
+                content.write(disk, 2 * MIB, bytes([number]) * (4 * MIB))
+                await asyncio.sleep(chance.uniform(0, 1.5))
+                await cluster.kill(victim)
+                if victim != holder:
+                    cluster.freeze(holder)
+                blocks = await recovered(vm, cluster.daemons[holder].data_dir, root / "scratch")
+                numbers = {block[0] for block in blocks.values()} or {0}
+                assert len(numbers) == 1, f"a mix of checkpoints after {victim} was killed"
+                assert numbers <= {number - 1, number}
+                await cluster.recover()
+            await client.stop_vm("web1")
+            await client.wait_vm("web1", [WaitCondition.STOPPED])
+            before = (await client.vm("web1")).status.since_ms
+            await until(client, lambda seen: seen.taken_at_ms >= before)
+            cluster.freeze(holder)
+            blocks = await recovered(vm, cluster.daemons[holder].data_dir, root / "scratch")
+            assert blocks == content.DiskContent(disk).blocks()

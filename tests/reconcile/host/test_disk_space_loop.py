@@ -1,0 +1,146 @@
+"""What a node tells of its disk, and when."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.aiokit.watermark import WatchedValues, Watermark
+from blixard.model import command as c
+from blixard.model.placement import RoomRecord
+from blixard.model.record import Outcome
+from blixard.model.vm import WaitCondition
+from blixard.reconcile.host import disk_space_loop
+from blixard.reconcile.host.disk_space_loop import (
+    DiskSpaceLoop,
+    DiskSpacePorts,
+    measure_disk_space,
+    pending_space_report,
+)
+from blixard.reconcile.images.eviction import evictable_bytes
+from blixard.state.cluster import ClusterState
+from tests.images.conftest import small_disk
+from tests.support.clusters.in_process_node import InProcessNode
+
+__all__ = ["small_disk"]
+
+NOW = RoomRecord(node="n1", disk_mib=100_000, free_mib=50_000)
+
+
+def knowing(*rooms: RoomRecord, level: int = c.PLACEMENT_LEVEL) -> ClusterState:
+    state = ClusterState(level=level)
+    return replace(state, rooms=state.rooms.update({one.node: one for one in rooms}))
+
+
+@pytest.mark.parametrize(
+    ("said", "tells"),
+    [
+        (replace(NOW, node="n2"), True),
+        (NOW, False),
+        (replace(NOW, free_mib=50_999), False),
+        (replace(NOW, free_mib=51_000), True),
+        (replace(NOW, free_mib=49_000), True),
+        (replace(NOW, disk_mib=100_001), True),
+    ],
+)
+def test_a_noticeable_change_is_told(said: RoomRecord, tells: bool) -> None:
+    assert pending_space_report(knowing(said), NOW) == (c.ReportRoom(room=NOW) if tells else None)
+
+
+def test_older_members_would_not_know_of_it() -> None:
+    assert pending_space_report(knowing(level=c.PLACEMENT_LEVEL - 1), NOW) is None
+
+
+def test_a_separate_replica_disk_is_measured_and_told(small_disk: Path) -> None:
+    data = small_disk.parent
+    assert disk_space_loop.measure_replica_disk(data) is UNSET
+    (data / "standby").symlink_to(small_disk)
+    assert disk_space_loop.measure_replica_disk(data) == (4, 4)
+    empty, full = (replace(NOW, replica_disk=(4, free)) for free in (4, 0))
+    assert pending_space_report(knowing(empty, level=c.INTEGRITY_LEVEL), empty) is None
+    assert pending_space_report(knowing(empty, level=c.INTEGRITY_LEVEL), full) == c.ReportRoom(
+        room=full
+    )
+    assert pending_space_report(knowing(level=c.INTEGRITY_LEVEL - 1), full) == c.ReportRoom(
+        room=NOW
+    )
+
+
+def test_what_may_go_counts_as_free(tmp_path: Path) -> None:
+    bare, more = (
+        measure_disk_space("n1", tmp_path, tmp_path, spare << 20) for spare in (0, 5_000_000)
+    )
+    assert 0 <= bare.free_mib < bare.disk_mib
+    assert more.free_mib == more.disk_mib == bare.disk_mib, "never more than there is"
+
+
+async def test_a_node_tells_once_and_again_when_files_have_come(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rooms = iter([7000, 7001, 6000])
+
+    def measure(node: str, files: Path, images: Path, spare: int) -> RoomRecord:
+        return RoomRecord(node=node, disk_mib=10_000, free_mib=next(rooms, 6000))
+
+    monkeypatch.setattr(disk_space_loop, "measure_disk_space", measure)
+    monkeypatch.setattr(disk_space_loop, "MIN_INTERVAL_SECONDS", 0.0)
+    node = InProcessNode(tmp_path)
+    await node.start()
+    await node.until(lambda: "n1" in node.state.rooms)
+    assert node.state.rooms["n1"].free_mib == 7000
+    await node.upload(b"x" * 512)
+    for name in ("a", "b"):
+        await node.apply(name, image="tiny")
+        await node.wait(name, WaitCondition.DEFINED)
+    await node.until(lambda: node.state.rooms["n1"].free_mib == 6000)
+    (image,) = node.state.images.values()
+    stored = {image.sha256: 512, "00" * 32: 512}
+    assert evictable_bytes(node.state, "n1", stored) == 0, "its only copy, and one without a name"
+    far = replace(image, holders=("n1", "n2"))
+    state = replace(node.state, images=node.state.images.insert(image.key, far))
+    state = replace(state, nodes=state.nodes.insert("n2", replace(state.nodes["n1"], name="n2")))
+    assert evictable_bytes(state, "n1", stored) == 0, "VMs here need it"
+    assert evictable_bytes(state, "n2", stored) == 512
+    await node.stop()
+
+
+async def test_a_node_tells_as_soon_as_an_upgrade_lets_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(disk_space_loop, "MIN_INTERVAL_SECONDS", 0.0)
+    node = InProcessNode(tmp_path)
+    await node.start(serve=False)
+    state, told = knowing(level=c.PLACEMENT_LEVEL - 1), asyncio.Queue[c.Body]()
+
+    applied = Watermark()
+
+    async def upgrade(minded: WatchedValues | None = None) -> AsyncIterator[int]:
+        nonlocal state
+        async for index in applied.watch(minded):
+            yield index
+            state = replace(state, level=c.PLACEMENT_LEVEL)
+            applied.advance(index + 1)
+
+    async def propose(body: c.Body) -> Outcome:
+        told.put_nowait(body)
+        return await asyncio.Future()
+
+    ports = DiskSpacePorts(
+        node="n1",
+        state=lambda: state,
+        watch=upgrade,
+        propose=propose,
+        images=node.images,
+        data_dir=tmp_path,
+    )
+    loop = DiskSpaceLoop(ports, on_failure=node.defects.append)
+    loop.start()
+    async with asyncio.timeout(disk_space_loop.MAX_INTERVAL_SECONDS / 2):
+        assert isinstance(await told.get(), c.ReportRoom)
+    await loop.close()
+    await node.stop()

@@ -1,0 +1,220 @@
+"""Deadlines of migrations: which ones the leader ends, and what the others say while they wait."""
+
+from __future__ import annotations
+
+from math import inf
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import ENDED, MigrationWay, OperationRecord, OperationState, Progress
+from blixard.model.standby import StandbyRecord
+from blixard.model.vm import Power
+from blixard.reconcile.migration import deadlines
+from blixard.reconcile.migration.deadlines import (
+    Elapsed,
+    Stopwatch,
+    expiry_command,
+    progress_key,
+    queued_progress_key,
+)
+from blixard.reconcile.migration.plan import abort_reason, aborted_state, should_run_on_target
+from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
+from blixard.services.views.operations import operation_view
+from blixard.state.cluster import ClusterState
+from blixard.state.tables import vms as vm_table
+from tests.state.migration.test_operations import refused, step, told
+from tests.state.placement.test_cordons import cluster, ordered, record
+
+S = OperationState
+PHASES = ("preparing", "ready", "sending", "switching", "arrived", "completing")
+BEFORE_SENDING = PHASES[:2]
+FOR_EVER = Elapsed(progress=inf, obstacle=inf)
+
+
+def migrating(phase: str, way: MigrationWay = MigrationWay.LIVE) -> ClusterState:
+    """A state in which VM a migrates from n1 to n2."""
+    state = cluster(record("a"))
+    begin = plan_migration(state, MigrationRequest(vm="a", target="n2"))
+    state = told(state, replace(begin, operation=replace(begin.operation, id="o1", way=way)))
+    reports = (
+        ("n2", S.TRANSFERRING, {}),
+        ("n1", S.TRANSFERRING, {"sends": True}),
+        ("n1", S.SWITCHING, {}),
+        ("n2", S.SWITCHING, {"arrived": True}),
+        ("n1", S.COMPLETING, {}),
+    )
+    for node, to, more in reports[: PHASES.index(phase)]:
+        state = told(state, step(state, to, **more), proposer=node)
+    return state
+
+
+def migration(state: ClusterState) -> OperationRecord:
+    return state.operations["o1"]
+
+
+def silent(state: ClusterState, node: str) -> ClusterState:
+    return told(state, c.NoteSilence(node=node, silent=True))
+
+
+def after(state: ClusterState, elapsed: Elapsed) -> ClusterState:
+    """The state once the leader has done what is due."""
+    command = expiry_command(state, migration(state), elapsed, 60)
+    return state if command is None else told(state, command, proposer="n3")
+
+
+def shown(state: ClusterState) -> str:
+    return operation_view(migration(state), state).message
+
+
+def test_every_state_has_a_deadline() -> None:
+    assert deadlines.PROGRESS_SECONDS.keys() == set(S) - ENDED
+
+
+@pytest.mark.parametrize("way", MigrationWay)
+@pytest.mark.parametrize("phase", PHASES)
+def test_a_stalled_migration_ends_or_names_the_node_it_waits_for(
+    phase: str, way: MigrationWay
+) -> None:
+    before = migrating(phase, way)
+    assert after(before, Elapsed(progress=59, obstacle=inf)) is before
+    state = after(before, FOR_EVER)
+    found, vm = migration(state), state.vms["a"]
+    assert vm.node == before.vms["a"].node, "a deadline never moves the run permit"
+    if phase in BEFORE_SENDING:
+        assert (found.state, found.leftovers, vm.moving) == (S.FAILED, ("n2",), UNSET)
+        return
+    assert not found.ended
+    assert shown(state).startswith(f"waits for {vm.node} to ")
+    assert shown(state).endswith("blixard vm stop a --force")
+    assert (abort_reason(found, vm), aborted_state(found, vm)) == (found.overdue, S.FAILED)
+    assert after(state, FOR_EVER) is state, "the leader says so once"
+
+
+def test_qemu_gets_time_to_scan_large_disks() -> None:
+    state = migrating("sending")
+    state = vm_table.put(state, replace(state.vms["a"], disk_bytes=8 * 2**40))
+    assert after(state, Elapsed(120 + 1023, 0)) is state
+    assert migration(after(state, Elapsed(120 + 1024, 0))).overdue
+
+
+def test_a_guest_that_is_shut_down_first_gets_that_time_too() -> None:
+    state = migrating("sending", MigrationWay.RESTART)
+    assert after(state, Elapsed(deadlines.OFFLINE_SECONDS + 59, 0)) is state
+    assert migration(after(state, Elapsed(deadlines.OFFLINE_SECONDS + 60, 0))).overdue
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+@pytest.mark.parametrize("phase", BEFORE_SENDING)
+def test_a_silent_node_fails_a_migration_that_sends_nothing(phase: str, node: str) -> None:
+    state = silent(migrating(phase), node)
+    assert f"node {node} has not answered" in shown(state)
+    assert after(state, Elapsed(progress=0, obstacle=0)) is state
+    ended = migration(after(state, Elapsed(progress=0, obstacle=deadlines.UNREACHABLE_SECONDS)))
+    assert (ended.state, f"node {node} has not answered" in ended.message) == (S.FAILED, True)
+
+
+@pytest.mark.parametrize(
+    ("phase", "node", "replica", "remedy"),
+    [
+        ("sending", "n1", False, "blixard cluster remove n1 --data-lost"),
+        ("switching", "n1", True, "blixard vm recover a --host-is-off"),
+        ("arrived", "n1", True, "blixard operation resolve o1 --host-is-off"),
+        ("completing", "n2", True, "blixard vm recover a --host-is-off"),
+    ],
+)
+def test_a_migration_that_cannot_end_safely_says_what_to_do(
+    phase: str, node: str, replica: bool, remedy: str
+) -> None:
+    state = silent(migrating(phase), node)
+    if replica:
+        replicas = (StandbyRecord(node="n3", checkpoint="c"),)
+        state = vm_table.put(state, replace(state.vms["a"], standbys=replicas))
+    state = after(state, FOR_EVER)
+    assert not migration(state).ended
+    assert f"waits for {node}" in shown(state)
+    assert operation_view(migration(state), state).waits_for == node
+    assert remedy in shown(state)
+
+
+def test_a_silent_source_does_not_matter_once_the_target_has_the_permit() -> None:
+    state = silent(migrating("completing"), "n1")
+    assert after(state, Elapsed(progress=0, obstacle=inf)) is state
+
+
+@pytest.mark.parametrize("phase", BEFORE_SENDING)
+def test_the_leader_confirms_a_cancel_that_the_source_does_not(phase: str) -> None:
+    state = migrating(phase)
+    for order in (c.CancelOperation(id="o1"), ordered(state, "a", Power.STOPPED, stop_force=True)):
+        ended = after(told(state, order), Elapsed(0, deadlines.CANCEL_SECONDS))
+        assert (migration(ended).state, ended.vms["a"].moving) == (S.CANCELLED, UNSET)
+
+
+@pytest.mark.parametrize("way", MigrationWay)
+def test_a_forced_stop_ends_every_kind_of_migration(way: MigrationWay) -> None:
+    state = migrating("sending", way)
+    state = told(state, ordered(state, "a", Power.STOPPED, stop_force=True))
+    assert abort_reason(migration(state), state.vms["a"])
+    assert not should_run_on_target(migration(state), state.vms["a"]), (
+        "a target need not resume it first"
+    )
+
+
+def test_an_expiry_that_is_overtaken_by_progress_is_refused() -> None:
+    state = migrating("ready")
+    late = expiry_command(state, migration(state), FOR_EVER, 0)
+    assert late is not None
+    assert refused(migrating("sending"), late).code is Code.CONFLICT
+
+
+def test_a_migration_that_gets_through_is_not_overdue_any_more() -> None:
+    state = after(migrating("switching"), FOR_EVER)
+    state = told(state, step(state, S.COMPLETING))
+    assert (migration(state).overdue, state.vms["a"].node) == (UNSET, "n2")
+
+
+def test_bytes_are_progress_and_excuses_are_not() -> None:
+    sending = migration(migrating("sending"))
+    assert progress_key(replace(sending, message="n1 tries again")) == progress_key(sending)
+    assert progress_key(replace(sending, progress=Progress(bytes_done=1))) != progress_key(sending)
+    stopwatch = Stopwatch()
+    readings = [("a", 1.0), ("a", 4.0), ("b", 5.0), ("b", 7.0)]
+    assert [stopwatch.unchanged_for("o1", *reading) for reading in readings] == [0, 3, 0, 2]
+
+
+@pytest.mark.parametrize(
+    ("target", "cluster_limit", "counts"),
+    [("n2", False, True), ("n3", False, False), ("n3", True, True)],
+)
+def test_a_queued_migration_progresses_with_the_one_ahead(
+    target: str, cluster_limit: bool, counts: bool
+) -> None:
+    queued = migration(migrating("preparing"))
+    ahead = replace(migration(migrating("sending")), id="o0", target=target)
+    marks = {
+        queued_progress_key(queued, (other, queued), cluster_limit=cluster_limit)
+        for other in (ahead, replace(ahead, progress=Progress(bytes_done=1)))
+    }
+    assert (len(marks) == 2) is counts
+
+
+def test_a_queued_migration_progresses_with_a_younger_one_that_got_the_slot() -> None:
+    queued = migration(migrating("preparing"))
+    younger = replace(queued, id="o2", created_at_ms=queued.created_at_ms + 1)
+    marks = {
+        queued_progress_key(
+            queued, (queued, replace(younger, message=message)), cluster_limit=False
+        )
+        for message in ("fetches 10%", "fetches 90%")
+    }
+    assert len(marks) == 2
+
+
+def test_not_even_force_migrates_to_a_silent_node() -> None:
+    with pytest.raises(BlixardError, match="node n2 has not answered"):
+        plan_migration(
+            silent(cluster(record("a")), "n2"), MigrationRequest(vm="a", target="n2", force=True)
+        )

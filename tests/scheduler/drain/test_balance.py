@@ -1,0 +1,143 @@
+"""Moves that even out the load: few, worth it, and against no rule."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import hypothesis.strategies as st
+import pytest
+from hypothesis import given, settings
+from msgspec import UNSET
+from msgspec.structs import replace
+from rpds import HashTrieMap
+
+from blixard.model.operation import MigrationWay, PlannedWay, StepRecord
+from blixard.model.placement import CordonRecord, PlacementSpec, Strategy
+from blixard.model.record import VmReport
+from blixard.model.vm import Power, VmState
+from blixard.scheduler.drain.balance import BALANCED_SPREAD_PERCENT, select_rebalance_steps
+from blixard.scheduler.migration.plan import migration_objections
+from blixard.scheduler.placement.filters import placement_violation
+from blixard.state.cluster import ClusterState
+from blixard.state.placement.capacity import node_capacity
+from blixard.state.tables import vms as vm_table
+from tests.scheduler.placement import test_placement
+from tests.scheduler.placement.test_placement import having
+from tests.scheduler.placement.test_platform import OLD
+
+WEB = PlacementSpec(apart=("web",))
+
+
+def cluster(*nodes: str, **more: Any) -> ClusterState:
+    """Nodes of 8 GiB between which guests can move while they run."""
+    return test_placement.cluster(*nodes, accelerator="kvm", offer=OLD.offer, **more)
+
+
+def moves(state: ClusterState, **more: Any) -> dict[str, str]:
+    return {step.name: step.target for step in select_rebalance_steps(state, **more)}
+
+
+def test_the_fullest_node_gives_to_the_emptiest() -> None:
+    state = having(cluster("a", "b", "c"), {f"a{at}": "a" for at in range(6)})
+    state = having(state, {"b1": "b"})
+    steps = select_rebalance_steps(state)
+    assert sorted(step.target for step in steps) == ["b", "c", "c"]
+    assert steps[0].reason == (
+        "node a goes from 82.2 % of its memory to 68.5 %, node c from 0.0 % to 13.7 %"
+    )
+    assert {step.way for step in steps} == {PlannedWay.LIVE}
+    assert len(select_rebalance_steps(state, max_migrations=1)) == 1
+
+
+def test_what_is_as_good_as_even_stays() -> None:
+    state = having(cluster("a", "b"), {"a1": "a", "a2": "a", "b1": "b"})
+    assert moves(state) == {}, "it would be as full elsewhere"
+    assert moves(having(cluster("a", "b"), {"a1": "a"})) == {}, "not worth a copy of its disk"
+
+
+def test_small_vms_even_out_large_nodes_too() -> None:
+    state = having(cluster("a", "b"), {f"a{at}": "a" for at in range(40)}, memory_mib=64)
+    assert len(moves(state)) == 15, "until the two are nearly even"
+
+
+def test_rules_are_mended_first_and_never_broken() -> None:
+    state = having(cluster("a", "b", "c"), {"web1": "a", "web2": "a"}, placement=WEB)
+    state = having(state, {"web3": "b"}, placement=WEB)
+    (step,) = select_rebalance_steps(state)
+    assert (step.name, step.target) == ("web1", "c")
+    assert step.reason == (
+        "placement.apart web keeps VM web1 off node a, which has web2; it can on node c"
+    )
+    full = having(cluster("a", "b"), {"web1": "a"}, placement=WEB, memory_mib=6000)
+    assert moves(having(full, {"web2": "b"}, placement=WEB)) == {}
+    near = PlacementSpec(prefer_together=("near",))
+    state = having(cluster("a", "b"), {"x1": "a", "x2": "a"}, placement=near, memory_mib=3000)
+    assert moves(state) == {}, "wishes count, too"
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"home": "a"},
+        {"power": Power.STOPPED, "report": VmReport(state=VmState.STOPPED, power_generation=1)},
+        {"power_generation": 2},
+    ],
+)
+def test_who_is_left_alone(changes: dict[str, Any]) -> None:
+    state = having(cluster("a", "b"), {"a1": "a", "a2": "a"}, memory_mib=3000)
+    assert len(moves(state)) == 1
+    for vm in list(state.vms.values()):
+        state = vm_table.put(state, replace(vm, **changes))
+    assert moves(state) == {}
+
+
+def test_what_the_caller_rules_out() -> None:
+    state = having(cluster("a", "b"), {"a1": "a", "a2": "a"}, memory_mib=3000)
+    assert moves(state, unmovable_vms={"u-a1"}) == {"a2": "b"}
+    assert moves(state, unmovable_vms={"u-a1"}, excluded_nodes={"u-a2": {"b"}}) == {}
+    packed = replace(state.placement_rules, strategy=Strategy.LEAST_FREE)
+    assert moves(replace(state, placement_rules=packed)) == {}, "some nodes are to be full"
+
+
+placements = st.sampled_from(
+    [PlacementSpec(), WEB, PlacementSpec(together=("db",)), PlacementSpec(node_labels={"x": "1"})]
+)
+vms = st.tuples(st.sampled_from("abcd"), st.integers(1, 30), placements, st.booleans())
+
+
+@settings(max_examples=200, deadline=None)
+@given(st.lists(vms, max_size=14), st.sets(st.sampled_from("abcd"), max_size=2))
+def test_each_move_is_allowed_and_gains(
+    made: list[tuple[str, int, PlacementSpec, bool]], cordoned: set[str]
+) -> None:
+    state = cluster("a", "b", "c", "d")
+    for at, (node, size, placement, pinned) in enumerate(made):
+        state = having(state, {f"v{at}": node}, memory_mib=size * 100, placement=placement)
+        home = node if pinned else UNSET
+        state = vm_table.put(state, replace(state.vms[f"u-v{at}"], home=home))
+    cordons = {node: CordonRecord(node=node) for node in cordoned}
+    state = replace(state, cordons=HashTrieMap(cordons))
+    for _ in range(5):
+        steps = select_rebalance_steps(state)
+        assert len({step.vm for step in steps}) == len(steps)
+        for step in steps:
+            state = moved(state, step, cordoned)
+    assert select_rebalance_steps(state) == [], "it comes to rest"
+
+
+def moved(state: ClusterState, step: StepRecord, cordoned: set[str]) -> ClusterState:
+    vm = state.vms[step.vm]
+    assert not {vm.node, step.target} & cordoned
+    assert not list(migration_objections(state, vm, step.target, MigrationWay.LIVE))
+    after = vm_table.put(state, replace(vm, node=step.target))
+    fuller = _percent(state, vm.node)
+    assert placement_violation(state, vm) or (
+        fuller - _percent(state, step.target) >= BALANCED_SPREAD_PERCENT - 1
+        and fuller >= max(_percent(after, vm.node), _percent(after, step.target))
+    )
+    return after
+
+
+def _percent(state: ClusterState, node: str) -> int:
+    has = node_capacity(state, node)
+    return 100 * has.memory_mib // has.most_memory_mib

@@ -1,0 +1,111 @@
+"""What several hosts have in common, on recorded capabilities of real ones."""
+
+from __future__ import annotations
+
+from itertools import combinations
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.model.platform import GuestCpu
+from blixard.scheduler.placement.cpu_baseline import EXCLUDED_FEATURES, common_cpu, common_machine
+from tests.support.vm.cpus import cpu, machines
+
+INTEL = ("nehalem", "haswell_without_tsx", "haswell_with_tsx", "cascade_lake")
+AMD = ("zen", "zen2", "virtual")
+V2 = {"cx16", "lahf_lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3"}
+V3 = V2 | {"avx", "avx2", "bmi1", "bmi2", "f16c", "fma", "abm", "movbe", "xsave"}
+"""What distributions ask of a processor: x86-64-v2 since 2022, x86-64-v3 the newest ones."""
+
+
+def common(*names: str) -> GuestCpu:
+    found = common_cpu("kvm", [cpu(name) for name in names])
+    assert found is not None
+    return found
+
+
+@pytest.mark.parametrize(
+    "names",
+    [group for kind in (INTEL, AMD) for size in (1, 2, 3, 4) for group in combinations(kind, size)],
+    ids="-".join,
+)
+def test_each_host_has_all_of_what_they_have_in_common(names: tuple[str, ...]) -> None:
+    found = common(*names)
+    hosts = [cpu(name) for name in names]
+    shared = set.intersection(*(set(host.features) for host in hosts)) - EXCLUDED_FEATURES
+    assert set(found.features) == shared
+    # What libvirt makes of the model and the differences is just that.
+    for host in hosts:
+        if host.model == found.model:
+            of_model = set(host.features) - set(host.added) | set(host.missing)
+            assert of_model - set(found.missing) | set(found.added) == shared
+    assert found == common(*reversed(names))
+
+
+@pytest.mark.parametrize(
+    ("names", "model", "gone"),
+    [
+        (("haswell_without_tsx", "haswell_with_tsx"), "Haswell-noTSX", ()),
+        (("haswell_with_tsx",), "Haswell", ("hle", "rtm")),
+        (("haswell_with_tsx", "cascade_lake"), "Haswell", ("hle", "rtm")),
+        (("cascade_lake",), "Cascadelake-Server", ("hle", "mpx", "rtm")),
+        (INTEL, "Nehalem", ()),
+        (("zen", "zen2"), "EPYC", ("monitor", "sha-ni", "svm")),
+    ],
+)
+def test_the_guest_has_the_model_of_the_oldest_host(
+    names: tuple[str, ...], model: str, gone: tuple[str, ...]
+) -> None:
+    found = common(*names)
+    assert (found.model, found.missing) == (model, gone)
+
+
+def test_a_model_that_one_libvirt_does_not_know_is_no_choice() -> None:
+    newer, older = cpu("zen2"), cpu("zen")
+    older = replace(older, models=("EPYC",))
+    found = common_cpu("kvm", [newer, replace(older, features=newer.features, missing=())])
+    assert found is not None
+    assert found.model == "EPYC"
+    assert common_cpu("kvm", [older, replace(newer, models=("EPYC-Rome",))]) is None
+
+
+def test_what_two_versions_of_libvirt_do_not_agree_on_is_said() -> None:
+    """The newer one no longer counts `monitor` to the model, and no host has it."""
+    older = cpu("zen")
+    newer = replace(older, missing=tuple(set(older.missing) - {"monitor"}))
+    found = common_cpu("kvm", [newer, older])
+    assert found is not None
+    assert "monitor" in found.missing
+
+
+def test_physical_addresses_are_as_wide_as_on_the_narrowest_host() -> None:
+    hosts = [replace(cpu("zen2"), address_bits=bits) for bits in (48, 43, 52)]
+    found = common_cpu("kvm", hosts)
+    assert found is not None
+    assert found.address_bits == 43
+
+
+def test_emulated_guests_on_debian_12_and_13_run_what_is_current() -> None:
+    hosts = [cpu("debian12"), cpu("debian13")]
+    found = common_cpu("tcg", hosts)
+    assert found is not None
+    assert (found.accelerator, found.model) == ("tcg", "EPYC")
+    assert set(found.features) >= V3
+    assert "x2apic" not in found.features  # QEMU 7.2 does not emulate it
+
+
+def test_the_newest_machine_type_that_all_have() -> None:
+    assert common_machine([machines("debian13")]) == "pc-q35-10.0"
+    assert common_machine([machines("debian13"), machines("debian12")]) == "pc-q35-7.2"
+    assert common_machine([("pc-q35-jammy", "pc-q35-6.2"), machines("debian12")]) == "pc-q35-6.2"
+    assert common_machine([("pc-q35-jammy",), ("pc-q35-jammy",)]) == ""
+    assert common_machine([("pc-q35-6.2",), ("pc-q35-7.2",)]) == ""
+
+
+@pytest.mark.parametrize(("name", "feature"), [("cascade_lake", "vmx"), ("zen2", "svm")])
+def test_a_platform_has_no_nested_virtualization(name: str, feature: str) -> None:
+    host = cpu(name)
+    nested = replace(host, features=(*host.features, feature), added=(*host.added, feature))
+    found = common_cpu("kvm", [nested])
+    assert found is not None
+    assert {feature, "npt", "nrip-save"}.isdisjoint({*found.features, *found.added})

@@ -1,0 +1,108 @@
+"""Interfaces: which MAC each gets, and what is refused."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import BlixardError, Code
+from blixard.model.image import ImageFormat
+from blixard.model.record import ImageRecord, NodeRecord, VmRecord
+from blixard.model.vm import NicSpec, VmSpec
+from blixard.scheduler.vm.nics import assign_macs, check_nics
+from blixard.state.apply import apply
+from blixard.state.cluster import ClusterState
+
+SHA = "ab" * 32
+A, B, C = (f"52:54:00:00:00:0{at}" for at in (1, 2, 3))
+NODE = NodeRecord(name="n1", memory_mib=1024, networks=("lan",))
+
+
+def run(state: ClusterState, *bodies: c.Body) -> ClusterState:
+    for body in bodies:
+        command = c.Command(level=c.FEATURE_LEVEL, at_ms=1, proposer="n1", body=body)
+        state, outcome = apply(state, command)
+        assert outcome.code is None, outcome
+    return state
+
+
+def vm(name: str, *nics: NicSpec) -> VmRecord:
+    return VmRecord(
+        name=name,
+        uuid=f"u-{name}",
+        spec=VmSpec(name=name, image="tiny:1", vcpus=1, memory_mib=64, nics=nics),
+        node="n1",
+        image="tiny:1",
+        image_sha256=SHA,
+        image_format=ImageFormat.RAW,
+        disk_bytes=512,
+    )
+
+
+IMAGE = ImageRecord(
+    name="tiny",
+    version="1",
+    sha256=SHA,
+    format=ImageFormat.RAW,
+    size_bytes=512,
+    virtual_size_bytes=512,
+)
+BASE = run(
+    ClusterState(),
+    c.Initialise(cluster_id="c", result_window_ms=1000),
+    c.PutNode(node=NODE),
+    c.PutImage(image=IMAGE),
+    c.CreateVm(vm=vm("other", NicSpec(mac=A))),
+)
+
+
+def test_an_interface_keeps_the_address_of_its_place() -> None:
+    have = (NicSpec(mac=B), NicSpec(network="nat", mac=C))
+    assert assign_macs(BASE, "web1", (NicSpec(), NicSpec(network="nat")), have) == have
+    moved = assign_macs(BASE, "web1", (NicSpec(network="lan"), NicSpec(network="nat")), have)
+    assert moved == (NicSpec(network="lan", mac=B), have[1])
+    assert assign_macs(BASE, "web1", (NicSpec(),), have) == have[:1]
+
+
+def test_an_address_given_elsewhere_is_not_kept_as_well() -> None:
+    have = (NicSpec(mac=B), NicSpec(mac=C))
+    first, second, third = assign_macs(BASE, "web1", (NicSpec(), NicSpec(mac=B), NicSpec()), have)
+    assert second.mac == B
+    assert len({A, B, C, first.mac, third.mac}) == 5, "drawn ones are new"
+    assert all(nic.mac.startswith("52:54:00:") for nic in (first, third))
+
+
+def test_drawn_addresses_follow_from_the_name_and_evade_those_of_others() -> None:
+    (drawn,) = assign_macs(BASE, "web1", (NicSpec(),), ())
+    assert assign_macs(BASE, "web1", (NicSpec(),), ()) == (drawn,)
+    taken = run(BASE, c.CreateVm(vm=vm("third", drawn)))
+    (evading,) = assign_macs(taken, "web1", (NicSpec(),), ())
+    assert evading.mac not in {drawn.mac, A}
+
+
+def test_an_unknown_network_is_refused_with_the_known_ones() -> None:
+    with pytest.raises(BlixardError) as caught:
+        check_nics(BASE, NODE, None, (NicSpec(mac=B), NicSpec(network="wan", mac=C)))
+    error = caught.value
+    assert (error.code, error.field) == (Code.NOT_FOUND, "spec.nics[1].network")
+    assert error.message == "there is no network 'wan' on node n1 (networks: user, nat, lan)"
+    check_nics(BASE, NODE, None, (NicSpec(network="nat", mac=B), NicSpec(network="lan", mac=C)))
+
+
+def test_an_address_of_another_vm_is_refused_by_its_name() -> None:
+    with pytest.raises(BlixardError) as caught:
+        check_nics(BASE, NODE, None, (NicSpec(network="nat", mac=A),))
+    error = caught.value
+    assert (error.code, error.field) == (Code.ALREADY_EXISTS, "spec.nics[0].mac")
+    assert A in error.message
+    assert "other" in error.message
+    owner = BASE.vms["u-other"]
+    check_nics(BASE, NODE, owner, (NicSpec(network="lan", mac=A),))  # its own
+
+
+def test_what_a_vm_has_is_not_judged_again() -> None:
+    gone = replace(BASE.vms["u-other"], spec=vm("other", NicSpec(network="old", mac=A)).spec)
+    check_nics(BASE, NODE, gone, gone.spec.nics)
+    with pytest.raises(BlixardError):
+        check_nics(BASE, NODE, gone, (*gone.spec.nics, NicSpec(network="old", mac=B)))

@@ -1,0 +1,348 @@
+"""The operator's policies at work: taken when they make sense, and binding at once."""
+
+from __future__ import annotations
+
+import secrets
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model import governing_requests as g
+from blixard.model import requests as r
+from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError, Code
+from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
+from blixard.schema.methods import BY_KEY
+from blixard.security import tokens
+from blixard.security.principal import Principal
+from blixard.security.rate_limit import RateLimiter
+from blixard.services.base.call import Call
+from tests.services.two_nodes import pair
+from tests.support.clusters.in_process_node import InProcessNode
+
+SET, DELETE = "PolicyService/SetPolicy", "PolicyService/DeletePolicy"
+NOTHING_FOR_TOKENS = 'forbid (principal, action, resource) when { principal.kind == "token" };'
+
+
+async def by_unix(node: InProcessNode, key: str, request: object) -> object:
+    call = Call(
+        method=BY_KEY[key],
+        request=request,  # type: ignore[arg-type]
+        principal=node.pipeline.unix_principal(0),
+        transport="test",
+    )
+    return await node.pipeline.unary(call)
+
+
+async def test_a_policy_binds_once_it_is_set_and_until_it_is_deleted(node: InProcessNode) -> None:
+    await node.apply("web1", image="tiny")
+    start = r.StartVmRequest(name="web1")
+    with pytest.raises(BlixardError):
+        await node.call("VmService/StartVm", start, role=Role.VIEWER)
+    permit = (
+        'permit (principal, action == Action::"VmService/StartVm", resource == Vm::"web1")\n'
+        'when { principal.role == "viewer" };'
+    )
+    reply = await node.call(SET, g.SetPolicyRequest(name="starters", text=permit))
+    assert (reply.changed, reply.policy.text) == (True, permit)
+    assert not (await node.call(SET, g.SetPolicyRequest(name="starters", text=permit))).changed
+    await node.call("VmService/StartVm", start, role=Role.VIEWER)
+    with pytest.raises(BlixardError, match=r"lacks the permission vm\.write"):
+        await node.call("VmService/StopVm", r.StopVmRequest(name="web1"), role=Role.VIEWER)
+    await node.call(DELETE, g.DeletePolicyRequest(name="starters"))
+    with pytest.raises(BlixardError, match=r"lacks the permission vm\.write"):
+        await node.call("VmService/StartVm", start, role=Role.VIEWER)
+
+
+async def test_whoever_has_the_host_cannot_be_locked_out(node: InProcessNode) -> None:
+    await node.call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
+    for key, request in (
+        ("VmService/ListVms", r.ListVmsRequest()),
+        (DELETE, g.DeletePolicyRequest(name="oops")),
+    ):
+        with pytest.raises(BlixardError, match="by policy oops") as caught:
+            await node.call(key, request)
+        assert caught.value.code is Code.PERMISSION_DENIED
+    admin = Principal(kind="token", name="ci", role=Role.ADMIN)
+    with pytest.raises(BlixardError, match="by policy oops"):
+        await node.pipeline.metrics_text(admin)
+    await by_unix(node, DELETE, g.DeletePolicyRequest(name="oops"))
+    await node.call("VmService/ListVms", r.ListVmsRequest())
+    assert await node.pipeline.metrics_text(admin)
+
+
+async def test_a_tenant_is_not_widened_by_a_permit(node: InProcessNode) -> None:
+    await node.apply("web1", image="tiny")
+    permit = "permit (principal, action, resource);"
+    await node.call(SET, g.SetPolicyRequest(name="all", text=permit))
+    with pytest.raises(BlixardError) as caught:
+        await node.call("VmService/StartVm", r.StartVmRequest(name="web1"), tenants=("acme",))
+    assert caught.value.code is Code.NOT_FOUND
+    with pytest.raises(BlixardError, match="may act for acme alone"):
+        await node.call("TokenService/ListTokens", r.ListTokensRequest(), tenants=("acme",))
+
+
+async def test_what_makes_no_sense_is_not_kept(node: InProcessNode) -> None:
+    bad = 'forbid (principal, action, resource) when { principal.rolle == "viewer" };'
+    for key, request in (
+        (SET, g.SetPolicyRequest(name="bad", text=bad)),
+        ("PolicyService/CheckPolicy", g.CheckPolicyRequest(text=bad)),
+    ):
+        with pytest.raises(BlixardError, match="`rolle`") as caught:
+            await node.call(key, request)
+        assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "text")
+    assert not node.state.policies
+    checked = await node.call(
+        "PolicyService/CheckPolicy", g.CheckPolicyRequest(text=NOTHING_FOR_TOKENS)
+    )
+    assert checked.policies == 1
+    listed = await node.call("PolicyService/ListPolicies", g.ListPoliciesRequest())
+    assert {one.name for one in listed.policies} == {*(role.value for role in Role), "tenants"}
+    with pytest.raises(BlixardError, match="too many"):
+        await node.call(SET, g.SetPolicyRequest(name="bad", text="/" * 20_000))
+
+
+async def test_policies_survive_a_restart(node: InProcessNode) -> None:
+    await node.call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
+    await node.node.consensus.snapshot()
+    await node.stop()
+    await node.start()
+    with pytest.raises(BlixardError, match="by policy oops"):
+        await node.apply("a", image="tiny")
+
+
+async def test_a_copy_is_judged_by_what_it_is_made_of(node: InProcessNode) -> None:
+    """Else who may not touch a VM could have all that is on its disk."""
+    await node.apply("secret", image="tiny")
+    await node.wait("secret", WaitCondition.DEFINED)
+    forbid = 'forbid (principal, action, resource == Vm::"secret");'
+    await node.call(SET, g.SetPolicyRequest(name="hands-off", text=forbid))
+    for key, request in (
+        ("VmService/CloneVm", r.CloneVmRequest(name="secret", spec=VmSpec(name="copy"))),
+        ("VmService/ApplyVm", r.ApplyVmRequest(spec=VmSpec(name="copy"), clone_of="secret")),
+    ):
+        with pytest.raises(BlixardError, match="by policy hands-off") as caught:
+            await node.call(key, request)
+        assert caught.value.code is Code.PERMISSION_DENIED
+    assert node.state.vm("copy") is None
+
+
+async def test_a_vm_is_judged_by_its_image(node: InProcessNode) -> None:
+    await node.upload(b"secret" * 300, name="secret")
+    await node.apply("before", image="secret")
+    forbid = (
+        'forbid (principal, action == Action::"VmImageService/GetVmImage", resource)\n'
+        'when { resource.name like "secret:*" };'
+    )
+    await node.call(SET, g.SetPolicyRequest(name="licence", text=forbid))
+    for reference in ("secret", "secret:1", f"sha256:{node.state.images['secret:1'].sha256}"):
+        spec = VmSpec(name="new", image=reference)
+        for key, request in (
+            ("VmService/CreateVm", r.CreateVmRequest(spec=spec)),
+            ("VmService/ApplyVm", r.ApplyVmRequest(spec=spec)),
+        ):
+            with pytest.raises(BlixardError, match="on image secret:1 by policy licence") as caught:
+                await node.call(key, request)
+            assert caught.value.code is Code.PERMISSION_DENIED
+    disc = VmSpec(name="other", image="tiny", cdrom="secret")
+    with pytest.raises(BlixardError, match="by policy licence"):
+        await node.call("VmService/CreateVm", r.CreateVmRequest(spec=disc))
+    await node.apply("before", image="secret", vcpus=2)  # it has it already
+    await node.apply("other", image="tiny")
+
+
+async def test_a_copy_is_judged_as_of_the_tenant_that_it_goes_to(node: InProcessNode) -> None:
+    made = r.CreateVmRequest(spec=VmSpec(name="theirs", image="tiny:1"), tenant="acme")
+    await node.call("VmService/CreateVm", made)
+    await node.wait("theirs", WaitCondition.DEFINED)
+    forbid = (
+        'forbid (principal, action == Action::"VmService/CloneVm", resource)\n'
+        'when { resource.tenant == "acme" && resource.name == "copy" };'
+    )
+    await node.call(SET, g.SetPolicyRequest(name="full", text=forbid))
+    request = r.CloneVmRequest(name="theirs", spec=VmSpec(name="copy"))
+    with pytest.raises(BlixardError, match="by policy full"):
+        await node.call("VmService/CloneVm", request)
+
+
+async def test_a_vm_that_has_its_new_name_is_judged_by_it(node: InProcessNode) -> None:
+    await node.apply("secret", image="tiny")
+    forbid = 'forbid (principal, action, resource == Vm::"secret");'
+    await node.call(SET, g.SetPolicyRequest(name="hands-off", text=forbid))
+    request = r.ApplyVmRequest(spec=VmSpec(name="old", vcpus=2), new_name="secret")
+    with pytest.raises(BlixardError, match="by policy hands-off"):
+        await node.call("VmService/ApplyVm", request)
+    assert node.vm("secret").spec.vcpus == 1
+
+
+async def test_who_may_not_touch_a_volume_cannot_give_it_to_a_vm(node: InProcessNode) -> None:
+    await node.apply("has", image="tiny", disks=(DiskSpec(volume="db", size_mib=1),))
+    await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="free", size_mib=1))
+    forbid = "forbid (principal, action, resource) when { resource is Volume };"
+    await node.call(SET, g.SetPolicyRequest(name="no-disks", text=forbid))
+    free = (DiskSpec(volume="free"),)
+    for key, request in (
+        ("CreateVm", r.CreateVmRequest(spec=VmSpec(name="new", image="tiny", disks=free))),
+        ("UpdateVm", r.UpdateVmRequest(spec=VmSpec(name="has", disks=free))),
+    ):
+        with pytest.raises(BlixardError, match="volume free by policy no-disks"):
+            await node.call(f"VmService/{key}", request)
+    await node.apply("has", vcpus=2, disks=(DiskSpec(volume="db"),))
+    assert node.vm("has").spec.vcpus == 2
+
+
+async def test_who_is_locked_out_is_told_of_the_way_back(node: InProcessNode) -> None:
+    await node.call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
+    for role, told in ((Role.ADMIN, True), (Role.OPERATOR, False)):
+        with pytest.raises(BlixardError) as caught:
+            await node.call("VmService/ListVms", r.ListVmsRequest(), role=role)
+        assert ("Unix socket: there, sudo blixard policy delete oops" in str(caught.value)) is told
+    one = 'forbid (principal, action == Action::"VmService/ListVms", resource);'
+    await by_unix(node, SET, g.SetPolicyRequest(name="oops", text=one))
+    with pytest.raises(BlixardError) as caught:
+        await node.call("VmService/ListVms", r.ListVmsRequest())
+    assert str(caught.value).endswith("refused read (ListVms) on vm by policy oops")
+
+
+async def test_what_a_policy_never_matches_is_told_when_it_is_set(node: InProcessNode) -> None:
+    text = 'forbid (principal == Caller::"lab-ops", action, resource);'
+    reply = await node.call(SET, g.SetPolicyRequest(name="lab", text=text))
+    assert reply.changed
+    assert reply.warnings[0].startswith('line 1, column 22: Caller::"lab-ops" is nobody')
+    checked = await node.call("PolicyService/CheckPolicy", g.CheckPolicyRequest(text=text))
+    assert checked.warnings == reply.warnings
+
+
+async def test_policies_speak_of_labels_nodes_and_the_time(node: InProcessNode) -> None:
+    await node.apply("db", image="tiny", labels={"protected": "true", "team": "a"})
+    await node.apply("web", image="tiny")
+    for condition in (
+        'resource.labels.contains("protected=true")',
+        'resource.node == "n1" && resource.name == "db"',
+        'context.hour < 24 && context.weekday like "*day" && resource.name == "db"',
+    ):
+        text = 'forbid (principal, action == Action::"VmService/DeleteVm", resource)\n'
+        await node.call(SET, g.SetPolicyRequest(name="keep", text=f"{text}when {{ {condition} }};"))
+        with pytest.raises(BlixardError, match="DeleteVm"):
+            await node.apply("db", state=DesiredState.ABSENT)
+        assert (await node.apply("web", state=DesiredState.ABSENT, dry_run=True)).changed
+
+
+async def test_a_new_vm_goes_to_no_node_that_is_forbidden(node: InProcessNode) -> None:
+    text = 'forbid (principal, action, resource) when { resource.node == "n1" };'
+    await node.call(SET, g.SetPolicyRequest(name="not-there", text=text))
+    with pytest.raises(BlixardError, match="a policy forbids the VM there") as caught:
+        await node.apply("web", image="tiny")
+    assert caught.value.code is Code.PERMISSION_DENIED
+    with pytest.raises(BlixardError, match="by policy not-there"):
+        await node.apply("web", image="tiny", on_node="n1")
+
+
+async def test_a_vm_has_no_home_where_it_may_not_be(node: InProcessNode) -> None:
+    """Whoever has the VMs of that node back would bring it there."""
+    await node.apply("web", image="tiny", on_node="*")
+    text = 'forbid (principal, action, resource) when { resource.node == "n1" };'
+    await node.call(SET, g.SetPolicyRequest(name="not-there", text=text.replace("n1", "n2")))
+    await node.join(2)
+    await node.propose(c.PutNode(node=replace(node.state.nodes["n1"], name="n2")), "n2")
+    with pytest.raises(BlixardError, match="by policy not-there"):
+        await node.apply("web", on_node="n2")
+    assert not node.vm("web").home
+    assert (await node.apply("web", on_node="n1")).changed
+
+
+async def test_no_policy_speaks_of_what_a_member_does_not_know(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    needed = {"hour": 99}
+    monkeypatch.setattr(
+        "blixard.security.cedar.required_level",
+        lambda text, _: next((level for word, level in needed.items() if word in text), 4),
+    )
+    text = "forbid (principal, action, resource) when { context.hour > 24 };"
+    with pytest.raises(BlixardError, match="not all members know") as caught:
+        await node.call(SET, g.SetPolicyRequest(name="night", text=text))
+    assert caught.value.code is Code.FAILED_PRECONDITION
+    await node.call(SET, g.SetPolicyRequest(name="night", text=NOTHING_FOR_TOKENS))
+
+
+async def test_what_new_things_must_have_is_judged_when_it_is_known(node: InProcessNode) -> None:
+    """ "Only on n1" and "only with a label" are refusals of what a call does not say yet."""
+    text = (
+        'forbid (principal, action in Action::"vm.write", resource) when { resource.node != "n1" };'
+        'forbid (principal, action == Action::"VmService/CreateVm", resource)\n'
+        'unless { resource is Volume || resource.labels.contains("team=a") };'
+    )
+    await node.call(SET, g.SetPolicyRequest(name="rules", text=text))
+    for spec, good in (
+        (VmSpec(name="a", image="tiny", labels={"team": "a"}), True),
+        (VmSpec(name="b", image="tiny"), False),
+    ):
+        for key, request in (
+            ("ApplyVm", r.ApplyVmRequest(spec=spec, dry_run=True)),
+            ("CreateVm", r.CreateVmRequest(spec=spec)),
+        ):
+            if good:
+                await node.call(f"VmService/{key}", request)
+                continue
+            with pytest.raises(BlixardError) as caught:
+                await node.call(f"VmService/{key}", request)
+            assert caught.value.code is Code.PERMISSION_DENIED
+    await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="v", size_mib=1))
+
+
+async def test_a_list_is_judged_as_a_whole(node: InProcessNode) -> None:
+    await node.apply("web1", image="tiny")
+    for which, seen in (('resource == Vm::"web1"', True), ("resource", False)):
+        text = f'forbid (principal, action == Action::"VmService/ListVms", {which});'
+        await node.call(SET, g.SetPolicyRequest(name="list", text=text))
+        if seen:
+            assert len((await node.call("VmService/ListVms", r.ListVmsRequest())).vms) == 1
+        else:
+            with pytest.raises(BlixardError, match="by policy list"):
+                await node.call("VmService/ListVms", r.ListVmsRequest())
+
+
+async def test_a_label_protects_where_it_cannot_be_taken_away(node: InProcessNode) -> None:
+    """Nor does a VM lose it on its way to another tenant."""
+    kept = 'when { resource.labels.contains("protected=true") };'
+    await node.apply("web1", image="tiny", labels={"protected": "true"})
+    text = f'forbid (principal, action == Action::"VmService/DeleteVm", resource) {kept}'
+    await node.call(SET, g.SetPolicyRequest(name="kept", text=text))
+    delete = r.DeleteVmRequest(name="web1", force=True)
+    with pytest.raises(BlixardError, match="by policy kept"):
+        await node.call("VmService/DeleteVm", delete)
+    with pytest.raises(BlixardError, match="by policy kept"):
+        await node.apply("web1", update_mask=("labels",), new_tenant="acme")
+    both = f'{text}\nforbid (principal, action == Action::"VmService/UpdateVm", resource) {kept}'
+    await node.call(SET, g.SetPolicyRequest(name="kept", text=both))
+    with pytest.raises(BlixardError, match="by policy kept"):
+        await node.apply("web1", update_mask=("labels",))
+    await node.call(SET, g.SetPolicyRequest(name="kept", text=text))
+    await node.apply("web1", update_mask=("labels",))
+    await node.call("VmService/DeleteVm", delete)
+
+
+async def test_a_policy_binds_on_every_node(node: InProcessNode, tmp_path: Path) -> None:
+    async with pair(node, tmp_path / "n2") as both:
+        setting = node._call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
+        await both.routers[2].unary(setting)
+        for router in both.routers.values():
+            with pytest.raises(BlixardError, match="by policy oops"):
+                await router.unary(node._call("VmService/ListVms", r.ListVmsRequest()))
+
+
+async def test_whoever_has_the_host_is_not_limited(node: InProcessNode) -> None:
+    node.pipeline._rates = RateLimiter(1, 1)
+    text, stored = tokens.mint(secrets.token_bytes)
+    request = r.CreateTokenRequest(
+        id=stored.id, name="ci", role=Role.VIEWER, secret_sha256=stored.secret_sha256
+    )
+    for _ in range(20):
+        await by_unix(node, "TokenService/ListTokens", r.ListTokensRequest())
+    await by_unix(node, "TokenService/CreateToken", request)
+    node.pipeline.authenticate(text)
+    with pytest.raises(BlixardError, match="at most 1 calls a second"):
+        node.pipeline.authenticate(text)

@@ -1,0 +1,343 @@
+"""Tenants: whose things are whose, and that nobody learns of another's."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import requests as r
+from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError, Code
+from blixard.model.image import Placing
+from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, WaitCondition
+from blixard.schema.methods import BY_KEY, Kind
+from blixard.security.identity import local
+from blixard.services.base.call import Call
+from blixard.services.base.resources import call_resources, named_records
+from blixard.state import codec
+from blixard.state.cluster import ClusterState
+from tests.services.conftest import CONTENT
+from tests.support.clusters.in_process_node import InProcessNode, iter_chunks
+
+ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
+OTHER: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("other",)}
+
+
+@pytest.fixture
+async def node(node: InProcessNode) -> InProcessNode:
+    """tiny:1 is shared; `mine` and its volume are acme's, `plain` is the default tenant's."""
+    alias = r.ApplyVmImageRequest(
+        name="tiny", version="1", sha256=node.state.images["tiny:1"].sha256, tenant="shared"
+    )
+    assert (await node.call("VmImageService/ApplyVmImage", alias)).changed
+    assert not (await node.call("VmImageService/ApplyVmImage", alias)).changed
+    await node.apply("mine", image="tiny", disks=(DiskSpec(volume="data", size_mib=1),), **ACME)
+    await node.apply("plain", image="tiny")
+    await node.upload(b"own" * 400, name="own", **ACME)
+    return node
+
+
+async def refused(
+    node: InProcessNode, key: str, request: Any, **more: Any
+) -> tuple[Code, str, str]:
+    with pytest.raises(BlixardError) as caught:
+        if BY_KEY[key].kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
+            [item async for item in node.stream(key, request, **more)]
+        else:
+            await node.call(key, request, body=iter_chunks(b""), **more)
+    return caught.value.code, caught.value.message, caught.value.field
+
+
+async def test_things_belong_to_who_makes_them(node: InProcessNode) -> None:
+    assert [node.vm(name).owner for name in ("mine", "plain")] == ["acme", "default"]
+    assert node.state.volumes["data"].owner == "acme"
+    assert node.state.images["own:1"].owner == "acme"
+    assert node.vm("plain").tenant is UNSET, "states without tenants keep their bytes"
+    assert codec.digest(codec.decode(codec.encode(node.state))) == node.digest()
+
+
+async def test_lists_have_what_the_caller_may_see(node: InProcessNode) -> None:
+    async def seen(**more: Any) -> tuple[list[str], list[str], list[str]]:
+        vms = await node.call("VmService/ListVms", r.ListVmsRequest(), **more)
+        volumes = await node.call("VolumeService/ListVolumes", r.ListVolumesRequest(), **more)
+        images = await node.call("VmImageService/ListVmImages", r.ListVmImagesRequest(), **more)
+        return (
+            [vm.spec.name for vm in vms.vms],
+            [volume.name for volume in volumes.volumes],
+            [image.name for image in images.images],
+        )
+
+    assert await seen() == (["mine", "plain"], ["data"], ["own", "tiny"])
+    assert await seen(**ACME) == (["mine"], ["data"], ["own", "tiny"])
+    assert await seen(**OTHER) == ([], [], ["tiny"])
+    filtered = await node.call("VmService/ListVms", r.ListVmsRequest(tenant="acme"))
+    assert [(vm.spec.name, vm.tenant) for vm in filtered.vms] == [("mine", "acme")]
+    status = await node.call(
+        "ClusterService/GetClusterStatus", r.GetClusterStatusRequest(), **OTHER
+    )
+    assert (status.vms, status.images, status.nodes[0].vms) == (0, 1, 0)
+
+
+NAMED = [
+    key
+    for key, method in BY_KEY.items()
+    if method.service in {"VmService", "VolumeService", "VmImageService"}
+    and "name" in method.request.__struct_fields__
+    and "tenant" not in method.request.__struct_fields__
+    and method.permission not in {"image.import_path", "member.write"}  # no tenant has these
+    and method.name != "GetVmImageUpload"  # of the caller's own upload; it looks at no image
+    and not method.name.endswith("VmBackups")  # also of VMs that are gone: see tests/backups
+]
+
+
+@pytest.mark.parametrize("key", NAMED)
+async def test_what_is_anothers_is_answered_as_what_is_not_there(
+    node: InProcessNode, key: str
+) -> None:
+    """The very same refusal, but for the name."""
+    fill = {
+        "snapshot": "s",
+        "new_name": "fresh",
+        "on": ("*",),
+        "version": "1",
+        "size_mib": 2,
+        "command": ("true",),
+        "path": "/a",
+        "timeout_seconds": 1,
+        "conditions": (WaitCondition.RUNNING,),
+    }
+    cls = BY_KEY[key].request
+    known = {name: value for name, value in fill.items() if name in cls.__struct_fields__}
+    service = BY_KEY[key].service
+    theirs = {"VmService": "mine", "VolumeService": "data", "VmImageService": "own"}[service]
+
+    async def ask(name: str) -> tuple[Code, str, str]:
+        code, message, field = await refused(node, key, cls(name=name, **known), **OTHER)
+        return code, message.replace(name, "NAME"), field
+
+    before = node.digest()
+    assert await ask(theirs) == await ask("absent")
+    assert (await ask(theirs))[0] is Code.NOT_FOUND
+    assert node.vm("mine").deleting is False
+    assert "own:1" in node.state.images
+    assert before  # refusals are recorded, so that the digest may move
+
+
+async def test_specs_cannot_reach_for_anothers_things(node: InProcessNode) -> None:
+    for spec, code in (
+        (VmSpec(name="a", image="own"), Code.NOT_FOUND),
+        (VmSpec(name="a", image="tiny", cdrom="own"), Code.NOT_FOUND),
+        (VmSpec(name="a", image="tiny", disks=(DiskSpec(volume="data"),)), Code.NOT_FOUND),
+        (VmSpec(name="mine", image="tiny"), Code.ALREADY_EXISTS),
+    ):
+        request = r.CreateVmRequest(spec=spec)
+        found, message, _ = await refused(node, "VmService/CreateVm", request, **OTHER)
+        assert found is code
+        assert "acme" not in message
+        assert "own:1" not in message
+    clone = r.CloneVmRequest(name="mine", spec=VmSpec(name="a"))
+    assert (await refused(node, "VmService/CloneVm", clone, **OTHER))[0] is Code.NOT_FOUND
+    gone = await node.apply("mine", state=DesiredState.ABSENT, **OTHER)
+    assert not gone.changed
+    assert not node.vm("mine").deleting
+
+
+async def test_who_knows_a_hash_does_not_have_the_bytes(node: InProcessNode) -> None:
+    sha256 = node.state.images["own:1"].sha256
+    request = r.ApplyVmImageRequest(name="stolen", version="1", sha256=sha256)
+    assert (await node.call("VmImageService/ApplyVmImage", request, **OTHER)).needs_content
+    with pytest.raises(BlixardError, match="sha256"):
+        await node.upload(b"guess", name="stolen", sha256=sha256, **OTHER)
+    sent = await node.upload(b"own" * 400, name="sent", sha256=sha256, **OTHER)
+    assert (sent.image.tenant, sent.image.sha256) == ("other", sha256)
+    with pytest.raises(BlixardError, match="not yours") as caught:
+        await node.upload(b"own" * 400, name="own", **OTHER)
+    assert caught.value.code is Code.ALREADY_EXISTS
+
+
+async def test_shared_images_are_used_by_all_and_changed_by_the_cluster(
+    node: InProcessNode,
+) -> None:
+    delete = r.DeleteVmImageRequest(name="tiny", version="1")
+    code, message, _ = await refused(node, "VmImageService/DeleteVmImage", delete, **ACME)
+    assert (code, "belongs to shared" in message) == (Code.PERMISSION_DENIED, True)
+    share = r.ApplyVmImageRequest(
+        name="own", version="1", sha256=node.state.images["own:1"].sha256, tenant="shared"
+    )
+    found = await refused(node, "VmImageService/ApplyVmImage", share, **ACME)
+    assert found[0] is Code.PERMISSION_DENIED
+    back = replace(share, name="tiny", sha256=node.state.images["tiny:1"].sha256, tenant="default")
+    await node.call("VmImageService/ApplyVmImage", back)
+    assert node.state.images["tiny:1"].tenant is UNSET
+
+
+async def test_a_shared_image_can_be_had_and_put_back_as_it_was(node: InProcessNode) -> None:
+    items = node.stream(
+        "VmImageService/ExportVmImage", r.ExportVmImageRequest(name="tiny", version="1"), **ACME
+    )
+    data = b"".join([bytes(part.zeros) + part.data async for part in items])
+    assert data == CONTENT
+    listed = await node.call("VmImageService/ListVmImages", r.ListVmImagesRequest(), **ACME)
+    image = next(one for one in listed.images if one.tenant == "shared")
+    same = r.ApplyVmImageRequest(
+        name=image.name,
+        version=image.version,
+        sha256=image.sha256,
+        metadata=image.metadata,
+        tenant=image.tenant,
+        placing=image.placing,
+        placing_mask=("replicas", "pins", "prefetch"),
+    )
+    before = node.state.images
+    for request in (same, replace(same, dry_run=True)):
+        reply = await node.call("VmImageService/ApplyVmImage", request, **ACME)
+        assert (reply.changed, reply.needs_content, reply.before) == (False, False, reply.after)
+        assert reply.image == image
+    for other in (
+        replace(same, metadata={"os": "mine"}),
+        replace(same, sha256="ab" * 32),
+        replace(same, tenant="acme"),
+        replace(same, placing=Placing(replicas=2)),
+        replace(same, absent=True),
+    ):
+        found = await refused(node, "VmImageService/ApplyVmImage", other, **ACME)
+        assert found[0] is Code.PERMISSION_DENIED
+    viewer = ACME | {"role": Role.VIEWER}
+    found = await refused(node, "VmImageService/ApplyVmImage", same, **viewer)
+    assert found[0] is Code.PERMISSION_DENIED
+    assert node.state.images is before
+
+
+async def test_a_tenant_is_named_where_it_is_not_clear(node: InProcessNode) -> None:
+    both: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme", "other")}
+    request = r.CreateVmRequest(spec=VmSpec(name="a", image="tiny"))
+    found = await refused(node, "VmService/CreateVm", request, **both)
+    assert found == (Code.INVALID_ARGUMENT, "missing: one of acme, other", "tenant")
+    made = await node.call("VmService/CreateVm", replace(request, tenant="other"), **both)
+    assert made.vm.tenant == "other"
+    stranger = r.CreateVmRequest(spec=VmSpec(name="b", image="tiny"), tenant="third")
+    assert (await refused(node, "VmService/CreateVm", stranger, **both))[
+        0
+    ] is Code.PERMISSION_DENIED
+    moved = r.ApplyVmRequest(spec=VmSpec(name="a"), tenant="acme")
+    found = await refused(node, "VmService/ApplyVm", moved)
+    assert (found[0], found[2]) == (Code.FAILED_PRECONDITION, "tenant")
+
+
+async def test_a_clone_stays_in_the_tenant_and_a_volume_with_its_vms(node: InProcessNode) -> None:
+    await node.apply("small", image="tiny", **ACME)
+    await node.wait("small", WaitCondition.DEFINED)
+    clone = r.CloneVmRequest(name="small", spec=VmSpec(name="copy"))
+    assert (await node.call("VmService/CloneVm", clone)).vm.tenant == "acme"
+    await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="free", size_mib=1))
+    attach = r.UpdateVmRequest(spec=VmSpec(name="small", disks=(DiskSpec(volume="free"),)))
+    code, message, _ = await refused(node, "VmService/UpdateVm", attach)
+    assert (code, "belongs to tenant default" in message) == (Code.FAILED_PRECONDITION, True)
+
+
+async def test_the_clusters_own_matters_are_not_a_tenants(node: InProcessNode) -> None:
+    admin: dict[str, Any] = {"role": Role.ADMIN, "tenants": ("acme",)}
+    for key in (
+        "TokenService/CreateToken",
+        "AuditService/VerifyAudit",
+        "MemberService/BackupState",
+    ):
+        found = await refused(node, key, BY_KEY[key].request(), **admin)
+        assert found[0] is Code.PERMISSION_DENIED
+    assert (await node.upload(CONTENT, name="copy", **admin)).image.tenant == "acme"
+
+
+async def test_an_image_that_others_use_is_kept_without_naming_their_vms(
+    node: InProcessNode,
+) -> None:
+    await node.upload(b"own" * 400, name="same", **OTHER)
+    await node.apply("hidden", image="same", **OTHER)
+    delete = r.DeleteVmImageRequest(name="same", version="1")
+    with pytest.raises(BlixardError, match="hidden"):
+        await node.call("VmImageService/DeleteVmImage", delete, **OTHER)
+    own = r.DeleteVmImageRequest(name="own", version="1")
+    await node.call("VmImageService/DeleteVmImage", own, **ACME)
+    given = r.ApplyVmImageRequest(
+        name="same", version="1", sha256=node.state.images["same:1"].sha256, tenant="acme"
+    )
+    await node.call("VmImageService/ApplyVmImage", given)
+    code, message, _ = await refused(node, "VmImageService/DeleteVmImage", delete, **ACME)
+    assert (code, "hidden" in message) == (Code.FAILED_PRECONDITION, False), message
+
+
+async def test_an_archive_does_not_touch_the_image_of_another_tenant(node: InProcessNode) -> None:
+    await node.apply("small", image="tiny", **ACME)
+    await node.wait("small", WaitCondition.DEFINED)
+    items = node.stream("VmService/ExportVm", r.ExportVmRequest(name="small"), **ACME)
+    data = b"".join([bytes(part.zeros) + part.data async for part in items])
+
+    async def take_in(name: str, **more: Any) -> Any:
+        request = r.ImportVmRequest(name=name)
+        return await node.call("VmService/ImportVm", request, body=iter_chunks(data), **more)
+
+    key = (await take_in("web", **ACME)).vm.image
+    name, _, version = key.partition(":")
+    label = r.ApplyVmImageRequest(
+        name=name, version=version, sha256=node.state.images[key].sha256, metadata={"os": "debian"}
+    )
+    await node.call("VmImageService/ApplyVmImage", label, **ACME)
+    await node.call("VmService/DeleteVm", r.DeleteVmRequest(name="web", force=True), **ACME)
+    await node.until(lambda: node.state.vm("web") is None)
+    before = node.state.images[key]
+    with pytest.raises(BlixardError, match="not yours") as caught:
+        await take_in("web", **OTHER)
+    assert caught.value.code is Code.ALREADY_EXISTS
+    assert node.state.images[key] == before
+    assert (await take_in("web2", **OTHER)).vm.tenant == "other"
+
+
+async def test_a_name_without_a_version_is_no_other_tenants_image(node: InProcessNode) -> None:
+    await node.upload(b"theirs" * 200, version="9", tenant="acme")
+    await node.apply("new", image="tiny")
+    assert node.vm("new").image == "tiny:1"
+    await node.apply("new", cdrom="tiny")
+    assert node.vm("new").spec.cdrom == "tiny:1"
+    await node.apply("theirs", image="tiny", tenant="acme")
+    assert node.vm("theirs").image == "tiny:9"
+    await node.upload(b"ours" * 200, version="10", tenant="shared")
+    await node.apply("newer", image="tiny")
+    assert node.vm("newer").image == "tiny:10"
+    await node.upload(b"only" * 200, name="only", tenant="acme")
+    with pytest.raises(BlixardError, match="to use that of tenant acme, write only:1") as caught:
+        await node.apply("other", image="only")
+    assert caught.value.code is Code.NOT_FOUND
+    await node.apply("other", image="only:1")
+
+
+async def test_a_name_that_others_have_is_taken_and_no_more(node: InProcessNode) -> None:
+    disks = (DiskSpec(volume="data", size_mib=1),)
+    for key, request, name in (
+        ("CreateVm", r.CreateVmRequest(spec=VmSpec(name="mine", image="tiny")), "mine"),
+        ("ApplyVm", r.ApplyVmRequest(spec=VmSpec(name="mine", image="tiny")), "mine"),
+        ("ApplyVm", r.ApplyVmRequest(spec=VmSpec(name="mine", image="tiny"), dry_run=True), "mine"),
+        ("CreateVm", r.CreateVmRequest(spec=VmSpec(name="a", image="tiny", disks=disks)), "data"),
+    ):
+        found = await refused(node, f"VmService/{key}", request, **OTHER)
+        said = f"the name {name} is taken: names are the whole cluster's, choose another"
+        assert found[:2] == (Code.ALREADY_EXISTS, said)
+    again = r.CreateVmRequest(spec=VmSpec(name="mine", image="tiny"))
+    assert "VM mine exists already" in (await refused(node, "VmService/CreateVm", again, **ACME))[1]
+
+
+def test_a_call_that_names_nothing_is_about_nothing() -> None:
+    """It is refused for what it lacks, by rules that come later."""
+    for method in BY_KEY.values():
+        call = Call(method=method, request=method.request(), principal=local(), transport="test")
+        assert named_records(call, ClusterState()) == {}
+        assert len(call_resources(call, ClusterState())) == 1
+
+
+async def test_a_mac_of_anothers_is_taken_and_no_more_is_said(node: InProcessNode) -> None:
+    mac = node.vm("mine").spec.nics[0].mac
+    with pytest.raises(BlixardError) as caught:
+        await node.apply("theirs", image="tiny", nics=(NicSpec(mac=mac),), **OTHER)
+    said = f"{mac} is taken: leave it out, and one that is free is drawn"
+    assert (caught.value.code, caught.value.message) == (Code.ALREADY_EXISTS, said)

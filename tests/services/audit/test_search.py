@@ -1,0 +1,187 @@
+"""What an auditor asks of the whole cluster: who deleted it, what did they do, who tried?"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from blixard.model import command as c
+from blixard.model import governing_requests as g
+from blixard.model import requests as r
+from blixard.model.audit import AuditEvent
+from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError
+from blixard.model.governing import Amounts, QuotaRecord
+from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
+from tests.services.audit.test_audit import events
+from tests.services.two_nodes import Pair, pair
+from tests.support.clusters.in_process_node import InProcessNode
+
+ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
+OTHER: dict[str, Any] = {"role": Role.ADMIN, "tenants": ("other",)}
+
+
+@pytest.fixture
+async def node(node: InProcessNode) -> InProcessNode:
+    """tiny:1 is shared, web1 and its volume are acme's."""
+    sha256 = node.state.images["tiny:1"].sha256
+    share = r.ApplyVmImageRequest(name="tiny", version="1", sha256=sha256, tenant="shared")
+    await node.call("VmImageService/ApplyVmImage", share)
+    await node.apply(image="tiny", disks=(DiskSpec(volume="data", size_mib=1),), **ACME)
+    return node
+
+
+def told(found: list[AuditEvent]) -> list[tuple[str, str, tuple[str, ...], str]]:
+    return [(one.method, one.resource, one.fields, one.code) for one in found]
+
+
+async def test_who_tried_to_change_or_see_what_is_anothers(node: InProcessNode) -> None:
+    """They are told that it is not there; the auditor that they tried."""
+    for key, request in (
+        ("VmService/DeleteVm", r.DeleteVmRequest(name="web1")),
+        ("VolumeService/DeleteVolume", r.DeleteVolumeRequest(name="data")),
+        ("VmService/GetVmStatus", r.GetVmStatusRequest(name="web1")),
+        ("VmService/DeleteVm", r.DeleteVmRequest(name="absent")),
+    ):
+        with pytest.raises(BlixardError, match="there is no"):
+            await node.call(key, request, **OTHER)
+    taken = DiskSpec(volume="data", size_mib=1)
+    with pytest.raises(BlixardError):
+        await node.apply("mine", image="tiny", disks=(taken,), **OTHER)
+    denied = "permission_denied"
+    found = await events(node, tenant="acme", result="refused")
+    assert told(found) == [
+        ("VmService/DeleteVm", "vm/web1", (), denied),
+        ("VolumeService/DeleteVolume", "volume/data", (), denied),
+        ("VmService/GetVmStatus", "vm/web1", (), denied),
+        ("VmService/ApplyVm", "volume/data", (), denied),
+    ]
+    assert {one.principal for one in found} == {"token:the-admin (admin)"}
+
+
+async def test_what_is_the_callers_own_or_shared_is_no_attempt(node: InProcessNode) -> None:
+    await node.upload(b"newer" * 200, name="tiny", version="2", **ACME)
+    await node.apply("mine", image="tiny", **OTHER)  # the newest tiny is acme's, this one shared
+    with pytest.raises(BlixardError):
+        await node.call("VmService/DeleteVm", r.DeleteVmRequest(name="absent"), **OTHER)
+    assert [one for one in await events(node) if one.chain == "denied"] == []
+
+
+async def test_a_vm_is_followed_through_its_names(node: InProcessNode) -> None:
+    rename = r.RenameVmRequest(name="web1", new_name="shop")
+    await node.call("VmService/RenameVm", rename, **ACME)
+    await node.apply(image="tiny", **ACME)  # another one of the old name
+    await node.apply("shop", state=DesiredState.ABSENT, **ACME)
+    await node.wait("shop", WaitCondition.ABSENT)
+    shop = [
+        ("VmService/ApplyVm", "vm/web1", ("created",), "ok"),
+        ("VmService/RenameVm", "vm/web1", ("name=shop",), "ok"),
+        ("VmService/ApplyVm", "vm/shop", ("deleted",), "ok"),
+        ("remove_vm", "vm/shop", (), "ok"),
+    ]
+    assert [one for one in told(await events(node, vm="shop")) if "Detach" not in one[0]] == shop
+    asked = told(await events(node, vm="web1"))
+    assert asked == [*shop[:2], ("VmService/ApplyVm", "vm/web1", ("created",), "ok"), *shop[2:]]
+
+
+async def test_each_filter(node: InProcessNode) -> None:
+    await node.apply("plain", image="tiny")
+    create = ("VmService/ApplyVm", "vm/plain", ("created",), "ok")
+    for who in ("token:the-admin (admin)", "token:the-admin", "the-admin"):
+        assert told(await events(node, principal=who))[-1] == create
+    for method in ("VmService/ApplyVm", "ApplyVm"):
+        found = await events(node, method=method, tenant="default")
+        assert told(found) == [create]
+    assert await events(node, principal="the") == []
+    for wrong in ({"method": "DeletVm"}, {"result": "denied"}):
+        with pytest.raises(BlixardError, match="is never recorded"):
+            await events(node, **wrong)
+    assert await events(node, until_ms=found[0].at_ms, since_ms=found[0].at_ms) == []
+    assert found[0] in await events(node, until_ms=found[0].at_ms + 1, result="ok")
+
+
+async def test_what_tokens_policies_and_quotas_changed_to(node: InProcessNode) -> None:
+    token = r.CreateTokenRequest(
+        id="0123456789ab",
+        name="ci",
+        role=Role.VIEWER,
+        secret_sha256="ab" * 32,
+        ttl_seconds=3600,
+        tenants=("acme", "other"),
+    )
+    await node.call("TokenService/CreateToken", token)
+    text = 'forbid (principal == Caller::"token:x", action, resource);'
+    await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
+    await node.call("PolicyService/DeletePolicy", g.DeletePolicyRequest(name="night"))
+    for limits in (Amounts(vms=2, vcpus=4), Amounts(vcpus=8)):
+        request = g.SetTenantQuotaRequest(tenant="acme", limits=limits)
+        await node.call("QuotaService/SetTenantQuota", request)
+    await node.call("QuotaService/RemoveTenantQuota", g.RemoveTenantQuotaRequest(tenant="acme"))
+    assert [one.fields for one in await events(node)][-6:] == [
+        ("name=ci", "role=viewer", "tenant=acme", "tenant=other", "ttl_seconds=3600"),
+        (f"text={text}",),
+        ("deleted",),
+        ("vms=2", "vcpus=4"),
+        ("vms=0", "vcpus=8"),
+        ("deleted",),
+    ]
+
+
+async def test_records_of_older_levels_stay_as_members_that_know_no_more_write_them(
+    node: InProcessNode,
+) -> None:
+    body = c.PutQuota(quota=QuotaRecord(tenant="acme", limits=Amounts(vms=2)))
+    command = c.Command(
+        level=c.TELLING_LEVEL - 1, at_ms=node.state.clock_ms, proposer="n1", body=body
+    )
+    await node.node.consensus.propose(c.encode(command))
+    last = (await events(node))[-1]
+    assert (last.method, last.fields, last.tenant) == ("put_quota", (), "")
+    (path,) = (node.root / "audit").glob("changes-*.jsonl")
+    assert b"tenant" not in path.read_bytes().splitlines()[-1]
+
+
+@pytest.fixture
+async def both(node: InProcessNode, tmp_path: Path) -> AsyncIterator[Pair]:
+    async with pair(node, tmp_path / "n2") as made:
+        yield made
+
+
+async def asked(both: Pair, number: int, **filters: Any) -> list[AuditEvent]:
+    request = r.ListAuditEventsRequest(**filters)
+    call = both.first._call("AuditService/ListAuditEvents", request)
+    items = [item async for item in both.routers[number].stream(call)]
+    return [item.event for item in items if isinstance(item, r.ListAuditEventsReply) and item.event]
+
+
+async def test_one_node_tells_what_every_node_denied(both: Pair) -> None:
+    for number in (2, 1):
+        request = r.CreateVolumeRequest(name=f"by{number}", size_mib=1)
+        call = both.first._call("VolumeService/CreateVolume", request, role=Role.VIEWER)
+        with pytest.raises(BlixardError):
+            await both.routers[number].unary(call)
+    found = await asked(both, 1, principal="the-viewer")
+    assert {(one.node, one.resource) for one in found} == {
+        ("n1", "volume/by1"),
+        ("n2", "volume/by2"),
+    }
+    assert [one.at_ms for one in found] == sorted(one.at_ms for one in found)
+    again = await asked(both, 2, principal="the-viewer")
+    assert {one.node for one in again} == {"n1", "n2"}
+    assert len(again) == len(found) == 2
+
+
+async def test_changes_from_an_index_need_no_other_node(both: Pair) -> None:
+    changes = [one for one in await asked(both, 1) if one.index]
+    await both.propose("n1", c.NoteSilence(node="n2", silent=True))
+    assert len(changes) > 2
+    assert await asked(both, 1, from_index=changes[-2].index) == changes[-2:]
+
+
+async def test_a_node_that_does_not_answer_is_named(both: Pair) -> None:
+    await both.propose("n1", c.NoteSilence(node="n2", silent=True))
+    *_, last = await asked(both, 1, vm="web1")
+    assert (last.method, last.resource, last.code) == ("unread", "node/n2", "unavailable")

@@ -1,0 +1,32 @@
+"""A VM whose image's name came to stand for another content, as older versions let it."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import BlixardError, Code
+from tests.support.clusters.in_process_node import InProcessNode
+
+
+async def test_a_vm_does_not_count_as_made_from_what_its_images_name_means_now(
+    node: InProcessNode,
+) -> None:
+    await node.apply("old", image="tiny:1")
+    tiny = node.state.images["tiny:1"]
+    old_rules = c.IMAGE_NAMES_LEVEL - 1
+    for number, body in enumerate(
+        (
+            c.PutImage(image=replace(tiny, version="2")),
+            c.DropImage(name="tiny", version="1"),
+            c.PutImage(image=replace(tiny, sha256="ab" * 32)),
+        )
+    ):
+        command = c.Command(level=old_rules, at_ms=number, proposer="n1", body=body)
+        assert (await node.node.consensus.propose(c.encode(command))).code is None
+    with pytest.raises(BlixardError, match="when image tiny:1 had another content") as caught:
+        await node.apply("old", image="tiny:1")
+    assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "spec.image")
+    assert not (await node.apply("old", image=f"sha256:{tiny.sha256}")).changed
+    assert not (await node.apply("old")).changed

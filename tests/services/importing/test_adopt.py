@@ -1,0 +1,176 @@
+"""Adopting foreign domains, through the pipeline of a real node."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import pytest
+
+from blixard.model import requests as r
+from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError, Code
+from blixard.model.foreign import ForeignDomain
+from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, WaitCondition
+from tests.support.clusters.in_process_node import InProcessNode
+
+W = WaitCondition
+ADOPT, LIST = "VmService/AdoptVm", "VmService/ListForeignDomains"
+DISCARD = "VmService/DiscardForeignDomain"
+CONTENT = b"somebody's data" * 1000
+MAC = "52:54:00:ad:00:01"
+
+
+@pytest.fixture
+async def foreign(node: InProcessNode, tmp_path: Path) -> AsyncIterator[Path]:
+    """The domains `legacy` and `busy`, which is on; gives their disk."""
+    disk = tmp_path / "legacy.img"
+    disk.write_bytes(CONTENT)
+    legacy = ForeignDomain(
+        name="legacy", uuid="u", vcpus=2, memory_mib=48, macs=(MAC,), disk_path=str(disk)
+    )
+    busy = ForeignDomain(name="busy", uuid="b", problem="it is on: shut it down first")
+    node.backend.foreign_domains.extend((legacy, busy))
+    yield disk
+    assert disk.read_bytes() == CONTENT, "whatever was done, it is as it was"
+
+
+async def adopt(
+    node: InProcessNode, domain: str = "legacy", name: str = "web1", **fields: Any
+) -> list[r.AdoptProgress]:
+    outer = {key: fields.pop(key) for key in ("request_id", "role") if key in fields}
+    power = fields.pop("power", None)
+    spec = VmSpec(name=name, **fields)
+    request = r.AdoptVmRequest(domain=domain, spec=spec, power=power)
+    return [item async for item in node.stream(ADOPT, request, **outer)]
+
+
+async def refusal(node: InProcessNode, *given: Any, **fields: Any) -> BlixardError:
+    with pytest.raises(BlixardError) as caught:
+        await adopt(node, *given, **fields)
+    return caught.value
+
+
+async def test_a_domain_becomes_a_vm_of_its_own(node: InProcessNode, foreign: Path) -> None:
+    last = (await adopt(node, power=Power.RUNNING))[-1]
+    assert last.vm is not None and last.vm.uuid != "u"
+    await node.wait("web1", W.RUNNING)
+    vm = node.vm("web1")
+    assert (vm.spec.vcpus, vm.spec.memory_mib, vm.spec.hostname) == (2, 48, "web1")
+    assert vm.spec.nics == (NicSpec(mac=MAC),)
+    assert node.images.path(vm.image_sha256).read_bytes() == CONTENT
+    await node.apply(state=DesiredState.ABSENT, force=True)
+    await node.wait("web1", W.ABSENT)
+    listed = (await node.call(LIST, r.ListForeignDomainsRequest())).domains
+    assert [one.name for one in listed] == ["busy", "legacy"], "deleting the VM is no matter to it"
+
+
+async def test_what_is_given_replaces_what_the_domain_has(
+    node: InProcessNode, foreign: Path
+) -> None:
+    await adopt(node, vcpus=1, labels={"a": "b"}, hostname="old.example", disk_mib=4)
+    spec = node.vm("web1").spec
+    assert (spec.vcpus, spec.memory_mib, spec.labels) == (1, 48, {"a": "b"})
+    assert (spec.hostname, spec.disk_mib) == ("old.example", 4)
+    await adopt(node, name="web2")
+    assert node.vm("web2").spec.nics[0].mac not in {"", MAC}, "no address twice"
+    assert node.vm("web2").image == node.vm("web1").image
+
+
+async def test_refused(node: InProcessNode, foreign: Path) -> None:
+    await node.apply("taken", image="tiny")
+    await node.wait("taken", W.DEFINED)
+    before = node.digest()
+    for domain, name, code, field in (
+        ("none", "web1", Code.NOT_FOUND, "domain"),
+        ("busy", "web1", Code.FAILED_PRECONDITION, "domain"),
+        ("", "web1", Code.INVALID_ARGUMENT, "domain"),
+        ("a" * 10_000, "web1", Code.INVALID_ARGUMENT, "domain"),
+        ("a\nb", "web1", Code.INVALID_ARGUMENT, "domain"),
+        ("legacy", "legacy", Code.INVALID_ARGUMENT, "spec.name"),
+        ("legacy", "taken", Code.ALREADY_EXISTS, "spec.name"),
+        ("legacy", "a" * 10_000, Code.INVALID_ARGUMENT, "spec.name"),
+    ):
+        error = await refusal(node, domain, name)
+        assert (error.code, error.field) == (code, field), (domain[:20], name[:20])
+        assert len(error.message) < 500
+    assert (await refusal(node, image="tiny")).field == "spec.image"
+    assert (await refusal(node, disk_mib=2**20 * 70)).code is Code.INVALID_ARGUMENT
+    assert (await refusal(node, memory_mib=9000)).code is Code.RESOURCE_EXHAUSTED
+    assert (await refusal(node, role=Role.OPERATOR)).code is Code.PERMISSION_DENIED
+    with pytest.raises(BlixardError) as caught:
+        await node.call(LIST, r.ListForeignDomainsRequest(), role=Role.OPERATOR)
+    assert caught.value.code is Code.PERMISSION_DENIED
+    assert node.digest() == before
+    assert len(await node.images.list()) == 1, "nothing stays in the store"
+
+
+async def test_a_repeat_copies_nothing(node: InProcessNode, foreign: Path) -> None:
+    request_id = node.new_id()
+    one = (await adopt(node, request_id=request_id))[-1].vm
+    two = (await adopt(node, request_id=request_id))[-1].vm
+    assert one is not None and two is not None and one.uuid == two.uuid
+    assert node.calls["export_foreign"] == 1
+
+
+async def test_a_volume_is_made_with_the_vm(node: InProcessNode, foreign: Path) -> None:
+    await adopt(node, disks=(DiskSpec(volume="data", size_mib=4),))
+    await node.wait("web1", W.DEFINED)
+    assert node.state.volumes["data"].size_mib == 4
+    holder = node.state.vm_by_volume("data")
+    assert holder is not None and holder.name == "web1"
+
+
+async def test_what_is_left_of_a_forgotten_vm_is_adopted_or_removed(node: InProcessNode) -> None:
+    """As on a host that was removed with its data, and joined again."""
+    uuids = {}
+    for name in ("old1", "old2"):
+        await node.apply(name, image="tiny")
+        await node.wait(name, W.DEFINED)
+        uuids[name] = node.vm(name).uuid
+        domain = node.backend._records[uuids[name]].domain
+        await node.apply(name, state=DesiredState.ABSENT)
+        await node.wait(name, W.ABSENT)
+        await node.backend.define(domain)
+    lost = str(uuid4())
+    await node.backend.create_volume(str(node.root / "volumes" / f"{lost}.qcow2"), 2**20)
+
+    listed = (await node.call(LIST, r.ListForeignDomainsRequest())).domains
+    assert [(one.name, one.left_over) for one in listed] == [
+        ("old1", True), ("old2", True), (f"volume-{lost}", True),
+    ]  # fmt: skip
+    assert (await adopt(node, "old1", "new1"))[-1].vm is not None
+    for domain in ("old1", f"volume-{lost}"):
+        await node.call(DISCARD, r.DiscardForeignDomainRequest(domain=domain))
+    directory = node.root / "vms" / uuids["old1"]
+    assert not directory.exists() and not Path(listed[-1].disk_path).exists()
+    listed = (await node.call(LIST, r.ListForeignDomainsRequest())).domains
+    assert [one.name for one in listed] == ["old2"]
+
+
+async def test_only_what_is_left_over_is_removed(node: InProcessNode, foreign: Path) -> None:
+    await node.apply("web1", image="tiny")
+    await node.wait("web1", W.DEFINED)
+    for domain, code in (("legacy", Code.FAILED_PRECONDITION), ("web1", Code.NOT_FOUND)):
+        with pytest.raises(BlixardError) as caught:
+            await node.call(DISCARD, r.DiscardForeignDomainRequest(domain=domain))
+        assert (caught.value.code, caught.value.field) == (code, "domain")
+    assert await node.backend.observe(node.vm("web1").uuid) is not None
+
+
+async def test_images_that_left_over_disks_are_built_on_stay(node: InProcessNode) -> None:
+    (image,) = await node.images.list()
+    disk, base = node.root / "vms" / str(uuid4()) / "disk.qcow2", node.images.path(image.sha256)
+    disk.parent.mkdir()
+    command = ["qemu-img", "create", "-q", "-u", "-f", "qcow2", "-F", "raw", "-b", base, disk]
+    subprocess.run([*command, "1M"], check=True)
+    await node.call(
+        "VmImageService/DeleteVmImage", r.DeleteVmImageRequest(name="tiny", version="1")
+    )
+    assert base.exists()
+    disk.unlink()
+    await node.pipeline.import_tracker.sweep()
+    assert not base.exists()

@@ -1,0 +1,206 @@
+"""Files as people and programs save them: the same result, or a message with the place."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import typer
+import yaml
+from msgspec.structs import replace
+
+from blixard.cli.base.values import text_file
+from blixard.config.loader import ConfigError, load
+from blixard.model import governing_requests as g
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.vm import NicSpec, VmSpec
+from blixard.security import cedar
+from blixard.transport.http.codec import decode_request
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.file_variants import ParserMessage, misparsed_variants
+
+SETTINGS = """\
+[node]
+name = "n1"
+labels = {site = "Zürich"}
+
+[transport.http]
+bind_address = "10.0.0.1:8001"
+max_body_size = "8 MiB"
+
+[images]
+import_dirs = ["/srv/images", "/srv/Bilder für alle"]
+
+[networks.lan]
+bridge = "br0"
+"""
+USER_DATA = """\
+#cloud-config
+hostname: "web1"
+users:
+  - name: anna
+    gecos: Anna Müller
+    shell: "/bin/bash"
+packages: [nginx, "curl"]
+write_files:
+  - path: /etc/motd
+    permissions: "0644"
+runcmd:
+  - [systemctl, enable, "--now", nginx]
+"""
+NETWORK_CONFIG = """\
+version: 2
+ethernets:
+  lan:
+    match:
+      macaddress: "52:54:00:12:34:56"
+    addresses:
+      - "192.168.147.40/24"
+    nameservers:
+      search: [büro.example]
+"""
+POLICY = """\
+// Für Acme
+forbid (principal, action == Action::"VmService/DeleteVm", resource)
+when {
+  resource.tenant == "acme"
+};
+"""
+BODY = """\
+{
+  "spec": {
+    "name": "web1",
+    "description": "Büro",
+    "memory_mib": 2048
+  },
+  "tenant": "acme"
+}
+"""
+
+
+@pytest.fixture
+def by_command(tmp_path: Path) -> Callable[[bytes], str]:
+    """The text that the command sends for a file."""
+
+    def read(data: bytes) -> str:
+        (tmp_path / "file").write_bytes(data)
+        try:
+            return text_file(str(tmp_path / "file"))
+        except typer.BadParameter as error:
+            raise ParserMessage(error.message) from None
+
+    return read
+
+
+async def test_settings(tmp_path: Path) -> None:
+    async def read(data: bytes) -> object:
+        (tmp_path / "blixard.toml").write_bytes(data)
+        try:
+            return load(tmp_path / "blixard.toml", {}, {}).settings
+        except ConfigError as error:
+            raise ParserMessage(str(error)) from None
+
+    # A network is judged whole, and named.
+    assert (
+        await misparsed_variants(SETTINGS, read, comment="#", fields=r".*:12: networks: lan: ")
+        == []
+    )
+
+
+@pytest.mark.parametrize(
+    ("field", "text"),
+    [("user_data", USER_DATA), ("network_config", NETWORK_CONFIG)],
+    ids=["user_data", "network_config"],
+)
+async def test_what_cloud_init_reads(
+    node: InProcessNode, by_command: Callable[[bytes], str], field: str, text: str
+) -> None:
+    async def read(data: bytes) -> object:
+        sent = by_command(data)
+        reply = await node.apply("web1", image="tiny", dry_run=True, **{field: sent})
+        if reply.warnings:
+            raise ParserMessage("\n".join(reply.warnings))
+        return sent.lstrip().startswith("#cloud-config"), yaml.safe_load(sent)
+
+    assert await misparsed_variants(text, read, comment="#") == []
+
+
+async def test_policies(node: InProcessNode, by_command: Callable[[bytes], str]) -> None:
+    async def read(data: bytes) -> object:
+        sent = by_command(data)
+        try:
+            reply = await node.call("PolicyService/CheckPolicy", g.CheckPolicyRequest(text=sent))
+        except BlixardError as error:
+            raise ParserMessage(error.message) from None
+        if reply.warnings:
+            raise ParserMessage("\n".join(reply.warnings))
+        return cedar._parse(sent)
+
+    assert await misparsed_variants(POLICY, read, comment="//") == []
+
+
+async def test_json_bodies() -> None:
+    async def read(data: bytes) -> object:
+        try:
+            return decode_request(r.CreateVmRequest, data)
+        except BlixardError as error:
+            raise ParserMessage(str(error)) from None
+
+    assert await misparsed_variants(BODY, read, fields=r"\S+: unknown field") == []
+
+
+def test_typographic_quotes_are_called_so(tmp_path: Path) -> None:
+    (tmp_path / "a.toml").write_text("[node]\nname = \u201cn1\u201d\n", encoding="utf-8")
+    with pytest.raises(ConfigError, match=r"a\.toml:2:8: .*typographic quote"):
+        load(tmp_path / "a.toml", {}, {})
+    with pytest.raises(BlixardError, match="line 3, column 11: this is a typographic quote"):
+        decode_request(r.CreateVmRequest, '\n{"spec":\n {"name": \u201cü\u201d}}'.encode())
+    with pytest.raises(BlixardError, match="line 4, column 22: this is a typographic quote"):
+        cedar.check(POLICY.replace('"acme"', "\u201cacme\u201d"), {})
+
+
+async def test_a_byte_order_mark_in_a_request_reaches_neither_guest_nor_state(
+    node: InProcessNode,
+) -> None:
+    texts = {"user_data": USER_DATA, "network_config": NETWORK_CONFIG}
+    marked = {name: f"\ufeff{text}" for name, text in texts.items()}
+    assert (await node.apply("web1", image="tiny", **marked)).warnings == ()
+    assert not (await node.apply("web1", **texts)).changed
+    policy = g.SetPolicyRequest(name="acme", text=f"\ufeff{POLICY}")
+    assert (await node.call("PolicyService/SetPolicy", policy)).policy.text == POLICY
+
+
+async def test_a_mac_is_one_address_however_it_is_written(node: InProcessNode) -> None:
+    spec = VmSpec(name="web1", image="tiny", nics=(NicSpec(mac="52-54-00-AA-BB-CC"),))
+    made = await node.call("VmService/CreateVm", r.CreateVmRequest(spec=spec))
+    assert made.vm.spec.nics[0].mac == "52:54:00:aa:bb:cc"
+    assert not (await node.apply("web1", nics=(NicSpec(mac="5254.00aa.bbcc"),))).changed
+    other = replace(spec, name="web2", nics=(NicSpec(mac="525400AABBCC"),))
+    with pytest.raises(BlixardError) as caught:
+        await node.call("VmService/CreateVm", r.CreateVmRequest(spec=other))
+    assert (caught.value.code, caught.value.field) == (Code.ALREADY_EXISTS, "spec.nics[0].mac")
+    with pytest.raises(BlixardError, match="reserved"):
+        await node.apply("web1", nics=(NicSpec(mac="FE-54-00-AA-BB-CC"),))
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "said"),
+    [
+        ("version: 2", 'version: "2"', "line 1: the version stands in quotes"),
+        ('"52:54:00:12:34:56"', "52:54:00:12:34:56", "line 5: cloud-init wants a MAC address"),
+        (
+            "    nameservers:",
+            "    addresses: []\n    nameservers:",
+            "line 8: addresses is there again",
+        ),
+        ("52:54:00:12:34:56", "52-54-00-AB-34-56", '"52:54:00:ab:34:56"'),
+    ],
+)
+async def test_what_yaml_and_cloud_init_read_otherwise_is_warned_of(
+    node: InProcessNode, right: str, wrong: str, said: str
+) -> None:
+    text = NETWORK_CONFIG.replace(right, wrong)
+    (warning,) = (await node.apply(image="tiny", dry_run=True, network_config=text)).warnings
+    assert said in warning

@@ -1,0 +1,117 @@
+"""A restore that replaces a VM whose host is off follows the rules of a failover."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import Restoring, VmReport
+from blixard.model.snapshot import SnapshotRecord
+from blixard.model.vm import VmState
+from blixard.model.volume import VolumeRecord
+from blixard.scheduler.backup import restores
+from blixard.services.authz.actions import command_actions
+from blixard.services.backup.fencing import Fence
+from blixard.state.cluster import ClusterState
+from tests.state.migration.test_operations import TO_TARGET, VM, S, begin, led, refused, step, told
+from tests.state.replication.test_failover import NEWER, SILENT, state, with_vm
+
+__all__ = ["state"]
+
+
+def restore(state: ClusterState, node: str = "n3") -> c.ImportVm:
+    """The command for a backup that has the volume `data`, but not `late`."""
+    old = state.vms[VM]
+    how = Restoring(
+        id="s",
+        store="nas",
+        backup="b",
+        revision=old.revision,
+        volumes=("v-data",),
+        host_is_off=True,
+    )
+    vm = replace(
+        old,
+        node=node,
+        spec=replace(old.spec, disks=old.spec.disks[:1]),
+        report=VmReport(),
+        restoring=how,
+        **dict.fromkeys(("standbys", "moving", "snapshots"), UNSET),
+    )
+    volume = VolumeRecord(name="data", uuid="v-restored", node=node, size_mib=1)
+    return c.ImportVm(
+        image=replace(state.images["tiny:1"], holders=(node,)), vm=vm, volumes=(volume,)
+    )
+
+
+def test_the_old_node_loses_the_permit_and_keeps_its_disks(state: ClusterState) -> None:
+    assert "n1 answers" in refused(state, restore(state), "n3").message
+    state = told(state, SILENT)
+    after = told(state, restore(state), proposer="n3")
+    assert (after.vms[VM].node, after.vms[VM].permit_epoch) == ("n3", 1)
+    assert {name: volume.node for name, volume in after.volumes.items()} == {
+        "data": "n3",
+        "late": "n1",
+    }
+    (old,) = after.old_disks.values()
+    assert (old.node, old.volumes) == ("n1", {"v-data": "data"})
+    report = c.ReportVm(uuid=VM, report=VmReport(state=VmState.RUNNING))
+    assert refused(after, report, "n1").code is Code.PERMISSION_DENIED
+    assert refused(after, restore(state, "n2"), "n2").code is Code.CONFLICT
+
+
+def test_policies_judge_it_as_a_failover_on_both_nodes(state: ClusterState) -> None:
+    judged = command_actions(state, restore(state), "VmService/RestoreVm")
+    nodes = {action.resource.node for action in judged if action.method == "VmService/RecoverVm"}
+    assert nodes == {"n1", "n3"}
+
+
+def test_a_migration_fails_unless_its_target_has_the_complete_guest(state: ClusterState) -> None:
+    state = told(led(told(state, begin(state)), *TO_TARGET[:2]), SILENT)
+    assert "from migration o1" in refused(state, restore(state, "n2"), "n2").message
+    assert told(state, restore(state), proposer="n3").operations["o1"].state is S.FAILED
+    state = told(state, step(state, S.SWITCHING, arrived=True), proposer="n2")
+    assert "blixard operation resolve o1" in refused(state, restore(state), "n3").message
+
+
+def test_a_newer_replica_is_discarded_only_for_a_backup_that_is_named(state: ClusterState) -> None:
+    state = with_vm(told(state, SILENT), snapshots=(SnapshotRecord(name="before"),))
+    vm, older_ms = state.vms[VM], NEWER.taken_at_ms - 1
+    with pytest.raises(BlixardError, match="n3 has a replica of VM web1 that is newer"):
+        restores.check_takeover(state, vm, "n2", backup_at_ms=older_ms, by_id=False)
+    restores.check_takeover(state, vm, "n2", backup_at_ms=older_ms, by_id=True)
+    restores.check_takeover(state, vm, "n2", backup_at_ms=NEWER.taken_at_ms, by_id=False)
+    _, snapshots, replicas = restores.takeover_warnings(state, vm)
+    assert snapshots.endswith("no longer has before")
+    assert replicas == "its replicas on n3, n2 are discarded"
+
+
+def test_a_disc_that_only_the_dead_host_has_is_left_out(state: ClusterState) -> None:
+    disc = replace(state.images["tiny:1"], name="disc", sha256="cd" * 32, holders=("n1",))
+    state = replace(state, images=state.images.insert(disc.key, disc))
+    vm = state.vms[VM]
+    fit = restores.adapt_spec(
+        state,
+        replace(vm.spec, cdrom=disc.key),
+        vm.name,
+        replaced_vm=vm,
+        keep_identity=True,
+        discs={"cdrom": disc.sha256},
+        used_volume_names=frozenset(state.volumes),
+        lost_node="n1",
+    )
+    assert (fit.spec.cdrom, fit.spec.disks) == ("", vm.spec.disks)
+    assert fit.warnings == ("its drive is empty: no node that answers has image disc:1",)
+
+
+def test_host_is_off_does_not_cover_a_later_outage(state: ClusterState) -> None:
+    state = told(state, SILENT)
+    fence = Fence("n1", state.clock_ms)
+    fence.check(state, state.vms[VM])
+    back = told(state, c.NoteSilence(node="n1", silent=False))
+    for later in (back, told(replace(back, clock_ms=back.clock_ms + 1), SILENT)):
+        with pytest.raises(BlixardError, match="node n1 has answered"):
+            fence.check(later, later.vms[VM])

@@ -1,0 +1,147 @@
+"""What a cordoned node refuses, and what becomes of the VMs that were shut down for it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+from rpds import HashTrieMap
+
+from blixard.hypervisor.fake.domains import FACTS
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.image import ImageFormat
+from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
+from blixard.model.placement import NodeState
+from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
+from blixard.model.snapshot import SnapshotRecord, SnapshotState
+from blixard.model.vm import Power, PowerAction, VmSpec, VmState
+from blixard.state.cluster import ClusterState
+from blixard.state.migration.drain import node_state
+from tests.state.migration.test_operations import refused, told
+
+SHA = "ab" * 32
+
+
+def record(name: str, *, on: bool = True, node: str = "n1") -> VmRecord:
+    return VmRecord(
+        name=name,
+        uuid=name,
+        spec=VmSpec(name=name, image="tiny:1", memory_mib=128),
+        node=node,
+        image="tiny:1",
+        image_sha256=SHA,
+        image_format=ImageFormat.RAW,
+        disk_bytes=1,
+        power=Power.RUNNING if on else Power.STOPPED,
+        power_generation=int(on),
+    )
+
+
+def made(vm: VmRecord) -> tuple[c.Body, ...]:
+    """The commands after which a VM is there, and as it was ordered."""
+    state = VmState.RUNNING if vm.power is Power.RUNNING else VmState.STOPPED
+    report = VmReport(state=state, power_generation=vm.power_generation)
+    return c.CreateVm(vm=vm), c.ReportVm(uuid=vm.uuid, report=report)
+
+
+def ordered(state: ClusterState, name: str, power: Power, **more: Any) -> c.ChangeVm:
+    vm = state.vms[name]
+    return c.ChangeVm(uuid=name, expect_revision=vm.revision, spec=vm.spec, power=power, **more)
+
+
+def cluster(*vms: VmRecord) -> ClusterState:
+    names = ("n1", "n2", "n3")
+    image = ImageRecord(
+        name="tiny",
+        version="1",
+        sha256=SHA,
+        format=ImageFormat.RAW,
+        size_bytes=1,
+        virtual_size_bytes=1,
+        holders=names,
+    )
+    state = ClusterState(
+        cluster_id="c", level=c.FEATURE_LEVEL, images=HashTrieMap({image.key: image})
+    )
+    for name in names:
+        offer = FACTS.offer or UNSET
+        node = NodeRecord(name=name, memory_mib=4096, cpus=2, offer=offer)
+        state = told(state, c.PutNode(node=node), proposer=name)
+    for vm in vms:
+        state = told(state, *made(vm), proposer=vm.node)
+    return state
+
+
+@pytest.fixture
+def cordoned() -> ClusterState:
+    """n1 with a guest that is on, and one that is off."""
+    state = cluster(record("on"), record("off", on=False), record("far", node="n2"))
+    return told(state, c.CordonNode(node="n1", reason="new disk"))
+
+
+def test_nobody_makes_or_starts_a_vm_there(cordoned: ClusterState) -> None:
+    new = refused(cordoned, c.CreateVm(vm=record("new", on=False)))
+    assert (new.code, new.field) == (Code.FAILED_PRECONDITION, "on_node")
+    assert "cordoned (new disk)" in new.message
+    assert "blixard node uncordon n1" in new.message
+    start = refused(cordoned, ordered(cordoned, "off", Power.RUNNING))
+    assert start.message.startswith("VM off is off, and node n1 is cordoned")
+    far = cordoned.vms["far"]
+    move = OperationRecord(
+        id="o1",
+        kind=OperationKind.MIGRATE_VM,
+        vm="far",
+        name="far",
+        source="n2",
+        target="n1",
+        way=MigrationWay.LIVE,
+    )
+    come = c.BeginMigration(operation=move, expect_revision=far.revision)
+    assert "cordoned" in refused(cordoned, come).message
+
+
+def test_a_guest_that_is_on_is_restarted_and_reset(cordoned: ClusterState) -> None:
+    for action in (PowerAction.RESTART, PowerAction.RESET):
+        state = told(cordoned, ordered(cordoned, "on", Power.RUNNING, action=action))
+        assert state.vms["on"].power is Power.RUNNING
+    stopping = told(cordoned, ordered(cordoned, "on", Power.STOPPED))
+    assert "VM on is off" in refused(stopping, ordered(stopping, "on", Power.RUNNING)).message
+
+
+def test_only_a_revert_that_starts_a_guest_is_refused(cordoned: ClusterState) -> None:
+    ready = SnapshotRecord(name="s", state=SnapshotState.READY)
+    vms = {name: replace(vm, snapshots=(ready,)) for name, vm in cordoned.vms.items()}
+    state = replace(cordoned, vms=HashTrieMap(vms))
+
+    def revert(name: str, power: Power) -> c.RevertVm:
+        revision = state.vms[name].revision
+        return c.RevertVm(uuid=name, expect_revision=revision, snapshot="s", power=power)
+
+    told(state, revert("on", Power.RUNNING))
+    told(state, revert("off", Power.STOPPED))
+    assert "cordoned" in refused(state, revert("off", Power.RUNNING)).message
+
+
+def test_a_persons_cordon_keeps_its_reason(cordoned: ClusterState) -> None:
+    again = told(cordoned, c.CordonNode(node="n1"))
+    assert again.cordons["n1"].reason == "new disk"
+    assert refused(cordoned, c.CordonNode(node="n9")).code is Code.NOT_FOUND
+    assert refused(cordoned, c.UncordonNode(node="n9")).code is Code.NOT_FOUND
+
+
+def test_a_node_is_drained_once_no_guest_can_be_on(cordoned: ClusterState) -> None:
+    assert node_state(cordoned, "n2") is NodeState.ACTIVE
+    assert node_state(cordoned, "n1") is NodeState.CORDONED
+    state = told(cordoned, ordered(cordoned, "on", Power.STOPPED))
+    assert node_state(state, "n1") is NodeState.CORDONED, "nobody has said yet that it is off"
+    off = VmReport(state=VmState.STOPPED, power_generation=2)
+    state = told(state, c.ReportVm(uuid="on", report=off))
+    assert node_state(state, "n1") is NodeState.DRAINED
+
+
+def test_a_cordon_goes_with_its_node(cordoned: ClusterState) -> None:
+    state = told(cordoned, c.RemoveMember(name="n1", id=0, data_lost=True))
+    assert "n1" not in state.cordons

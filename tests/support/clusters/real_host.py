@@ -1,0 +1,36 @@
+"""The host of scripts/real-host, for tests that need a real kernel, KVM, AppArmor or a reboot."""
+
+from __future__ import annotations
+
+import subprocess
+
+from blixard.client import Client
+from tests.support.programs.daemon import ROOT
+
+TIMEOUT_SECONDS = 3600
+"""The host's CPU is emulated, and this machine may be busy."""
+
+
+class RealHost:
+    """Runs scripts/real-host."""
+
+    def __call__(self, *arguments: str) -> str:
+        """Run the script and return its standard output. A failure raises with the output."""
+        done = subprocess.run(
+            [ROOT / "scripts" / "real-host", *arguments],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=TIMEOUT_SECONDS,
+        )
+        assert done.returncode == 0, f"real-host {' '.join(arguments)}: {done.stdout}{done.stderr}"
+        return done.stdout
+
+    def run(self, command: str) -> str:
+        """Run a shell command on the host and return its output."""
+        return self("ssh", command).strip()
+
+    def client(self) -> Client:
+        """Return a local API client, because the CLI is slow to start on the emulated host."""
+        return Client(f"unix://{ROOT}/.cache/real-host/api.sock", timeout=TIMEOUT_SECONDS)

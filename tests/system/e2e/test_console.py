@@ -1,0 +1,134 @@
+"""A person's terminal, the command, the daemon, libvirt, and a shell in a real guest."""
+
+from __future__ import annotations
+
+import os
+import pty
+import select
+import subprocess
+import sys
+import termios
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from blixard.client import Client
+from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
+from tests.support.programs.daemon import ROOT, DaemonProcess
+
+pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
+
+NAME = "e2e-console1"
+SECONDS = 120.0
+
+
+class Person:
+    """At a terminal on which ``blixard console`` runs."""
+
+    def __init__(self, endpoint: str, *arguments: str, name: str = NAME) -> None:
+        self._outer, self._inner = pty.openpty()
+        self._before = termios.tcgetattr(self._inner)
+        self._ends = dict.fromkeys(("stdin", "stdout", "stderr"), self._inner)
+        self.process = subprocess.Popen(
+            [sys.executable, "-m", "blixard.cli", "console", name, *arguments],
+            cwd=ROOT,
+            env={**os.environ, "BLIXARD_ENDPOINT": endpoint},
+            **self._ends,
+        )
+
+    def type(self, keys: bytes) -> None:
+        os.write(self._outer, keys)
+
+    def until(self, wanted: bytes, seconds: float = SECONDS) -> bytes:
+        """What the terminal showed until that; fails where it never does."""
+        seen, deadline = b"", time.monotonic() + seconds
+        while wanted not in seen:
+            ready, _, _ = select.select([self._outer], [], [], deadline - time.monotonic())
+            assert ready, f"{wanted!r} never came: {seen[-2000:]!r}"
+            seen += os.read(self._outer, 65536)
+        return seen
+
+    def prompt(self) -> None:
+        self.until(b"Ctrl-] to detach")
+        self.type(b"\r")
+        self.until(b"# ")
+
+    def leave(self) -> None:
+        """Type the escape; the command ends well and the terminal is as it was."""
+        self.type(b"\x1d")
+        self.until(b"Detached from the console of")
+        assert self.process.wait(SECONDS) == 0
+        assert termios.tcgetattr(self._inner) == self._before
+
+    def close(self) -> None:
+        self.process.kill()
+        self.process.wait()
+        os.close(self._outer)
+        os.close(self._inner)
+
+
+@pytest.fixture(scope="module")
+def log(node: DaemonProcess, guest_image: Path) -> Iterator[Path]:
+    """The console's log of a guest with a shell at its prompt."""
+    with Client(endpoint=node.endpoint) as client:
+        client.upload_image(guest_image, "tiny-console", "1")
+        spec = VmSpec(name=NAME, image="tiny-console:1", vcpus=1, memory_mib=128)
+        vm = client.create_vm(spec, power=Power.RUNNING)
+        client.wait_vm(NAME, [WaitCondition.CONSOLE], console_text=":/# ", timeout_seconds=150)
+        yield node.data_dir / "vms" / vm.uuid / "console.log"
+
+
+@pytest.fixture(params=["endpoint", "grpc_endpoint"])
+def endpoint(request: pytest.FixtureRequest, node: DaemonProcess) -> str:
+    found: str = getattr(node, request.param)
+    return found
+
+
+def test_the_shell_counts_and_the_log_has_it(endpoint: str, log: Path) -> None:
+    person = Person(endpoint)
+    try:
+        person.prompt()
+        person.type(b"echo $((6*7))\r")
+        person.until(b"\r\n42\r\n")
+        # Ctrl-C ends what runs in the guest, not the command.
+        person.type(b"echo go$((1+1)); cat\r")
+        person.until(b"go2\r\n")  # printed when the shell has let go of the terminal
+        person.type(b"purr\r")
+        person.until(b"purr\r\npurr\r\n")
+        person.type(b"\x03")
+        person.until(b"# ")
+        person.type(b"for i in $(seq 3000); do echo line $i; done\r")
+        shown = person.until(b"line 3000\r\n")
+        assert b"\r\nline 1\r\n" in shown
+        person.leave()
+    finally:
+        person.close()
+    assert b"\n42\r\n" in log.read_bytes()
+    assert b"line 3000\r\n" in log.read_bytes()
+
+
+def test_one_at_a_time_unless_by_force(node: DaemonProcess, endpoint: str, log: Path) -> None:
+    first, refused = Person(endpoint), None
+    second = None
+    try:
+        first.prompt()
+        refused = Person(endpoint)
+        refused.until(b"has the console of")
+        assert refused.process.wait(SECONDS) == 1
+        second = Person(endpoint, "--force")
+        first.until(b"took the console of")
+        assert first.process.wait(SECONDS) == 1
+        second.prompt()
+        second.type(b"echo $((2*4))\r")
+        second.until(b"\r\n8\r\n")
+        second.leave()
+    finally:
+        for person in (first, refused, second):
+            if person is not None:
+                person.close()
+    opened = [event for event in node.events if event["event"] == "console opened"]
+    assert {event["vm"] for event in opened} == {NAME}
+    with Client(endpoint=node.endpoint) as client:
+        assert client.vm(NAME).status.state is VmState.RUNNING

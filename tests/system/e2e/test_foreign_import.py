@@ -1,0 +1,213 @@
+"""Machines of Proxmox, virt-manager and VMware become VMs by the commands of the docs, and boot."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from blixard.client import Client
+from blixard.model.vm import VmSpec, WaitCondition
+from tests.hypervisor.hosts import guest_directory, remove_guest_directory
+from tests.support.programs.daemon import DaemonProcess
+from tests.support.programs.stale_domains import virsh
+from tests.support.vm import foreign_vms, tpm
+
+pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(3600)]
+
+SECONDS = 1200
+DOMAIN = "e2e-books"
+DEVICES = "cd /sys/bus/pci/devices; for d in *; do echo $(cat $d/vendor $d/device); done"
+E1000, E1000E, VMXNET3 = "0x8086 0x100e", "0x8086 0x10d3", "0x15ad 0x07b0"
+VIRTIO_DISK, VIRTIO_SCSI = "0x1af4 0x1042", "0x1af4 0x1048"
+
+
+class User:
+    """Types commands, and looks into guests."""
+
+    def __init__(self, node: DaemonProcess, client: Client, scratch: Path) -> None:
+        self.node, self.client, self.scratch = node, client, scratch
+
+    def run(self, *words: object, status: int = 0) -> str:
+        ended = subprocess.run(
+            (sys.executable, "-m", "blixard.cli", "vm", *map(str, words)),
+            env=os.environ | {"BLIXARD_ENDPOINT": self.node.endpoint},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+        )
+        print("$ blixard vm", *words, f"\n{ended.stdout}")
+        assert ended.returncode == status
+        return ended.stdout
+
+    def shell(self, name: str, line: str) -> str:
+        self.client.wait_vm(name, [WaitCondition.AGENT], timeout_seconds=SECONDS)
+        printed = b"".join(one.stdout for one in self.client.exec_vm(name, ["sh", "-c", line]))
+        return printed.decode("latin-1")
+
+    def has_data(self, name: str) -> bool:
+        file = self.node.data_dir / "volumes" / f"{self.client.volume(name).uuid}.qcow2"
+        return foreign_vms.has_sample_data(file, self.scratch)
+
+    def variables(self, name: str) -> bytes:
+        return (self.node.data_dir / "vms" / self.client.vm(name).uuid / "nvram.fd").read_bytes()
+
+
+@pytest.fixture
+def user(node: DaemonProcess, tmp_path: Path) -> Iterator[User]:
+    with Client(endpoint=node.endpoint) as client:
+        yield User(node, client, tmp_path)
+        for vm in client.list_vms():
+            client.delete_vm(vm.spec.name, force=True)
+            client.wait_vm(vm.spec.name, [WaitCondition.ABSENT])
+            assert not Path("/var/lib/libvirt/swtpm", vm.uuid).exists()
+
+
+def tpm_of_proxmox(directory: Path, word: bytes) -> bytes:
+    """The state of a TPM that has stored a word, in the one file that Proxmox has swtpm use."""
+    file = directory / "tpm.raw"
+    file.write_bytes(bytes(4 << 20))
+    ours, its = socket.socketpair()
+    command = ["swtpm", "chardev", "--tpm2", "--fd", str(its.fileno())]
+    command += [
+        "--tpmstate",
+        f"backend-uri=file://{file}",
+        "--flags",
+        "not-need-init,startup-clear",
+    ]
+    with ours, its, subprocess.Popen(command, pass_fds=[its.fileno()]) as swtpm:
+        ours.settimeout(SECONDS)
+        try:
+            for asked in tpm.store_commands(word):
+                ours.sendall(asked)
+                assert ours.recv(4096)[6:10] == bytes(4), "the TPM's code of success"
+        finally:
+            swtpm.terminate()
+    return file.read_bytes()
+
+
+def test_from_proxmox(user: User, guest_image: Path, tmp_path: Path) -> None:
+    variables = Path("/usr/share/OVMF/OVMF_VARS_4M.fd")
+    state = tpm_of_proxmox(tmp_path, b"from pve")
+    conf = foreign_vms.write_proxmox_vm(tmp_path, guest_image, variables, state)
+    words = ("import", conf, "--disks", tmp_path / "var/lib/vz")
+    before = user.run(*words, "--dry-run")
+    assert not user.client.list_vms()
+    after = user.run(*words)
+    differences = [line for line in after.splitlines() if "warning" in line]
+    assert differences and all(line in before for line in differences)
+    assert user.variables("books-pve") == variables.read_bytes()
+    assert user.has_data("disk2-books-pve")
+    user.run("start", "books-pve")
+    devices = user.shell("books-pve", DEVICES)
+    assert E1000 in devices and VIRTIO_SCSI in devices
+    assert "from pve" in user.shell("books-pve", tpm.READ_SHELL_LINE)
+    cpus = user.shell("books-pve", "cat /sys/devices/system/cpu/cpu?/topology/physical_package_id")
+    assert cpus.split() == ["0", "0"], "cores of one socket"
+
+
+def test_from_vmware(user: User, guest_image: Path, tmp_path: Path) -> None:
+    foreign_vms.write_ovf_export(tmp_path, guest_image)
+    (tmp_path / "shop.ova").write_bytes(foreign_vms.ova(tmp_path))
+    assert "is on sata, not lsilogicsas" in user.run("import", tmp_path / "shop.ovf", "--dry-run")
+    user.run("import", tmp_path / "shop.ova", "--name", "e2e-shop", "--start")
+    devices = user.shell("e2e-shop", f"{DEVICES}; ls -d /sys/firmware/efi")
+    assert devices.count(VMXNET3) == 2 and VIRTIO_DISK not in devices and "efi" in devices
+    assert user.has_data("disk2-e2e-shop")
+    assert user.client.volume("disk3-e2e-shop").seen_mib == 1024
+
+
+def in_domain(line: str) -> None:
+    """Run a line in the guest of the foreign domain, once it has booted."""
+
+    def ask(execute: str, **arguments: object) -> dict[str, object]:
+        asked = json.dumps({"execute": execute, "arguments": arguments})
+        printed = virsh("qemu-agent-command", DOMAIN, asked).strip()
+        answer: dict[str, object] = json.loads(printed or "{}")
+        return answer
+
+    deadline = time.monotonic() + SECONDS
+    script = base64.b64encode(line.encode()).decode()
+    while not (began := ask("guest-exec", path="/bin/sh", **{"input-data": script})):
+        assert time.monotonic() < deadline
+        time.sleep(1)  # what a guest does by itself announces nothing
+    process = began["return"]
+    assert isinstance(process, dict)
+    while "exitcode" not in str(ask("guest-exec-status", **process)):
+        assert time.monotonic() < deadline
+        time.sleep(0.2)
+
+
+@pytest.fixture
+def books(guest_image: Path) -> Iterator[Path]:
+    """A domain that has run, with a word in its TPM; the directory of its files."""
+    directory = guest_directory()
+    shutil.copy(guest_image, directory / "système.qcow2")
+    (directory / "data.img").write_bytes(foreign_vms.DATA)
+    xml = directory / "books.xml"
+    xml.write_text(foreign_vms.DOMAIN.format(name=DOMAIN, directory=directory), encoding="utf-8")
+    try:
+        assert virsh("define", str(xml)).strip() and virsh("start", DOMAIN).strip()
+        in_domain(tpm.store_shell_line(b"from kim"))
+        assert virsh("destroy", DOMAIN).strip()
+        xml.write_text(virsh("dumpxml", DOMAIN), encoding="utf-8")
+        yield directory
+    finally:
+        virsh("destroy", DOMAIN)
+        virsh("undefine", "--nvram", DOMAIN)
+        remove_guest_directory(directory)
+
+
+def test_from_virt_manager_on_the_node(user: User, books: Path) -> None:
+    assert "can be adopted" in user.run("adopt", "--list").partition(DOMAIN)[2].split("\n")[0]
+    before = user.run("adopt", DOMAIN, "--name", "e2e-books2", "--dry-run")
+    assert "the sound card does not come along" in before and not user.client.list_vms()
+    user.run("adopt", DOMAIN, "--name", "e2e-books2")
+    assert user.variables("e2e-books2") == (books / "books_VARS.fd").read_bytes()
+    assert user.has_data("disk2-e2e-books2")
+    user.run("start", "e2e-books2")
+    devices = user.shell("e2e-books2", DEVICES)
+    assert E1000E in devices and VIRTIO_DISK not in devices
+    assert "from kim" in user.shell("e2e-books2", tpm.READ_SHELL_LINE)
+
+
+def test_from_virt_manager_elsewhere_and_on(user: User, books: Path, tmp_path: Path) -> None:
+    """Then through all that copies a VM: the keys come along, or it is refused."""
+    state = f"tpm=/var/lib/libvirt/swtpm/{virsh('domuuid', DOMAIN).strip()}/tpm2/tpm2-00.permall"
+    user.run("import", books / "books.xml", "--name", "e2e-one", "--file", state)
+    user.run("update", "e2e-one", "--no-volumes")
+    user.client.wait_vm("e2e-one", [WaitCondition.DETACHED])
+    assert "TPM" in user.run("snapshot", "create", "e2e-one", "s1", status=1)
+    assert "TPM" in user.run("clone", "e2e-one", "e2e-clone", status=1)
+    user.run("clone", "e2e-one", "e2e-clone", "--no-tpm")
+    user.run("export", "e2e-one", tmp_path / "one.tar")
+    user.run("import", tmp_path / "one.tar", "--name", "e2e-two")
+    for name in ("e2e-clone", "e2e-two"):
+        assert user.variables(name) == (books / "books_VARS.fd").read_bytes()
+    user.run("start", "e2e-two")
+    assert "from kim" in user.shell("e2e-two", tpm.READ_SHELL_LINE)
+
+
+def test_a_new_windows_11_machine_starts(user: User, guest_image: Path, tmp_path: Path) -> None:
+    """With no Windows at hand: as far as its firmware, which refuses the test guest's loader."""
+    (tmp_path / "drivers.iso").write_bytes(b"drivers".ljust(1 << 16, b"\0"))
+    user.client.upload_image(tmp_path / "drivers.iso", "drivers", "1")
+    user.client.upload_image(guest_image, "tiny", "1")
+    words = ("--image", "tiny", "--os", "windows-11", "--drivers", "drivers", "--memory", "256MiB")
+    user.run("create", "e2e-desk", *words, "--vcpus", "1")
+    conditions = [WaitCondition.CONSOLE]
+    user.client.wait_vm("e2e-desk", conditions, console_text="Denied", timeout_seconds=SECONDS)
+    user.run("show", "e2e-desk")
+    assert "/images/" in virsh("domblklist", "e2e-desk").partition("sdb")[2].split("\n")[0]
+    user.client.update_vm(VmSpec(name="e2e-desk"), update_mask=["drivers"])
+    assert not user.client.vm("e2e-desk").status.reboot_required

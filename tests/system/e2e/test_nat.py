@@ -1,0 +1,157 @@
+"""Real guests on nat, at a libvirtd of their own: names and a forwarded port through restarts."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from blixard.client import Client
+from blixard.model.forward import Forward
+from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
+from tests.system.faults.libvirt_host import LibvirtHost, libvirt_host
+
+pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(2400)]
+
+W = WaitCondition
+SECONDS = 600.0
+WEB = "#!/bin/sh\nmkdir /www && echo hello >/www/index.html && httpd -h /www && echo SERVING\n"
+FETCH = (
+    "import http.client as h; c = h.HTTPConnection('127.0.0.1', 8080, timeout=30);"
+    "c.request('GET', '/'); assert c.getresponse().read() == b'hello\\n'"
+)
+
+
+class Inside(DaemonProcess):
+    """A daemon in the namespaces of a host, whose ports and bridges are that host's alone."""
+
+    host: LibvirtHost
+
+    def command(self) -> list[str]:
+        return self.host.entering("env", "-C", str(self.program), *super().command())
+
+    def launch(self) -> None:
+        with patch("tests.support.programs.daemon._fork_servers", []):  # a fork would be outside
+            super().launch()
+
+    def boot(self) -> None:
+        """Start as after a boot of its host."""
+        self.prelude = (
+            f"import os; os.environ['BOOT_ID'] = '{uuid.uuid4()}'\n"
+            f"open('{self.root}/pid', 'w').write(str(os.getpid()))"
+        )
+        self.start()
+
+    def kill_inside(self) -> None:
+        self.host.inside("kill", "-KILL", (self.root / "pid").read_text())
+        self.wait()
+
+
+@contextmanager
+def daemon_inside() -> Iterator[Inside]:
+    with scratch_directory() as root, libvirt_host() as host:
+        host.inside("ip", "link", "set", "lo", "up")
+        host.inside("ln", "-s", "/proc/self/fd", "/dev/fd")
+        daemon = Inside(root, settings={"vm.backend": "libvirt", "vm.accelerator": "tcg"})
+        daemon.host = host
+        daemon.boot()
+        try:
+            yield daemon
+        finally:
+            daemon.close()
+
+
+@pytest.fixture
+def daemon() -> Iterator[Inside]:
+    with daemon_inside() as made:
+        yield made
+
+
+def until(holds: Callable[[], bool], otherwise: str) -> None:
+    deadline = time.monotonic() + SECONDS
+    while not holds():
+        assert time.monotonic() < deadline, otherwise
+        time.sleep(1)  # a guest does not announce that it listens
+
+
+def is_served(host: LibvirtHost) -> bool:
+    done = subprocess.run(
+        host.entering(sys.executable, "-c", FETCH), capture_output=True, check=False
+    )
+    return done.returncode == 0
+
+
+def in_guest(client: Client, *command: str) -> str:
+    return b"".join(item.stdout for item in client.exec_vm("db", command)).decode()
+
+
+def all_works(client: Client, host: LibvirtHost, name: str) -> None:
+    client.wait_vm(name, [W.RUNNING, W.CONSOLE], console_text="SERVING", timeout_seconds=SECONDS)
+    client.wait_vm("db", [W.RUNNING, W.AGENT], timeout_seconds=SECONDS)
+    address = client.vm(name).spec.nics[0].address
+    until(lambda: is_served(host), "the port leads nowhere")
+    for asked in (name, f"{name}.blixard.internal"):
+        until(
+            lambda asked=asked: (
+                f"Address: {address}\n" in in_guest(client, "nslookup", "-type=a", asked)
+            ),
+            f"{asked} is not found",
+        )
+
+
+def test_names_and_ports_are_back_after_each_restart(daemon: Inside, guest_image: Path) -> None:
+    host = daemon.host
+    with Client(endpoint=daemon.endpoint) as client:
+        client.upload_image(guest_image, "tiny", "1")
+        forwards = (Forward(host_port=8080, guest_port=80),)
+        for name, nic, user_data in (
+            ("web", NicSpec(network="nat", forwards=forwards), WEB),
+            ("db", NicSpec(network="nat"), ""),
+        ):
+            spec = VmSpec(name=name, image="tiny", memory_mib=160, nics=(nic,), user_data=user_data)
+            client.create_vm(spec, power=Power.RUNNING)
+        all_works(client, host, "web")
+        assert in_guest(client, "wget", "-qO-", "http://web.blixard.internal/") == "hello\n"
+
+        in_guest(
+            client,
+            "sh",
+            "-c",
+            "printf '#!/bin/sh\\nenv >/tmp/lease' >/tmp/tell; chmod +x /tmp/tell",
+        )
+        in_guest(client, "udhcpc", "-i", "eth0", "-qn", "-s", "/tmp/tell", "-x", "hostname:bank")
+        assert "domain=blixard.internal" in in_guest(client, "cat", "/tmp/lease")
+        assert "NXDOMAIN" in in_guest(client, "nslookup", "-type=a", "bank.blixard.internal")
+
+        daemon.kill_inside()
+        daemon.start()
+        all_works(client, host, "web")
+
+        host.stop()
+        assert is_served(host), "it takes no libvirtd"
+        client.rename_vm("web", "shop")
+        host.start()
+        all_works(client, host, "shop")
+
+        daemon.kill_inside()
+        for words in (("destroy", "web"), ("destroy", "db"), ("net-destroy", "blixard-nat")):
+            host.inside("virsh", *words)
+        daemon.boot()
+        until(lambda: is_served(host), "the port is not back")
+        all_works(client, host, "shop")
+
+        client.delete_vm("shop", force=True)
+        client.wait_vm("shop", [W.ABSENT], timeout_seconds=SECONDS)
+        assert not is_served(host)
+        until(
+            lambda: "NXDOMAIN" in in_guest(client, "nslookup", "-type=a", "shop.blixard.internal"),
+            "the name stays",
+        )

@@ -1,0 +1,173 @@
+"""Bad images: wrong, cut, too long, hostile, or from places that nobody opened."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import subprocess
+from pathlib import Path
+from urllib.parse import quote
+
+import msgspec
+
+from blixard.model import requests as r
+from blixard.model.errors import Code
+from tests.system.faults.environment import MIB, Place, place, require, until
+from tests.system.faults.shared_environment import shared_place
+
+UPLOAD = "/v1/VmImageService/UploadVmImage?request="
+
+
+def wrong_checksum() -> str:
+    """an upload and an import whose content has another checksum"""
+    with shared_place() as here, here.unharmed():
+        source = here.root / "imports" / "disk.raw"
+        source.write_bytes(os.urandom(MIB))
+        right, wrong = hashlib.sha256(source.read_bytes()).hexdigest(), "0" * 64
+        here.refused(
+            lambda: list(here.client.share_image(str(source), "disk", "1", sha256=wrong)),
+            Code.INVALID_ARGUMENT,
+            right,
+            field="sha256",
+        )
+        return here.refused(
+            lambda: here.client.upload_image(source, "disk", "1", sha256=wrong),
+            Code.INVALID_ARGUMENT,
+            right,
+            field="sha256",
+        )
+
+
+def wrong_length() -> str:
+    """uploads that are shorter and longer than announced"""
+    with shared_place() as here, here.unharmed():
+        for announced, sent in ((2 * MIB, MIB), (MIB, 2 * MIB)):
+            status, reply = here.ask(_target(announced), bytes(sent))
+            require(status == 400, f"{announced} announced, {sent} sent: {status} {reply}")
+            require(reply["error"]["field"] == "size_bytes", str(reply))
+            require(str(announced) in reply["error"]["message"], str(reply))
+    return str(reply["error"]["message"])
+
+
+def hung_up_upload() -> str:
+    """clients that hang up in mid-upload"""
+    with shared_place() as here:
+        partial = here.daemon.data_dir / "images" / "partial"
+        with here.unharmed():
+            for how in ("Content-Length: 99999999", "Transfer-Encoding: chunked"):
+                connection = here.connect()
+                head = f"POST {_target(0)} HTTP/1.1\r\nHost: x\r\n{how}\r\n\r\n"
+                data = bytes(3 * MIB)
+                chunk = f"{len(data):x}\r\n".encode() * ("chunked" in how)
+                connection.sendall(head.encode() + chunk + data)
+                until(lambda: any(partial.iterdir()), lambda: "the upload never began")
+                connection.close()
+                until(lambda: not any(partial.iterdir()), lambda: "the partial file stays")
+        require(bool(here.image().sha256), "the next upload fails")
+    return "what had come was removed, and the next upload worked"
+
+
+def _target(size: int) -> str:
+    request = r.UploadVmImageRequest(name="disk", version="1", size_bytes=size)
+    return UPLOAD + quote(msgspec.json.encode(request))
+
+
+def import_paths() -> str:
+    """imports through links, '..', FIFOs, devices, directories, and from elsewhere"""
+    with shared_place() as here, here.unharmed():
+        imports = here.root / "imports"
+        secret = here.root / "secret"
+        secret.write_bytes(b"root:x:0:0" * 100)
+        (imports / "link").symlink_to(secret)
+        (imports / "links").symlink_to(here.root)
+        (imports / "loop").symlink_to("loop")
+        os.mkfifo(imports / "fifo")
+        os.mknod(imports / "zero", 0o666 | 0o020000, os.makedev(1, 5))
+        for path, code in (
+            (imports / "link", Code.PERMISSION_DENIED),
+            (imports / "links" / "secret", Code.PERMISSION_DENIED),
+            (imports / "loop", Code.PERMISSION_DENIED),
+            (imports / ".." / "secret", Code.PERMISSION_DENIED),
+            (secret, Code.PERMISSION_DENIED),
+            (Path("/proc/self/root") / secret.relative_to("/"), Code.PERMISSION_DENIED),
+            (imports / "fifo", Code.INVALID_ARGUMENT),
+            (imports / "zero", Code.INVALID_ARGUMENT),
+            (imports, Code.PERMISSION_DENIED),
+            (imports / "gone", Code.NOT_FOUND),
+            (imports / ("x" * 300), Code.INVALID_ARGUMENT),
+            (Path("relative"), Code.INVALID_ARGUMENT),
+        ):
+            said = _import_refused(here, str(path), code)
+            require("root:x" not in said, "the answer shows the file")
+        return _import_refused(here, str(imports / "link"), Code.PERMISSION_DENIED)
+
+
+def _import_refused(here: Place, path: str, code: Code) -> str:
+    return here.refused(
+        lambda: list(here.client.share_image(path, "disk", "1")), code, path[:40], field="path"
+    )
+
+
+def qcow2_bomb() -> str:
+    """a small qcow2 file that describes a huge disk"""
+    with place(settings={"images.max_virtual_size_gb": "64"}) as here, here.unharmed():
+        bomb = _qcow2(here, "bomb.qcow2", "65G")
+        said = _qcow2_refused(here, bomb, "69793218560")
+        # What no qemu-img would write: all bits of the size set.
+        data = bytearray(bomb.read_bytes())
+        data[24:32] = b"\x7f" + b"\xff" * 7
+        bomb.write_bytes(data)
+        _qcow2_refused(here, bomb)
+    return said
+
+
+def qcow2_references() -> str:
+    """qcow2 files with a backing file, and with their data in another file"""
+    with shared_place() as here, here.unharmed():
+        base = here.root / "base.raw"
+        base.write_bytes(bytes(MIB))
+        backed = _qcow2(here, "backed.qcow2", "-b", str(base), "-F", "raw")
+        data = _qcow2(here, "data.qcow2", "1M", "-o", f"data_file={here.root}/data.raw")
+        _qcow2_refused(here, data, "another file")
+        return _qcow2_refused(here, backed, "backing file")
+
+
+def qcow2_tables() -> str:
+    """a qcow2 file whose tables point past its end"""
+    with shared_place() as here, here.unharmed():
+        broken = _qcow2(here, "broken.qcow2", "1M", "-o", "preallocation=metadata")
+        data = bytearray(broken.read_bytes())
+        table = int.from_bytes(data[40:48], "big")
+        data[table : table + 8] = (1 << 63 | 1 << 40).to_bytes(8, "big")
+        broken.write_bytes(data)
+        return _qcow2_refused(here, broken, "errors in its tables")
+
+
+def _qcow2(here: Place, name: str, *words: str) -> Path:
+    path = here.root / "imports" / name
+    size = [word for word in words if word[0].isdigit()]
+    options = [word for word in words if word not in size]
+    command = ["qemu-img", "create", "-q", "-f", "qcow2", *options, str(path), *size]
+    subprocess.run(command, check=True)
+    return path
+
+
+def _qcow2_refused(here: Place, path: Path, *says: str) -> str:
+    here.refused(lambda: here.client.upload_image(path, "disk", "1"), Code.INVALID_ARGUMENT, *says)
+    return here.refused(
+        lambda: list(here.client.share_image(str(path), "disk", "1")),
+        Code.INVALID_ARGUMENT,
+        *says,
+        field="path",
+    )
+
+
+FAULTS = (
+    wrong_checksum,
+    wrong_length,
+    hung_up_upload,
+    import_paths,
+    qcow2_bomb,
+    qcow2_references,
+    qcow2_tables,
+)

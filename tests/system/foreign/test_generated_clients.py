@@ -1,0 +1,42 @@
+"""The programs of docs/examples, by the commands in their first lines, with clients that are made
+from the document as a daemon serves it."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.support.programs.daemon import ROOT
+from tests.system.foreign.conftest import TOOLS, Run
+
+pytestmark = pytest.mark.long
+
+SIZE = 5 * 2**30
+"""More than 32 bits count."""
+PRINTED = f"""\
+shared example:1, a disk of {SIZE} bytes
+uploaded example:2
+web1 running
+the console has output
+web1 stopped
+not_found, name: there is no VM web1
+"""
+
+
+@pytest.mark.parametrize("name", ["vm.py", "vm_httpx.py", "vm.ts", "vm.go"])
+def test_an_example(name: str, run: Run, signed_in: dict[str, str], tmp_path: Path) -> None:
+    program = Path(shutil.copy(ROOT / "docs" / "examples" / name, tmp_path))
+    (tmp_path / "node_modules").symlink_to(TOOLS / "npm" / "node_modules")
+    (tmp_path / "package.json").write_text('{"type": "module"}')
+    run(f"qemu-img create -q -f qcow2 disk.qcow2 {SIZE}")
+    run(
+        'curl -fsS --compressed --cacert "$BLIXARD_CA_FILE" --oauth2-bearer "$BLIXARD_TOKEN" '
+        '-O "$BLIXARD_ENDPOINT/openapi.json"',
+        **signed_in,
+    )
+    commands = re.findall(r"^(?://)?\s+\$ (.+)$", program.read_text(), re.MULTILINE)
+    printed = [run(one, **signed_in, DISK=str(tmp_path / "disk.qcow2")) for one in commands]
+    assert printed[-1] == PRINTED

@@ -1,0 +1,76 @@
+"""A sample of the fuzzing, and that it can find something."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+pytest.importorskip("lxml.etree")
+
+from blixard.model.base import Value
+from blixard.model.errors import invalid
+from tests.system.fuzz import targets
+from tests.system.fuzz.__main__ import main, text
+from tests.system.fuzz.run import fuzz
+from tests.system.fuzz.targets import SCHEMA
+
+SAMPLE = 20_000
+
+
+@pytest.fixture(autouse=True)
+def _schema() -> None:
+    if not SCHEMA.exists():
+        pytest.skip(f"{SCHEMA} is not installed")
+
+
+@pytest.mark.slow
+def test_a_sample_finds_nothing(pytestconfig: pytest.Config) -> None:
+    seed = pytestconfig.getoption("--seed") or random.SystemRandom().randrange(2**32)
+    report = fuzz(SAMPLE, seed)
+    assert not report.findings, text(report)
+    assert not report.grew, text(report)
+    # Input that is always refused, or always accepted, tests half of it.
+    for name in ("converter", "body", "agent", "frames", "http2"):
+        assert report.accepted[name] > SAMPLE / 100, text(report)
+        assert report.refused[name] > SAMPLE / 100, text(report)
+    assert report.accepted["seed"] + report.accepted["xml"] > SAMPLE / 30, text(report)
+
+
+def test_a_defect_is_found_and_can_be_repeated(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def broken(cls: type[Value], data: bytes) -> Value:
+        raise KeyError(cls.__name__)
+
+    monkeypatch.setattr(targets, "decode_request", broken)
+    report = fuzz(200, 1)
+    assert report.findings
+    assert "KeyError" in report.findings[0]
+    number = report.findings[0].split("--only ")[1].split(":")[0]
+    with pytest.raises(KeyError):
+        main(["--seed", "1", "--only", number])
+    assert main(["--seed", "1", "--count", "200"]) == 1
+    assert f"--only {number}" in capsys.readouterr().out
+
+
+def test_an_error_that_repeats_what_was_sent_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    def loud(cls: type[Value], data: bytes) -> Value:
+        raise invalid("name", repr(bytes(10_000)))
+
+    monkeypatch.setattr(targets, "decode_request", loud)
+    assert "an error of" in fuzz(200, 1).findings[0]
+
+
+def test_xml_that_a_value_broke_out_of_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    real = targets.domain_xml
+    monkeypatch.setattr(
+        targets, "domain_xml", lambda *a, **k: real(*a, **k).replace("virtio", "<x/>")
+    )
+    assert any("XMLSyntaxError" in finding for finding in fuzz(400, 1).findings)
+
+
+def test_the_same_seed_gives_the_same_inputs() -> None:
+    one, other = fuzz(500, 5), fuzz(500, 5)
+    assert (one.accepted, one.refused) == (other.accepted, other.refused)
+    assert fuzz(500, 6).accepted != one.accepted

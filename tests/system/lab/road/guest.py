@@ -1,0 +1,91 @@
+"""The guest on the road: it keeps the numbers that it is sent, in memory and on its disk."""
+
+from __future__ import annotations
+
+import subprocess
+
+from blixard.client.blocking import Client
+from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
+from tests.support.programs.daemon import ROOT
+from tests.system.lab.road.bridge import NETWORK
+
+PORT = 7000
+DISK_MIB = 256
+SECTOR = 512
+FIRST_SECTOR = (64 << 20) // SECTOR  # behind the image
+IMAGE = "road"
+NAME = "road1"
+_AT_ONCE = 128  # sectors
+_FILE = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
+
+_SERVER = """#!/bin/sh
+killall udhcpc
+ip address flush dev eth0
+ip address add {address}/24 dev eth0
+cat >/bin/keep <<'END'
+#!/bin/sh
+while read -r number; do
+    echo "$number" >>/run/kept
+    printf '%-{sector}s' "$number" |
+        dd of=/dev/vda bs={sector} seek=$(({first} + number)) conv=notrunc,fsync 2>/dev/null
+    echo "$number"
+done
+END
+chmod +x /bin/keep
+nc -l -p {port} -e /bin/keep &
+"""
+BUSY = """
+(number=0
+while sleep 0.2; do
+    number=$((number + 1))
+    printf '%04x\\n' $number | tr 0-9a-f A-P
+    head -c 1000000 /dev/urandom >/run/churn
+done) >/dev/console 2>&1 &
+"""
+"""For the end of its user-data: it goes on writing to its memory, and counts on its console as the
+guest of tests.system.lab.moves does.
+"""
+
+
+def make_guest(client: Client, address: str, name: str = NAME, *, also: str = "") -> None:
+    """Have the VM run on the bridge, with an address of its own. `also` ends its user-data."""
+    if not any(image.name == IMAGE for image in client.images()):
+        subprocess.run([ROOT / "scripts/guest-image", _FILE], check=True, capture_output=True)
+        client.upload_image(_FILE, IMAGE, "1")
+    server = _SERVER.format(address=address, port=PORT, sector=SECTOR, first=FIRST_SECTOR)
+    spec = VmSpec(
+        name=name,
+        image=IMAGE,
+        memory_mib=128,
+        disk_mib=DISK_MIB,
+        nics=(NicSpec(network=NETWORK),),
+        user_data=server + also,
+    )
+    client.create_vm(spec, power=Power.RUNNING)
+    client.wait_vm(name, [WaitCondition.AGENT])
+
+
+def check_kept(client: Client, count: int, name: str = NAME) -> None:
+    """The guest has each of the first numbers once. :raises AssertionError: where it has not."""
+    written = list(range(1, count + 1))
+    assert _kept_in_memory(client, name)[:count] == written, f"{name}: its memory has lost writes"
+    assert _kept_on_disk(client, name, count) == written, f"{name}: its disk has lost writes"
+
+
+def _kept_in_memory(client: Client, name: str) -> list[int]:
+    """The numbers that the guest has, in the order in which they came."""
+    return _numbers(client, name, "cat /run/kept")
+
+
+def _kept_on_disk(client: Client, name: str, count: int) -> list[int]:
+    """The first numbers of those on its disk; read from there, and not from its memory."""
+    blocks, size = -(-count // _AT_ONCE), _AT_ONCE * SECTOR
+    # Number N is in sector FIRST_SECTOR + N.
+    skip = FIRST_SECTOR // _AT_ONCE
+    read = f"dd if=/dev/vda iflag=direct bs={size} skip={skip} count={blocks + 1} 2>/dev/null"
+    return _numbers(client, name, f"{read} | tr -s ' \\000' '\\n'")[:count]
+
+
+def _numbers(client: Client, name: str, command: str) -> list[int]:
+    said = b"".join(item.stdout for item in client.exec_vm(name, ["sh", "-c", command]))
+    return [int(word) for word in said.split()]

@@ -1,0 +1,214 @@
+"""A lab's hosts, and what can be done to them."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import time
+from base64 import b64encode
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.hypervisor.hosts import boot_sector
+from tests.support.clusters.lab import Lab
+from tests.support.programs.daemon import ROOT
+
+# The base that hosts are made from takes minutes once; then all of this takes about one.
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
+
+
+def traces(number: str) -> list[str]:
+    """What a lab leaves on this machine: mounts, links, cgroups, processes, files."""
+    machine = f"lab{number}-"
+    mounts = [
+        line
+        for line in Path("/proc/self/mounts").read_text().splitlines()
+        if "/.lab/pytest/" in line
+    ]
+    links = [
+        link.name for link in Path("/sys/class/net").iterdir() if link.name == f"blixlab{number}"
+    ]
+    groups = [str(path) for path in Path("/sys/fs/cgroup").glob(f"**/{machine}*")]
+    processes = [
+        command
+        for path in Path("/proc").glob("[0-9]*/cgroup")
+        if f"/{machine}" in read(path) and (command := read(path.with_name("cmdline")))
+    ]
+    files = [str(path) for path in Path("/run/systemd/nspawn").glob(f"*/{machine}*")]
+    return mounts + links + groups + processes + files
+
+
+def read(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace")
+    except OSError:  # the process has ended
+        return ""
+
+
+def wait_until(true: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 300
+    while not true():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    """Debian 13 and Debian 12, made by an `create_and_start` after another one that was killed in
+    the middle.
+    """
+    made = Lab("pytest")
+    made("down")
+    mixed = ("up", "--hosts", "2", "--release", "trixie,bookworm")
+    killed = subprocess.Popen([ROOT / "scripts/lab", "--name", "pytest", *mixed])
+    wait_until(lambda: made.disk("node1").exists())
+    killed.send_signal(signal.SIGKILL)
+    killed.wait()
+    try:
+        made("up", "--hosts", "2")
+        yield made
+        number = (made.directory / "number").read_text().strip()
+        assert traces(number)
+    finally:
+        made("down")
+    assert traces(number) == []
+    assert not made.directory.exists()
+
+
+def cluster_of(lab: Lab, host: str) -> dict[str, Any]:
+    """The cluster as this host's node tells it."""
+    found: dict[str, Any] = json.loads(lab.run_on(host, "blixard status -o json"))["cluster"]
+    return found
+
+
+def test_each_host_runs_its_own_node(lab: Lab) -> None:
+    first, second = (cluster_of(lab, host) for host in ("node1", "node2"))
+    assert (first["leader"], second["leader"]) == ("node1", "node2")
+    assert first["cluster_id"] != second["cluster_id"]
+    assert f"running leader in {first['cluster_id'][:8]}" in lab.status()["node1"]
+
+
+def test_each_host_has_its_own_debian(lab: Lab) -> None:
+    ask = ". /etc/os-release && echo $VERSION_CODENAME"
+    found = [lab.run_on(host, ask) for host in ("node1", "node2")]
+    assert found == ["trixie", "bookworm"]
+    assert [line.split()[-1] for line in lab.status().values()] == found
+    refused = lab.try_run("up", "--release", "bookworm")
+    assert "node1 runs trixie, and its release cannot be changed" in refused.stderr
+
+
+def test_up_again_changes_nothing(lab: Lab) -> None:
+    ask = "systemctl show -P ActiveEnterTimestampMonotonic blixardd ssh systemd-networkd"
+    before = lab.run_on("node1", ask)
+    lab("up")
+    assert lab.run_on("node1", ask) == before
+
+
+def test_a_guest_is_on_again_after_a_power_loss(lab: Lab) -> None:
+    """By the daemon in its unit's sandbox, and past libvirt's hook."""
+    sector = b64encode(boot_sector(heeds_power_button=True)).decode()
+    lab.run_on("node1", f"echo {sector} | base64 -d >disk.raw && truncate -s 4M disk.raw")
+    lab.run_on("node1", "blixard image import disk.raw --name disk --version 1")
+    lab.run_on("node1", "blixard vm create web --image disk:1 --memory 32MiB")
+    lab("kill", "node1")
+    lab("start", "node1")
+    lab.run_on("node1", "blixard vm wait web")
+    assert lab.run_on("node1", "virsh -q domstate web") == "running"
+    lab.run_on("node1", "blixard vm delete web --force --yes")
+    lab.run_on("node1", "blixard image delete disk:1 --yes")
+
+
+def ansible(lab: Lab, *words: str) -> str:
+    """What Ansible prints of a module on all hosts, a line each."""
+    done = subprocess.run(
+        [ROOT / ".venv/bin/ansible", "-i", ROOT / "inventories/lab", "all", "-o", *words],
+        cwd=ROOT,
+        env={**os.environ, "BLIXARD_LAB": lab.name},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_ansible_reaches_them(lab: Lab) -> None:
+    assert ansible(lab, "-m", "ping").count("SUCCESS") == 2
+
+
+def test_ansible_takes_no_host_for_one_of_another_lab(lab: Lab) -> None:
+    """It keeps connections open for a minute, and each lab has a node1."""
+    ask = ("-a", "cat /etc/machine-id")
+    assert lab.run_on("node1", "cat /etc/machine-id") in ansible(lab, *ask)
+    other = Lab("pytest-other")
+    try:
+        other("up", "--hosts", "1", "--release", "trixie")
+        assert other.run_on("node1", "cat /etc/machine-id") in ansible(other, *ask)
+    finally:
+        other("down")
+
+
+def test_a_cut_loses_packets_in_the_directions_it_names(lab: Lab) -> None:
+    def reaches(sender: str, other: str) -> tuple[bool, bool]:
+        """Whether a packet arrives, and whether its sender gets the answer."""
+        count = "awk '/^Icmp:/ && n++ {print $10}' /proc/net/snmp"  # InEchos
+        before = lab.run_on(other, count)
+        answered = lab.try_run("ssh", sender, f"ping -c 1 -W 3 {other}").returncode == 0
+        return lab.run_on(other, count) != before, answered
+
+    # Else one direction alone would not even find out the other's hardware address.
+    for host, other in (("node1", "node2"), ("node2", "node1")):
+        card = lab.run_on(other, "cat /sys/class/net/host0/address")
+        address = lab.run_on(other, "hostname -I")
+        lab.run_on(host, f"ip neigh replace {address} lladdr {card} dev host0 nud permanent")
+    assert reaches("node1", "node2") == (True, True)
+    lab("cut", "node1", "node2", "--one-way")
+    assert reaches("node1", "node2") == (False, False)
+    assert reaches("node2", "node1") == (True, False)
+    assert lab.status()["node1"].endswith("cannot send to node2")
+    lab("cut", "node1")
+    assert reaches("node2", "node1") == (False, False)
+    assert lab.status()["node1"].endswith("cut from node2")
+    lab("heal")
+    assert reaches("node2", "node1") == (True, True)
+
+
+def test_a_frozen_host_stands_still_until_it_is_thawed(lab: Lab) -> None:
+    lab.run_on("node2", "systemd-run sh -c 'while sleep 0.02; do date +%s%N >/var/tick; done'")
+    tick = lab.disk("node2") / "var" / "tick"
+    wait_until(tick.exists)
+    lab("freeze", "node2")
+    assert "frozen" in lab.status()["node2"]
+    seen = tick.read_text()
+    time.sleep(1)
+    assert tick.read_text() == seen
+    refused = lab.try_run("up")
+    assert "node2 is frozen" in refused.stderr
+    lab("thaw", "node2")
+    wait_until(lambda: tick.read_text() != seen)
+
+
+HOLD = """
+import socket, time
+connection = socket.create_connection(("node2", 22))
+time.sleep(3600)
+"""
+
+
+def test_a_killed_host_keeps_its_disk_and_tells_nobody(lab: Lab) -> None:
+    before = cluster_of(lab, "node2")
+    lab.run_on("node2", "echo kept >/srv/file; sync")
+    lab.run_on("node1", f"systemd-run python3 -c '{HOLD}'")
+    connections = "ss -Htn state established dst $(getent hosts node2 | cut -d' ' -f1)"
+    wait_until(lambda: lab.run_on("node1", connections))
+    lab("kill", "node2")
+    assert "off" in lab.status()["node2"]
+    assert lab.run_on("node1", connections)
+    lab("start", "node2")
+    assert lab.run_on("node2", "cat /srv/file") == "kept"
+    assert cluster_of(lab, "node2")["cluster_id"] == before["cluster_id"]

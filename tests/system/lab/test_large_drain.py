@@ -1,0 +1,72 @@
+"""A VM of production size, with a replica and a backup chain, is drained on Debian 12 and 13."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from blixard.model.operation import MigrationWay, OperationState
+from tests.support.clusters.lab import TIMEOUT_S
+from tests.system.lab.checkpoints.filesystems import furnish, shared_store
+from tests.system.lab.checkpoints.guest import boot_sector
+from tests.system.lab.checkpoints.vm_under_test import IMAGE, NEVER, OFTEN, SECONDS, Subject
+from tests.system.lab.moves.cluster import Stand, standing
+
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
+
+DISK_MIB, VOLUME_MIB = 2 * 2**20, 500 * 2**10
+
+
+@pytest.fixture(scope="module")
+def stand(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stand]:
+    image: Path = tmp_path_factory.mktemp("image") / "writing.img"
+    image.write_bytes(boot_sector())
+    with (
+        shared_store() as store,
+        standing("large", release="trixie,bookworm", prepare=partial(furnish, store=store)) as made,
+    ):
+        made.lead()
+        made.ask().init_vm_backup_store()
+        made.ask().upload_image(image, IMAGE, "1")
+        yield made
+
+
+@pytest.mark.parametrize(("node", "debian"), [("node1", "13"), ("node2", "12")])
+def test_the_next_replica_and_backup_are_incremental_and_correct(
+    stand: Stand, node: str, debian: str
+) -> None:
+    assert stand.hosts[node].path("/etc/debian_version").read_text().startswith(debian)
+    vm, client = Subject(stand, node, disk_mib=DISK_MIB, volume_mib=VOLUME_MIB), stand.whoever
+    try:
+        vm.make()
+        vm.write(2)
+        assert client.backup_vm(vm.name).incremental
+        replica_node, replica_files = vm.holder.name, vm.copy_files()
+        vm.write(2)
+
+        drain = client.drain_node(node).operation
+        assert drain is not None
+        ended = client.wait_operation(drain.id, timeout_seconds=SECONDS)
+        assert ended.state is OperationState.COMPLETED, ended.message
+        (migration,) = (found for found in client.operations(vm=vm.name) if not found.steps)
+        assert migration.way is MigrationWay.LIVE
+        assert vm.host.name not in {node, replica_node}
+        print(f"Debian {debian}: {migration}")
+
+        vm.write(2)
+        backup = client.backup_vm(vm.name)
+        assert backup.incremental
+        assert backup.read_bytes < 64 * 2**20
+        written_ms = int(time.time() * 1000)
+        vm.copy_every(OFTEN)
+        vm.until_copied(written_ms)
+        vm.copy_every(NEVER)
+        vm.stop_and_compare()
+        assert (vm.holder.name, vm.copy_files()) == (replica_node, replica_files)
+    finally:
+        vm.remove()
+        client.uncordon_node(node)

@@ -1,0 +1,154 @@
+"""The packaged daemon on stock Debian 13, with KVM, enforcing AppArmor, NFS and a reboot.
+
+The tests share one host and one VM, since each costs minutes on an emulated CPU.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from blixard.client import Client
+from blixard.model.vm import DiskSpec, NicSpec, Power, VmSpec, WaitCondition
+from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost
+from tests.support.programs.daemon import ROOT
+
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
+
+GUEST_IMAGE = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
+SPEC = VmSpec(
+    name="web1",
+    image="tiny:1",
+    memory_mib=256,
+    nics=(NicSpec(network="nat"),),
+    disks=(DiskSpec(volume="data", size_mib=16),),
+)
+MARKER = "written before the backup"
+NFS = """set -e
+install -d -o nobody -g nogroup /srv/export
+echo '/srv/export 127.0.0.1(rw,root_squash,no_subtree_check)' >/etc/exports
+systemctl start nfs-server
+mkdir -p /mnt/nas
+mount -t nfs4 127.0.0.1:/srv/export /mnt/nas
+"""
+
+
+@pytest.fixture(scope="module")
+def client(host: RealHost) -> Iterator[Client]:
+    with host.client() as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def vm(client: Client) -> str:
+    """The name of a running VM whose guest agent answers."""
+    subprocess.run([ROOT / "scripts" / "guest-image", GUEST_IMAGE], check=True)
+    client.upload_image(GUEST_IMAGE, "tiny", "1")
+    client.create_vm(SPEC, power=Power.RUNNING)
+    await_guest(client, SPEC.name)
+    return SPEC.name
+
+
+def await_guest(client: Client, name: str) -> None:
+    conditions = (WaitCondition.RUNNING, WaitCondition.AGENT, WaitCondition.ADDRESS)
+    client.wait_vm(name, conditions, timeout_seconds=900)
+
+
+def in_guest(client: Client, name: str, command: str) -> str:
+    replies = list(client.exec_vm(name, ("sh", "-c", command)))
+    assert replies[-1].exit_code == 0, replies
+    return b"".join(reply.stdout for reply in replies).decode().strip()
+
+
+def assert_confined_on_kvm(host: RealHost, name: str) -> None:
+    process = f"/proc/$(cat /run/libvirt/qemu/{name}.pid)"
+    assert "kvm-vcpu" in host.run(f"ls -l {process}/fd")
+    profile = host.run(f"cat {process}/attr/apparmor/current")
+    assert profile.startswith("libvirt-")
+    assert profile.endswith("(enforce)")
+
+
+def denials(host: RealHost) -> list[str]:
+    """AppArmor's, in all boots of the host."""
+    lines = host.run("journalctl --quiet --output cat _TRANSPORT=kernel _TRANSPORT=audit")
+    assert 'apparmor="STATUS"' in lines, "AppArmor's messages do not reach the journal"
+    return [line for line in lines.splitlines() if 'apparmor="DENIED"' in line]
+
+
+def test_a_vm_runs_on_kvm_under_apparmor(host: RealHost, client: Client, vm: str) -> None:
+    assert_confined_on_kvm(host, vm)
+    assert "svm" in host.run("grep -m1 ^flags /proc/cpuinfo").split()
+    assert "svm" not in in_guest(client, vm, "grep -m1 ^flags /proc/cpuinfo").split()
+    assert "<rom enabled='no'/>" in host.run(f"virsh dumpxml {vm}")
+    assert denials(host) == []
+
+
+def test_a_running_vm_is_backed_up_to_nfs(host: RealHost, client: Client, vm: str) -> None:
+    host.run(NFS)
+    try:
+        client.init_vm_backup_store("nas")
+        in_guest(client, vm, f"echo {MARKER} | dd of=/dev/vdc conv=fsync")
+        backup = client.backup_vm(vm)
+        assert host.run("find /srv/export -type f -printf '%u\\n' | sort -u") == "nobody"
+        client.restore_vm(vm, backup=backup.id, new_name="restored")
+        client.wait_vm("restored", (WaitCondition.DEFINED,), timeout_seconds=900)
+    finally:
+        host.run("umount /mnt/nas && systemctl stop nfs-server")
+    volume = host.run("virsh domblklist restored | awk '$1 == \"vdc\" { print $2 }'")
+    read = f"qemu-img dd -O raw bs=512 count=1 if={volume} of=/run/sector && head -n1 /run/sector"
+    assert host.run(read) == MARKER
+    assert denials(host) == []
+
+
+def test_the_journal_has_the_priority_of_each_message(host: RealHost, vm: str) -> None:
+    """The daemon warns when it loses libvirt, and reports at level info that libvirt is back."""
+    log = "journalctl --quiet --boot --identifier blixardd"
+    host.run("systemctl restart libvirtd")
+    host.run(f"until {log} --grep 'connected again to libvirt'; do sleep 1; done")
+    entries = map(json.loads, host.run(f"{log} --output json").splitlines())
+    found = [(entry["PRIORITY"], entry["MESSAGE"]) for entry in entries]
+    assert {level for level, text in found if "lost the connection to libvirt" in text} == {"4"}
+    assert {level for level, text in found if "[info" in text} == {"6"}
+    assert [text for level, text in found if level != "6" and not text[:4].isdigit()] == []
+
+
+def test_after_a_reboot_the_node_and_its_vm_use_kvm(
+    host: RealHost, client: Client, vm: str
+) -> None:
+    """The daemon starts while udev loads the KVM module. The VM is defined for emulation, as it is
+    after a change during a boot in which the daemon found no KVM.
+    """
+    emulated = shlex.quote("s/<domain type='kvm'/<domain type='qemu'/")
+    host.run(f"virsh dumpxml --inactive {vm} | sed {emulated} | virsh define /dev/stdin")
+    host("reboot")
+    await_guest(client, vm)
+    assert [node.accelerator for node in client.nodes().nodes] == ["kvm"]
+    assert_confined_on_kvm(host, vm)
+    previous_boot = host.run("journalctl --quiet --boot -1 --output cat")
+    assert f"Starting shutdown on guest: {vm}" in previous_boot
+    assert "Stopping machine-qemu" not in previous_boot, "systemd had to kill the guest"
+    assert "bbr" in host.run("sysctl -n net.ipv4.tcp_allowed_congestion_control").split()
+    assert denials(host) == []
+
+
+def test_doctor_finds_no_fault(host: RealHost) -> None:
+    findings = json.loads(host.run("blixard doctor --output json"))
+    levels = {(finding["check"], finding["level"]) for finding in findings}
+    assert {("kvm", "ok"), ("accelerator", "ok"), ("hook", "ok"), ("daemon", "ok")} <= levels
+
+
+def test_invalid_settings_do_not_cause_a_restart_loop(host: RealHost) -> None:
+    settings = "/etc/blixard/blixard.toml"
+    host.run(f"echo invalid >>{settings}")
+    try:
+        state = host.run(
+            "systemctl restart blixardd; systemctl show blixardd -p SubState -p ExecMainStatus"
+        )
+        assert set(state.split()) == {"SubState=failed", "ExecMainStatus=78"}
+        assert settings in host.run("journalctl --boot --identifier blixardd --priority warning")
+    finally:
+        host.run(f"sed -i '$d' {settings} && systemctl start --no-block blixardd")

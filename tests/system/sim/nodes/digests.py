@@ -1,0 +1,86 @@
+"""Numbers for states, so that whole clusters can be compared often.
+
+They are made of a state's own fields, not of what the snapshot codec makes of it: a table that
+the codec forgets is to be found.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import Any
+from zlib import crc32
+
+import msgspec
+from rpds import HashTrieMap, HashTrieSet, Queue
+
+from blixard.state.cluster import ClusterState
+from tests.system.sim.core_invariants import Violation
+
+_encoder = msgspec.msgpack.Encoder(order="deterministic", enc_hook=sorted)  # of sets
+_FLOAT = b"\xcb"  # stands before each float in msgpack, and elsewhere by chance
+
+
+class Digests:
+    """Numbers for states, equal for equal ones. A table or record that several states share is
+    looked at once."""
+
+    def __init__(self) -> None:
+        # By the identity of what was looked at, which is held so that nothing else gets it.
+        self._tables: dict[int, tuple[object, int]] = {}
+        self._records: dict[int, tuple[object, str, int]] = {}
+
+    def of(self, state: ClusterState) -> int:
+        """The number of a state. A float in it is a violation: it rounds as the machine likes."""
+        parts = []
+        for name in ClusterState.__struct_fields__:
+            value: Any = getattr(state, name)
+            if isinstance(value, HashTrieMap):
+                value = self._table(name, value)
+            elif isinstance(value, HashTrieSet):
+                value = sorted(value)
+            elif isinstance(value, Queue):
+                value = list(value)
+            _check_no_float(name, value)
+            parts.append(value if value is not msgspec.UNSET else None)
+        return _number(repr(parts).encode())
+
+    def _table(self, name: str, table: HashTrieMap[str, Any]) -> int:
+        known = self._tables.get(id(table))
+        if known is None:
+            number = self._sum(name, table)
+            self._tables[id(table)] = known = table, number
+        return known[1]
+
+    def _sum(self, name: str, table: HashTrieMap[str, Any]) -> int:
+        """A sum, because maps have no order."""
+        if not isinstance(next(iter(table.values()), None), msgspec.Struct):
+            return _encoded(name, dict(table.items()))
+        number, records = 0, self._records
+        for key, record in table.items():
+            known = records.get(id(record))
+            if known is None or known[1] != key:
+                known = record, key, _encoded(name, record) + crc32(key.encode())
+                records[id(record)] = known
+            number += known[2]
+        return number
+
+
+def _encoded(table: str, value: object) -> int:
+    encoded = _encoder.encode(value)
+    if _FLOAT in encoded:
+        _check_no_float(table, msgspec.msgpack.decode(encoded, strict=False))
+    return _number(encoded)
+
+
+def _number(data: bytes) -> int:
+    return int.from_bytes(blake2b(data, digest_size=8).digest(), "big")
+
+
+def _check_no_float(where: str, value: Any) -> None:
+    if isinstance(value, float):
+        raise Violation(f"the state has a float in {where}: {value}")
+    if isinstance(value, dict):
+        value = list(value.values())
+    if isinstance(value, list):
+        for one in value:
+            _check_no_float(where, one)
