@@ -64,7 +64,8 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 def _run_comparison(directory: Path, form: str) -> dict[str, dict[str, float]]:
     done = subprocess.run(
-        ["unshare", "--net", sys.executable, "-m", "bench.images.delta_transfers", str(directory), form],
+        ["unshare", "--net", sys.executable, "-m", "bench.images.delta_transfers",
+         str(directory), form],
         stdout=subprocess.PIPE, text=True, check=False,
     )  # fmt: skip
     if done.returncode:

@@ -94,7 +94,7 @@ def sample() -> str:
     """Return the sample file, which lists every key with its default, commented out."""
     parts = [
         "# Settings of blixardd. Each line that starts with # and a key shows the default.",
-        "# docs/reference/configuration.md says what each key accepts.",
+        "# See docs/reference/configuration.md for the valid values of each key.",
     ]
     for table, keys in _tables():
         parts.append(f"\n[{table}]" if table else _SAMPLE_NETWORK)

@@ -140,8 +140,7 @@ class Strategy(msgspec.Struct, frozen=True, kw_only=True):
     prefer_iroh_for: Annotated[
         tuple[ServiceGroup, ...],
         _meta(
-            "Service groups that go over QUIC in mode dual; docs/operations/transports.md lists "
-            "them."
+            "Service groups that use QUIC in mode dual; docs/operations/transports.md lists them."
         ),
     ] = ()
     raft_transport: Annotated[

@@ -72,9 +72,11 @@ _DOMAIN = Vocabulary({
     "pm": "",
     "pm/suspend-to-mem": "enabled=no",
     "pm/suspend-to-disk": "enabled=no",
-    **{f"devices/{tag}": ANYTHING for tag in (*_UNSUPPORTED_DEVICES, "disk", "interface", "emulator")},
+    **{f"devices/{tag}": ANYTHING
+       for tag in (*_UNSUPPORTED_DEVICES, "disk", "interface", "emulator")},
     **{f"devices/{tag}": rules for tag, rules in _SUPPORTED_DEVICES.items()},
-    **{f"devices/{tag}/{child}": ANYTHING for tag in _SUPPORTED_DEVICES for child in _GENERATED_ELEMENTS},
+    **{f"devices/{tag}/{child}": ANYTHING
+       for tag in _SUPPORTED_DEVICES for child in _GENERATED_ELEMENTS},
     **{f"devices/{tag}/source": ANYTHING for tag in ("channel", "console", "serial")},
     **{f"devices/{tag}/target": ANYTHING for tag in ("console", "controller", "serial")},
     "devices/channel/target": "type=virtio name=org.qemu.guest_agent.0 state",

@@ -55,7 +55,8 @@ _FALSE_VALUES = {"0", "no", "off", "false"}
 _RECOGNIZED_VALUES = {
     "bios": {"ovmf", "seabios"},
     "ostype": {
-        *_OS_TYPES, "other", "l24", "solaris", "wxp", "w2k", "w2k3", "w2k8", "wvista", "win7", "win8"
+        *_OS_TYPES, "other", "l24", "solaris", "wxp", "w2k", "w2k3", "w2k8", "wvista", "win7",
+        "win8",
     },
     "serial0": {"socket"},
     **dict.fromkeys(("localtime", "onboot"), _TRUE_VALUES | _FALSE_VALUES),

@@ -46,7 +46,8 @@ def _merged_pattern(keywords: Mapping[str, Any]) -> str:
     if "const" in keywords:
         return f"^{_escape(keywords['const'])}$"
     if "anyOf" in keywords:
-        return f"^(?:{'|'.join(_merged_pattern(_string_keywords(dict(arm)))[1:] for arm in keywords['anyOf'])})"
+        arms = (_merged_pattern(_string_keywords(dict(arm)))[1:] for arm in keywords["anyOf"])
+        return f"^(?:{'|'.join(arms)})"
     if "enum" in keywords:
         return f"^(?:{'|'.join(map(_escape, keywords['enum']))})$"
     pattern: str = keywords.get("pattern", "^")

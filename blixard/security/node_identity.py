@@ -37,7 +37,8 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
         """
         if not 1 <= self.number <= NUMBER_MAX:
             raise invalid("number", f"{self.number} is out of range: 1 to {NUMBER_MAX}")
-        return f"{cluster_uri(self.cluster_id)}/{_check_uri_part('node_name', self.name)}/{self.number}"
+        cluster, name = cluster_uri(self.cluster_id), _check_uri_part("node_name", self.name)
+        return f"{cluster}/{name}/{self.number}"
 
     @property
     def host(self) -> str:

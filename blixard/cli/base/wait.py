@@ -26,9 +26,9 @@ Timeout = Annotated[
 _DEFAULT_TIMEOUT_SECONDS = 300
 
 
-def effective_timeout(timeout: int | None) -> int:
+def effective_timeout(timeout_seconds: int | None) -> int:
     """Return the timeout in seconds, applying the default."""
-    return _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout
+    return _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout_seconds
 
 
 def vm_spinner(session: Session, text: str, name: str) -> AbstractContextManager[None]:
@@ -41,7 +41,7 @@ def vm_spinner(session: Session, text: str, name: str) -> AbstractContextManager
 
 
 async def wait_for_vm(
-    session: Session, vm: Vm, condition: WaitCondition, wait: bool, timeout: int | None
+    session: Session, vm: Vm, condition: WaitCondition, wait: bool, timeout_seconds: int | None
 ) -> Vm:
     """Wait until `condition` is reached, and return the VM. Without `wait`, return it
     immediately.
@@ -49,6 +49,6 @@ async def wait_for_vm(
     if not wait:
         return vm
     reply = await session.client.wait_vm(
-        vm.spec.name, [condition], timeout_seconds=effective_timeout(timeout)
+        vm.spec.name, [condition], timeout_seconds=effective_timeout(timeout_seconds)
     )
     return reply.vm or vm

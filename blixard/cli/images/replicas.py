@@ -297,7 +297,7 @@ def _selectors(nodes: list[str]) -> list[str]:
 
 
 async def _wait_and_show(
-    session: Session, reply: ImageReply, reference: str, wait: bool, timeout: int | None
+    session: Session, reply: ImageReply, reference: str, wait: bool, timeout_seconds: int | None
 ) -> None:
     """If `wait` is set, follow the image's transfers. Then print which nodes have the image.
 

@@ -123,20 +123,20 @@ async def delete(session: Session, name: Name, wait: Wait = True, patience: Time
 
 
 async def _wait_applied(
-    session: Session, volume: Volume, wait: bool, timeout: int | None
+    session: Session, volume: Volume, wait: bool, timeout_seconds: int | None
 ) -> Volume:
     """Wait until the node has applied the change, if `wait` is set, and return the volume."""
     if not wait:
         return volume
-    limit = _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout
+    limit = _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout_seconds
     volume = await session.client.volume(volume.name, wait_seconds=limit)
     if volume.state is VolumeState.FAILED:
         raise BlixardError(Code.FAILED_PRECONDITION, volume.message)
     return volume
 
 
-async def _wait_deleted(session: Session, name: str, timeout: int | None) -> None:
-    limit = _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout
+async def _wait_deleted(session: Session, name: str, timeout_seconds: int | None) -> None:
+    limit = _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout_seconds
     try:
         await session.client.volume(name, wait_seconds=limit)
     except BlixardError as error:

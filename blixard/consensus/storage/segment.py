@@ -26,13 +26,7 @@ from blixard.consensus.storage.record import (
 )
 from blixard.model.errors import BlixardError, Code
 
-RECOVERY_ADVICE = (
-    "In a cluster whose other members are a majority: remove this node from it, move the directory "
-    "away and join anew; the node gets a new id and the state from the others. Never start it "
-    "with an empty directory under its old id, or with an older copy of the directory. Otherwise "
-    "recover the cluster from a member whose log is whole, or from a file of blixard cluster "
-    "backup: see docs/operations/disaster-recovery.md"
-)
+RECOVERY_ADVICE = "If the other members still have a quorum: remove this node from the cluster, move the directory away and join again; the node gets a new ID and receives the state from the other members. Never start the node under its old ID with an empty directory or an older copy of the directory. If there is no quorum, recover the cluster from a member whose log is intact, or from a file written by blixard cluster backup: see docs/operations/disaster-recovery.md"
 """Recovery instructions that are appended to errors about a corrupt directory."""
 
 OpeningRecord = Callable[[], bytes]

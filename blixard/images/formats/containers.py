@@ -68,7 +68,8 @@ _DECRYPT_COMMAND = (
 )
 _IMPORT_RAW_HINT = "if the guest unlocks the volume itself, import it with --format raw"
 _REJECTED_FILES = (
-    (rb"LUKS\xba\xbe\0\x01", (f"an encrypted LUKS volume: {_IMPORT_RAW_HINT}, or decrypt it: " f"{_DECRYPT_COMMAND}")),
+    (rb"LUKS\xba\xbe\0\x01",
+     f"an encrypted LUKS volume: {_IMPORT_RAW_HINT}, or decrypt it: {_DECRYPT_COMMAND}"),
     (rb"LUKS\xba\xbe", f"an encrypted LUKS2 volume: {_IMPORT_RAW_HINT}"),
     (VMDK_DESCRIPTOR, f"a VMDK descriptor, which only names the disk's files; {FLATTEN_HINT}"),
     (rb"COWD", f"a snapshot delta VMDK, not a complete disk; {FLATTEN_HINT}"),

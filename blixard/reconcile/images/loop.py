@@ -126,7 +126,8 @@ class ImageLoop:
                 )
         await self._report_missing(state, known, {image.sha256 for image in stored})
         missing_ms, held, room = (
-            self._backoff.missing_ms(), await self._stored_replicas(stored), await self._disk_space(),
+            self._backoff.missing_ms(), await self._stored_replicas(stored),
+            await self._disk_space(),
         )  # fmt: skip
 
         def decide() -> tuple[tuple[WantedImage, ...], tuple[Eviction, ...]]:

@@ -33,13 +33,13 @@ async def desired_domain(
         hold = ports.images.hold
         on_progress = progress_callback_for(record.image)
         image = await stack.enter_async_context(
-            hold(record.image_sha256, priority=priority, told=on_progress)
+            hold(record.image_sha256, priority=priority, on_progress=on_progress)
         )
 
         async def hold_cdrom(name: str, sha256: str | UnsetType) -> Cdrom | None:
             if isinstance(sha256, UnsetType):
                 return None
-            held = hold(sha256, priority=priority, told=progress_callback_for(name))
+            held = hold(sha256, priority=priority, on_progress=progress_callback_for(name))
             return Cdrom(path=str(await stack.enter_async_context(held)))
 
         cdrom = await hold_cdrom(record.spec.cdrom, record.cdrom_sha256)

@@ -42,7 +42,7 @@ def with_guest_warnings(
         reply = await handle(ctx, request)
         if getattr(request, "state", None) is DesiredState.ABSENT:
             return reply
-        found = await _guest_warnings(ctx.core.state, request, reply.vm)
+        found = await _guest_warnings(ctx.node_ctx.state, request, reply.vm)
         if not found:
             return reply
         warnings: tuple[str, ...] = reply.warnings + found

@@ -10,7 +10,7 @@ from blixard.model.base import Value
 from blixard.model.transport import TransportKind, TransportLink
 from blixard.observability.metrics import TransportMetrics
 from blixard.services.base.call import Call
-from blixard.transport import image_relay
+from blixard.transport import forwarding
 from blixard.transport.endpoint import Endpoint
 from blixard.transport.strategy.endpoint import FallbackEndpoint
 from blixard.transport.strategy.link import ProbeTimeouts
@@ -56,11 +56,11 @@ class PeerRouter:
 
     async def unary(self, to: int, call: Call) -> Value:
         """As Peers.unary."""
-        return await image_relay.unary(self._endpoint(to, call), call)
+        return await forwarding.unary(self._endpoint(to, call), call)
 
     async def stream(self, to: int, call: Call) -> AsyncGenerator[Value, None]:
         """As Peers.stream."""
-        async with aclosing(image_relay.stream(self._endpoint(to, call), call)) as items:
+        async with aclosing(forwarding.stream(self._endpoint(to, call), call)) as items:
             async for item in items:
                 yield item
 

@@ -118,7 +118,9 @@ def test_guests_run_on_and_start_only_with_a_permit(
 BOOTED = """
 from blixard.reconcile.host.autostart_loop import AutostartLoop
 made = AutostartLoop.__init__
-AutostartLoop.__init__ = lambda self, ports, **rest: made(self, ports, **(rest | {"boot_id": "next"}))
+AutostartLoop.__init__ = lambda self, ports, **rest: made(
+    self, ports, **(rest | {"boot_id": "next"})
+)
 """
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from blixard.model.base import Value
 from blixard.services.base.call import Call
-from blixard.transport import image_relay
+from blixard.transport import forwarding
 from blixard.transport.admission import origin_of
 from blixard.transport.calls import Origin
 from blixard.transport.grpc.client import GrpcClient
@@ -29,11 +29,11 @@ class Forwarder:
 
     async def unary(self, to: int, call: Call) -> Value:
         """As Peers.unary."""
-        return await image_relay.unary(self.endpoint(to, call), call)
+        return await forwarding.unary(self.endpoint(to, call), call)
 
     async def stream(self, to: int, call: Call) -> AsyncGenerator[Value, None]:
         """As Peers.stream."""
-        async with aclosing(image_relay.stream(self.endpoint(to, call), call)) as items:
+        async with aclosing(forwarding.stream(self.endpoint(to, call), call)) as items:
             async for item in items:
                 yield item
 

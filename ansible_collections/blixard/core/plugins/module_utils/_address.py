@@ -84,7 +84,7 @@ def read_all(text: str) -> tuple[Address, ...]:
     :raises AddressError: naming the invalid part.
     """
     if _PASSWORD.search(text):
-        raise AddressError("a password has no place in an address")
+        raise AddressError("an address must not contain a password")
     found = [read(part.strip()) for part in text.split(",")]
     return tuple(dict.fromkeys(found))
 
@@ -100,95 +100,104 @@ def read(text: str) -> Address:
     scheme = scheme.lower()  # RFC 3986, 3.1
     rest = after[2:] if after.startswith("//") else after
     if scheme in SEARCHES:
-        return _search(scheme, after, text)
+        return _parse_discovery(scheme, after, text)
     if scheme in SOCKETS and colon:  # gRPC and systemd write unix:/PATH
-        return _socket(scheme, rest, text)
+        return _parse_socket(scheme, rest, text)
     if not after.startswith("//"):
-        raise AddressError(f"{_shown(text)} has no scheme: use {FORMS}")
+        raise AddressError(f"{_quote(text)} has no scheme: use {FORMS}")
     if scheme == "ssh":
-        return _far_socket(rest, text)
+        return _parse_ssh(rest, text)
     if scheme in DEFAULT_PORTS:
-        return _listener(scheme, rest, text)
+        return _parse_listener(scheme, rest, text)
     if scheme == "http":
-        raise AddressError(f"{_shown(text)} would show the token to the network: use https://")
-    raise AddressError(f"{_shown(text)} has an unknown scheme, {scheme!r}: use {FORMS}")
+        raise AddressError(f"{_quote(text)} would send the token unencrypted: use https://")
+    raise AddressError(f"{_quote(text)} has an unknown scheme, {scheme!r}: use {FORMS}")
 
 
-def _socket(scheme: str, path: str, text: str) -> Address:
+def _parse_socket(scheme: str, path: str, text: str) -> Address:
     if not path.startswith("/"):
-        raise AddressError(f"{_shown(text)}: a socket's path is absolute: {scheme}:///PATH")
-    return Address(scheme, path=_path(path, text))
+        raise AddressError(f"{_quote(text)}: a socket path must be absolute: {scheme}:///PATH")
+    return Address(scheme, path=_check_path(path, text))
 
 
-def _far_socket(rest: str, text: str) -> Address:
+def _parse_ssh(rest: str, text: str) -> Address:
     place, slash, path = rest.partition("/")
     user, at, place = place.rpartition("@")
     if at and not _USER.fullmatch(user):
-        raise AddressError(f"{_shown(text)}: what stands before the @ is no user's name")
-    host, port = _host_and_port(place, text)
-    socket = _path(slash + path, text) if path else DEFAULT_SOCKET
+        raise AddressError(f"{_quote(text)}: the part before the @ is not a valid user name")
+    host, port = _split_host_port(place, text)
+    socket = _check_path(slash + path, text) if path else DEFAULT_SOCKET
     return Address("ssh", path=socket, host=host, port=port, user=user)
 
 
-def _listener(scheme: str, rest: str, text: str) -> Address:
+def _parse_listener(scheme: str, rest: str, text: str) -> Address:
     if "@" in rest:
-        raise AddressError(f"{_shown(text)} names a user, which only ssh:// takes")
+        raise AddressError(f"{_quote(text)} contains a user name, which only ssh:// accepts")
     place, path = rest.partition("/")[::2]
     if path:
-        raise AddressError(f"{_shown(text)} has more than a host and a port: {'/' + path!r}")
-    host, port = _host_and_port(place, text)
+        raise AddressError(
+            f"{_quote(text)} must have only a host and a port, but has the path {'/' + path!r}"
+        )
+    host, port = _split_host_port(place, text)
     return Address(scheme, host=host.lower(), port=port or DEFAULT_PORTS[scheme])
 
 
-def _search(scheme: str, name: str, text: str) -> Address:
+def _parse_discovery(scheme: str, name: str, text: str) -> Address:
     if scheme == "mdns":
         if name and not _CLUSTER.fullmatch(name):
-            raise AddressError(f"{_shown(text)}: {name!r} is no cluster's id; mdns: finds any")
+            raise AddressError(
+                f"{_quote(text)}: {name!r} is not a valid cluster ID; use mdns: without an ID to "
+                "find any cluster"
+            )
         return Address(scheme, path=name.lower())
     host, port = "", 0
     if name.startswith("//"):
         place, name = name[2:].partition("/")[::2]
-        host, port = _host_and_port(place, text)
+        host, port = _split_host_port(place, text)
         port = port or DNS_PORT
     if not _HOST.fullmatch(name):
-        raise AddressError(f"{_shown(text)}: {name!r} is no name to look up, as in dns:example.org")
+        raise AddressError(
+            f"{_quote(text)}: {name!r} is not a valid DNS name: write it like dns:example.org"
+        )
     return Address(scheme, path=name.lower(), host=host, port=port)
 
 
-def _path(path: str, text: str) -> str:
+def _check_path(path: str, text: str) -> str:
     if "?" in path or "#" in path or not path.isprintable():
-        raise AddressError(f"{_shown(text)}: the path has a ?, a # or an unprintable character")
+        raise AddressError(f"{_quote(text)}: the path has a ?, a # or an unprintable character")
     return path
 
 
-def _host_and_port(place: str, text: str) -> tuple[str, int]:
+def _split_host_port(authority: str, text: str) -> tuple[str, int]:
     """Split HOST[:PORT]. The port is 0 if it is not given."""
     try:
-        place = bracketed(place)
+        authority = bracketed(authority)
     except SpellingError as error:
         raise AddressError(str(error)) from None
-    if place.startswith("["):
-        host, closed, port = place[1:].partition("]")
+    if authority.startswith("["):
+        host, closed, port = authority[1:].partition("]")
         if not closed or not _IPV6.fullmatch(host) or port[:1] not in ("", ":"):
-            raise AddressError(f"{_shown(text)}: the brackets hold no IPv6 address")
-        return host, _port(port[1:], text) if port else 0
-    host, colon, port = place.partition(":")
+            raise AddressError(f"{_quote(text)}: the brackets do not contain a valid IPv6 address")
+        return host, _parse_port(port[1:], text) if port else 0
+    host, colon, port = authority.partition(":")
     if ":" in port:
-        raise AddressError(f"{_shown(text)}: this is no IPv6 address, as in [fd00::1]:8001")
+        raise AddressError(
+            f"{_quote(text)}: not a valid IPv6 address: write it like [fd00::1]:8001"
+        )
     if not host:
-        raise AddressError(f"{_shown(text)} names no host")
+        raise AddressError(f"{_quote(text)} has no host")
     if not _HOST.fullmatch(host):
-        raise AddressError(f"{_shown(text)}: {host!r} is no host's name")
-    return host, _port(port, text) if colon else 0
+        raise AddressError(f"{_quote(text)}: {host!r} is not a valid host name")
+    return host, _parse_port(port, text) if colon else 0
 
 
-def _port(port: str, text: str) -> int:
+def _parse_port(port: str, text: str) -> int:
     if not re.fullmatch("[0-9]{1,5}", port) or not 0 < int(port) < 65536:
-        raise AddressError(f"{_shown(text)}: the port {port!r} is none from 1 to 65535")
+        raise AddressError(f"{_quote(text)}: the port {port!r} is not a number from 1 to 65535")
     return int(port)
 
 
-def _shown(text: str) -> str:
+def _quote(text: str) -> str:
     """Format an address for an error, without the part before an @, which may be a secret."""
     scheme, found, rest = text.rpartition("://")
     return repr(f"{scheme}{found}{rest.rpartition('@')[2]}")

@@ -25,9 +25,16 @@ PATCH = "#cloud-config-jsonp"
 PART_NAME = "blixard-options"
 """The file name of the generated MIME part, which follows the user's own part."""
 
-_OTHERS = ("#!", "#include", "#part-handler", "#cloud-boothook", "#upstart-job", "## template:")
-_MIME_WITHIN = 4096
-_MERGE = "dict(no_replace,recurse_list)+list(append)"
+_OTHER_HEADERS = (
+    "#!",
+    "#include",
+    "#part-handler",
+    "#cloud-boothook",
+    "#upstart-job",
+    "## template:",
+)
+_MIME_SEARCH_LENGTH = 4096
+_MERGE_RULE = "dict(no_replace,recurse_list)+list(append)"
 """Merge rule: lists are concatenated, and the user's scalar values win."""
 _PACKAGE = re.compile(r"[A-Za-z0-9@][A-Za-z0-9+._:=~@/*^-]*")
 
@@ -40,13 +47,18 @@ def kind_of(text: str) -> str:
     """Return the header by which cloud-init recognizes the text's format; '' if there is none."""
     start = text.lstrip()[:64].lower()
     return next(
-        (header for header in (ARCHIVE, PATCH, HEADER, *_OTHERS) if start.startswith(header)), ""
+        (
+            header
+            for header in (ARCHIVE, PATCH, HEADER, *_OTHER_HEADERS)
+            if start.startswith(header)
+        ),
+        "",
     )
 
 
 def is_mime(text: str) -> bool:
     """Return whether cloud-init treats the text as a MIME multipart message."""
-    return "mime-version:" in text[:_MIME_WITHIN].lower()
+    return "mime-version:" in text[:_MIME_SEARCH_LENGTH].lower()
 
 
 def package_names(texts: Iterable[str]) -> list[str]:
@@ -57,7 +69,9 @@ def package_names(texts: Iterable[str]) -> list[str]:
     names = [name for text in texts for name in re.split(r"[\s,]+", text) if name]
     for name in names:
         if not _PACKAGE.fullmatch(name):
-            raise FirstBootError(f"{name[:60]!r} is not a package's name: write nginx,curl")
+            raise FirstBootError(
+                f"{name[:60]!r} is not a valid package name: write a list like nginx,curl"
+            )
     return names
 
 
@@ -69,39 +83,40 @@ def user_data(own: str, keys: Sequence[str], password_hash: str, packages: Seque
 
     :raises FirstBootError: if `own` is not in a cloud-init format.
     """
-    lines = [HEADER, *_list("ssh_authorized_keys", keys)]
+    lines = [HEADER, *_yaml_list("ssh_authorized_keys", keys)]
     if password_hash:
-        lines += [f"password: {_quoted(password_hash)}", "chpasswd: {expire: false}"]
-    config = "\n".join([*lines, *_list("packages", packages)]) + "\n"
+        lines += [f"password: {_yaml_string(password_hash)}", "chpasswd: {expire: false}"]
+    config = "\n".join([*lines, *_yaml_list("packages", packages)]) + "\n"
     if not own.strip():
         return config
     if not is_mime(own) and not kind_of(own):
         raise FirstBootError(
-            "keys, a password and packages are for cloud-init, which would ignore this user-data: "
-            f"begin it with {HEADER} or #!, or put them into it"
+            "keys, a password and packages require cloud-init, which would ignore this "
+            f"user-data: begin the user-data with {HEADER} or #!, or add them to the user-data "
+            "yourself"
         )
     boundary = "blixard-" + hashlib.sha256(own.encode()).hexdigest()[:16]
     parts = (
-        own if is_mime(own) else _part(own, "text/plain", "user-data"),
-        f"Merge-Type: {_MERGE}\n" + _part(config, "text/cloud-config", PART_NAME),
+        own if is_mime(own) else _mime_part(own, "text/plain", "user-data"),
+        f"Merge-Type: {_MERGE_RULE}\n" + _mime_part(config, "text/cloud-config", PART_NAME),
     )
     head = f'MIME-Version: 1.0\nContent-Type: multipart/mixed; boundary="{boundary}"\n'
     return head + "".join(f"\n--{boundary}\n{part}" for part in parts) + f"\n--{boundary}--\n"
 
 
-def _part(text: str, kind: str, name: str) -> str:
+def _mime_part(text: str, kind: str, name: str) -> str:
     return (
         f'Content-Type: {kind}; charset="utf-8"\nContent-Transfer-Encoding: base64\n'
         f'Content-Disposition: attachment; filename="{name}"\n\n'
     ) + base64.encodebytes(text.encode()).decode()
 
 
-def _list(key: str, items: Sequence[str]) -> list[str]:
-    lines = [f"  - {_quoted(item)}" for item in dict.fromkeys(items)]
+def _yaml_list(key: str, items: Sequence[str]) -> list[str]:
+    lines = [f"  - {_yaml_string(item)}" for item in dict.fromkeys(items)]
     return [f"{key}:", *lines] if lines else []
 
 
-def _quoted(text: str) -> str:
+def _yaml_string(text: str) -> str:
     """Return the text as a double-quoted YAML scalar in ASCII."""
     escaped = re.sub(r'["\\]', r"\\\g<0>", text)
     return '"' + re.sub(r"[^ -~]", lambda found: f"\\U{ord(found[0]):08x}", escaped) + '"'

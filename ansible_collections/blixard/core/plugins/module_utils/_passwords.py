@@ -20,11 +20,11 @@ ROUNDS = 100_000
 BYTES_MAX = 256
 
 _DIGITS = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
-_KNOWN = re.compile(
+_SUPPORTED_HASH = re.compile(
     r"\$[156]\$(rounds=[0-9]+\$)?[^$:\s]{1,16}\$[./0-9A-Za-z]{22,86}"
     r"|\$2[ay]\$[0-9]{2}\$[./0-9A-Za-z]{53}"
 )
-_OTHER = re.compile(r"\$(y|gy|7|2b|argon2i?d?|[156]|2[ay])\$[^$\s]+\$\S*")
+_UNSUPPORTED_HASH = re.compile(r"\$(y|gy|7|2b|argon2i?d?|[156]|2[ay])\$[^$\s]+\$\S*")
 
 
 class PasswordError(ValueError):
@@ -39,56 +39,58 @@ def hashed(password: str, vm: str) -> str:
 
     :raises PasswordError: for a password that could not be used to log in.
     """
-    if _KNOWN.fullmatch(password):
+    if _SUPPORTED_HASH.fullmatch(password):
         return password
-    if _OTHER.fullmatch(password):
+    if _UNSUPPORTED_HASH.fullmatch(password):
         raise PasswordError(
-            "this looks like a hash that is cut, or that cloud-init would take for the password "
-            "itself: give the password, or what 'openssl passwd -6' makes of it"
+            "this looks like a truncated hash, or a hash that cloud-init would treat as the "
+            "password itself: give the password, or its hash from 'openssl passwd -6'"
         )
     if not password:
-        raise PasswordError("it is empty")
+        raise PasswordError("the password is empty")
     if re.search(r"[\x00-\x1f\x7f]", password):
-        raise PasswordError("it has a line break or another control character")
+        raise PasswordError("the password contains a line break or another control character")
     try:
         secret = password.encode()
     except UnicodeEncodeError:
-        raise PasswordError("it has bytes that are no text in this terminal's encoding") from None
+        raise PasswordError(
+            "the password contains bytes that are invalid in this terminal's encoding"
+        ) from None
     if len(secret) > BYTES_MAX:
-        raise PasswordError(f"it is too long: at most {BYTES_MAX} bytes")
+        raise PasswordError(f"the password is too long: at most {BYTES_MAX} bytes")
     name = f"blixard vm {vm}".encode(errors="replace")
-    return sha512_crypt(secret, _written(sha512(name).digest())[:16], ROUNDS)
+    return sha512_crypt(secret, _encode_digest(sha512(name).digest())[:16], ROUNDS)
 
 
 def sha512_crypt(secret: bytes, salt: str, rounds: int) -> str:
     """Return ``$6$rounds=N$SALT$HASH``, for a salt of at most 16 characters."""
     salted, length = salt.encode(), len(secret)
     other = sha512(secret + salted + secret).digest()
-    first = sha512(secret + salted + _repeated(other, length))
+    first = sha512(secret + salted + _repeat(other, length))
     for bit in reversed(f"{length:b}"):
         first.update(other if bit == "1" else secret)
     digest = first.digest()
-    of_secret = _repeated(sha512(secret * length).digest(), length)
-    of_salt = _repeated(sha512(salted * (16 + digest[0])).digest(), len(salted))
+    of_secret = _repeat(sha512(secret * length).digest(), length)
+    of_salt = _repeat(sha512(salted * (16 + digest[0])).digest(), len(salted))
     for at in range(rounds):
         middle = (of_salt if at % 3 else b"") + (of_secret if at % 7 else b"")
         ends = (of_secret, digest) if at % 2 else (digest, of_secret)
         digest = sha512(middle.join(ends)).digest()
-    return f"$6$rounds={rounds}${salt}${_written(digest)}"
+    return f"$6$rounds={rounds}${salt}${_encode_digest(digest)}"
 
 
-def _repeated(digest: bytes, length: int) -> bytes:
+def _repeat(digest: bytes, length: int) -> bytes:
     return (digest * (length // len(digest) + 1))[:length]
 
 
-def _written(digest: bytes) -> str:
+def _encode_digest(digest: bytes) -> str:
     """Encode 64 bytes in crypt's base 64: triples of bytes 21 apart, in rotating order."""
     text = ""
     for at in range(21):
         three = bytes(digest[at + 21 * ((at + step) % 3)] for step in range(3))
-        text += _digits(int.from_bytes(three, "big"), 4)
-    return text + _digits(digest[63], 2)
+        text += _encode_digits(int.from_bytes(three, "big"), 4)
+    return text + _encode_digits(digest[63], 2)
 
 
-def _digits(number: int, count: int) -> str:
+def _encode_digits(number: int, count: int) -> str:
     return "".join(_DIGITS[number >> 6 * at & 63] for at in range(count))

@@ -16,7 +16,7 @@ import re
 
 from ansible_collections.blixard.core.plugins.module_utils._saved_text import with_line_feeds
 
-_FIELDS = {
+_FIELD_COUNTS = {
     "ssh-ed25519": 2,
     "ssh-rsa": 3,
     "ssh-dss": 5,
@@ -27,7 +27,7 @@ _FIELDS = {
     "sk-ecdsa-sha2-nistp256@openssh.com": 4,
 }
 """The key types, each with the number of fields in a complete key."""
-_KIND = "|".join(map(re.escape, _FIELDS))
+_KIND = "|".join(map(re.escape, _FIELD_COUNTS))
 _LINE = re.compile(
     rf'(?:(?P<options>(?:[\w,=-]|"(?:\\.|[^"\\])*")+)\s+)??'
     rf"(?P<kind>{_KIND})\s+(?P<key>\S+)(?:\s+(?P<comment>.*))?"
@@ -38,12 +38,12 @@ _OPTION = re.compile(
     re.IGNORECASE,
 )
 # Stopping at the next marker keeps the search linear in a text with many beginnings and no end.
-_BLOCK = re.compile(
+_RFC4716_BLOCK = re.compile(
     r"---- BEGIN SSH2 PUBLIC KEY ----\n((?:(?!---- (?:BEGIN|END) SSH2).)*)"
     r"---- END SSH2 PUBLIC KEY ----",
     re.DOTALL,
 )
-_PRIVATE = re.compile(r"PRIVATE KEY ?----|PuTTY-User-Key-File")
+_PRIVATE_KEY = re.compile(r"PRIVATE KEY ?----|PuTTY-User-Key-File")
 
 
 class PublicKeyError(ValueError):
@@ -52,7 +52,9 @@ class PublicKeyError(ValueError):
 
 def is_key(given: str) -> bool:
     """Return whether the argument is meant as a key, even an invalid key, and not a file name."""
-    return bool(re.search(rf"(?:{_KIND})\s|\n|AAAA[\w+/]{{20}}", given) or _PRIVATE.search(given))
+    return bool(
+        re.search(rf"(?:{_KIND})\s|\n|AAAA[\w+/]{{20}}", given) or _PRIVATE_KEY.search(given)
+    )
 
 
 def read(text: str) -> list[str]:
@@ -60,37 +62,38 @@ def read(text: str) -> list[str]:
 
     :raises PublicKeyError: naming the line.
     """
-    if _PRIVATE.search(text):
+    if _PRIVATE_KEY.search(text):
         raise PublicKeyError(
-            "this is a private key, which stays with you: give the public one, the file with .pub"
+            "this is a private key, which must not be shared: give the public key, in the .pub file"
         )
     keys = []
     trimmed = "\n".join(line.rstrip() for line in with_line_feeds(text).split("\n"))
-    for number, line in enumerate(_BLOCK.sub(_as_line, trimmed).split("\n"), 1):
+    for number, line in enumerate(_RFC4716_BLOCK.sub(_to_openssh_line, trimmed).split("\n"), 1):
         written = line.strip().lstrip("\ufeff")  # concatenated files may each have a BOM
         if written and not written.startswith("#"):
-            keys.append(_key(written, number))
+            keys.append(_parse_key(written, number))
     if not keys:
-        raise PublicKeyError("there is no key in it")
+        raise PublicKeyError("no public key found")
     return keys
 
 
-def _key(line: str, number: int) -> str:
+def _parse_key(line: str, number: int) -> str:
     found = _LINE.fullmatch(line)
     if found is None or (found["options"] and not _OPTION.match(found["options"])):
         raise PublicKeyError(
-            f"line {number} is no public key: one is a single line like 'ssh-ed25519 AAAA... name'"
+            f"line {number} is not a public key: expected a single line like 'ssh-ed25519 AAAA... "
+            "name'"
         )
-    fields = _fields(found["key"])
-    if fields[:1] != [found["kind"].encode()] or len(fields) != _FIELDS[found["kind"]]:
+    fields = _decode_fields(found["key"])
+    if fields[:1] != [found["kind"].encode()] or len(fields) != _FIELD_COUNTS[found["kind"]]:
         raise PublicKeyError(
-            f"line {number}: the key is cut or damaged: copy it again, as one line"
+            f"line {number}: the key is truncated or damaged: copy it again, as one line"
         )
     comment = "".join(char if char.isprintable() else " " for char in found["comment"] or "")
     return " ".join(filter(None, (found["options"], found["kind"], found["key"], comment)))
 
 
-def _fields(key: str) -> list[bytes]:
+def _decode_fields(key: str) -> list[bytes]:
     """Return the length-prefixed fields of a base64 key; an empty list if it is malformed."""
     try:
         rest = base64.b64decode(key, validate=True)
@@ -99,21 +102,21 @@ def _fields(key: str) -> list[bytes]:
     fields: list[bytes] = []
     while rest:
         end = 4 + int.from_bytes(rest[:4], "big")
-        if end > len(rest) or len(fields) == max(_FIELDS.values()):
+        if end > len(rest) or len(fields) == max(_FIELD_COUNTS.values()):
             return []
         fields.append(rest[4:end])
         rest = rest[end:]
     return fields
 
 
-def _as_line(block: re.Match[str]) -> str:
+def _to_openssh_line(block: re.Match[str]) -> str:
     """Convert an RFC 4716 key to OpenSSH's format, padded so that line numbers stay valid."""
     lines = [line.strip() for line in block[1].replace("\\\n", "").split("\n")]
     key = "".join(line for line in lines if ":" not in line)
     comments = [
         line[8:].strip().strip('"') for line in lines if line.lower().startswith("comment:")
     ]
-    kind = b"".join(_fields(key)[:1]).decode("ascii", "replace")
+    kind = b"".join(_decode_fields(key)[:1]).decode("ascii", "replace")
     # An unknown type is then reported as damaged.
-    words = [kind if kind in _FIELDS else "ssh-rsa", key, *comments]
+    words = [kind if kind in _FIELD_COUNTS else "ssh-rsa", key, *comments]
     return " ".join(words) + "\n" * block[0].count("\n")

@@ -74,7 +74,7 @@ class Greeting:
         """
         self._seen += 1
         if not byte or self._seen > NOISE_BYTES_MAX:
-            raise ValueError("the far side did not start the relay")
+            raise ValueError("the remote host did not start the relay")
         self._line += byte
         if byte != b"\n":
             return None

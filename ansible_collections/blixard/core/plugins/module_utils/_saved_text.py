@@ -22,10 +22,10 @@ INVISIBLE = "\u200b\u200e\u200f\u2060\ufeff"
 DASHES = "\u2010\u2011\u2013\u2014\u2212"
 
 _LOOKALIKES = (
-    (QUOTES, "a typographic quote: write a straight one"),
-    (SPACES, "a no-break or other special space: write a plain one"),
+    (QUOTES, "a typographic quote: replace it with a straight quote"),
+    (SPACES, "a no-break or other special space: replace it with a plain space"),
     (INVISIBLE, "an invisible character: delete it"),
-    (DASHES, "a typographic dash: write a plain hyphen"),
+    (DASHES, "a typographic dash: replace it with a plain hyphen"),
 )
 # UTF-32 comes first because its little-endian mark begins with that of UTF-16. Without a mark, the
 # zero bytes in the first characters identify the encoding (RFC 4627, 3); UTF-8 text has none.
@@ -35,7 +35,7 @@ _ENCODINGS = (
     ("utf-16-le", codecs.BOM_UTF16_LE, rb"[^\0]\0[^\0]\0"),
     ("utf-16-be", codecs.BOM_UTF16_BE, rb"\0[^\0]\0[^\0]"),
 )
-_NO_TEXT = (
+_NON_TEXT_SIGNATURES = (
     (b"\x1f\x8b", "compressed with gzip: unpack it"),
     (b"PK\x03\x04", "a zip archive or an office document: save it as plain text"),
     (b"%PDF-", "a PDF document: save it as plain text"),
@@ -58,7 +58,7 @@ def decode(data: bytes) -> str:
 
     :raises NotText: for other data, including legacy encodings, which cannot be told apart.
     """
-    for beginning, problem in _NO_TEXT:
+    for beginning, problem in _NON_TEXT_SIGNATURES:
         if data.startswith(beginning):
             raise NotText(1, problem)
     known = (

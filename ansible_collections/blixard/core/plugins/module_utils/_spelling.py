@@ -27,17 +27,17 @@ _NUMBER = r"(?:[0-9]{1,15}(?:\.[0-9]{1,30})?|\.[0-9]{1,30})"
 _SIZE = re.compile(rf"({_NUMBER})\s*([A-Za-z]*)")
 _PER_SECOND = re.compile(r"\s*/\s*s\Z")
 _UNIT_NAMES = {1: "bytes", KIB: "KiB", MIB: "MiB", GIB: "GiB", TIB: "TiB"}
-_BYTES = {
+_BYTES_PER_UNIT = {
     **dict.fromkeys(("b", "byte", "bytes"), 1),
     **dict.fromkeys(("k", "ki", "kib"), KIB),
     **dict.fromkeys(("m", "mi", "mib"), MIB),
     **dict.fromkeys(("g", "gi", "gib"), GIB),
     **dict.fromkeys(("t", "ti", "tib"), TIB),
 }
-_DECIMAL = ("kb", "mb", "gb", "tb")
+_DECIMAL_UNITS = ("kb", "mb", "gb", "tb")
 
-_PART = re.compile(rf"({_NUMBER})\s*([a-z]+)\s*")
-_SECONDS = {
+_DURATION_PART = re.compile(rf"({_NUMBER})\s*([a-z]+)\s*")
+_SECONDS_PER_UNIT = {
     "ms": Fraction(1, 1000),
     **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), Fraction(1)),
     **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), Fraction(60)),
@@ -45,11 +45,11 @@ _SECONDS = {
     **dict.fromkeys(("d", "day", "days"), Fraction(86400)),
     **dict.fromkeys(("w", "week", "weeks"), Fraction(604800)),
 }
-_TIME_NAMES = {1: "seconds", 60: "minutes", 3600: "hours", 86400: "days"}
-_OF_CALENDAR = ("mo", "month", "months", "y", "yr", "year", "years")
+_TIME_UNIT_NAMES = {1: "seconds", 60: "minutes", 3600: "hours", 86400: "days"}
+_CALENDAR_UNITS = ("mo", "month", "months", "y", "yr", "year", "years")
 _CLOCK = re.compile(r"([0-9]{1,3}):([0-5][0-9])")
-_DURATION_CHARACTERS = 200
-_WHOLE_MAX = 10**9 - 1
+_DURATION_LENGTH_MAX = 200
+_AMOUNT_MAX = 10**9 - 1
 
 _COMMA = re.compile(r"[0-9],[0-9]")
 _SHOWN_CHARACTERS = 40
@@ -68,17 +68,20 @@ def size(text: str, unit: int = MIB) -> int:
     """
     found = _SIZE.fullmatch(text.strip())
     if found is None:
-        _refuse_comma(text)
-        raise SpellingError(f"{_shown(text)} is not a size: write it like 512MiB or 2GiB")
+        _reject_comma(text)
+        raise SpellingError(f"{_quote(text)} is not a size: write it like 512MiB or 2GiB")
     number, name = found[1], found[2].lower()
-    if name in _DECIMAL:
-        right = _UNIT_NAMES[_BYTES[name[0]]]
+    if name in _DECIMAL_UNITS:
+        right = _UNIT_NAMES[_BYTES_PER_UNIT[name[0]]]
         raise SpellingError(
-            f"{_shown(text)} could count in 1000s or in 1024s: write {right}, as in {number}{right}"
+            f"{_quote(text)} is ambiguous (powers of 1000 or of 1024): write {right}, as in "
+            f"{number}{right}"
         )
-    if name and name not in _BYTES:
-        raise SpellingError(f"{_shown(text)}: {found[2]!r} is not a unit: use KiB, MiB, GiB or TiB")
-    return _whole(Fraction(number) * _BYTES.get(name, unit) / unit, text, _UNIT_NAMES[unit])
+    if name and name not in _BYTES_PER_UNIT:
+        raise SpellingError(f"{_quote(text)}: {found[2]!r} is not a unit: use KiB, MiB, GiB or TiB")
+    return _require_integer(
+        Fraction(number) * _BYTES_PER_UNIT.get(name, unit) / unit, text, _UNIT_NAMES[unit]
+    )
 
 
 def rate(text: str, unit: int = MIB) -> int:
@@ -96,32 +99,36 @@ def duration(text: str, unit: int = 1) -> int:
 
     :raises SpellingError: if the text is invalid.
     """
-    return _whole(exact_duration(text, unit), text, _TIME_NAMES[unit])
+    return _require_integer(exact_duration(text, unit), text, _TIME_UNIT_NAMES[unit])
 
 
 def exact_duration(text: str, unit: int = 1) -> Fraction:
     """Like `duration`, but allow fractions of the unit."""
     given = text.strip().lower()
-    if re.fullmatch(_NUMBER, given) and Fraction(given) <= _WHOLE_MAX:
+    if re.fullmatch(_NUMBER, given) and Fraction(given) <= _AMOUNT_MAX:
         return Fraction(given)
     if clock := _CLOCK.fullmatch(given):
         first, second = int(clock[1]), int(clock[2])
         raise SpellingError(
-            f"{_shown(text)} could be {first}h{second}m or {first}m{second}s: write one of them"
+            f"{_quote(text)} is ambiguous: write {first}h{second}m or {first}m{second}s"
         )
-    parts = list(_PART.finditer(given[:_DURATION_CHARACTERS]))
+    parts = list(_DURATION_PART.finditer(given[:_DURATION_LENGTH_MAX]))
     whole = "".join(part[0] for part in parts) == given
-    if not parts or not whole or any(Fraction(part[1]) > _WHOLE_MAX for part in parts):
-        _refuse_comma(text)
-        raise SpellingError(f"{_shown(text)} is not a duration: write it like 90s, 1h 30m or 30d")
+    if not parts or not whole or any(Fraction(part[1]) > _AMOUNT_MAX for part in parts):
+        _reject_comma(text)
+        raise SpellingError(f"{_quote(text)} is not a duration: write it like 90s, 1h 30m or 30d")
     for part in parts:
-        if part[2] in _OF_CALENDAR:
-            raise SpellingError(f"{_shown(text)}: months and years vary: write days, as in 30d")
-        if part[2] not in _SECONDS:
+        if part[2] in _CALENDAR_UNITS:
             raise SpellingError(
-                f"{_shown(text)}: {part[2]!r} is not a unit of time: use s, m, h, d or w"
+                f"{_quote(text)}: months and years vary in length: use days, as in 30d"
             )
-    return sum((Fraction(part[1]) * _SECONDS[part[2]] for part in parts), Fraction()) / unit
+        if part[2] not in _SECONDS_PER_UNIT:
+            raise SpellingError(
+                f"{_quote(text)}: {part[2]!r} is not a unit of time: use s, m, h, d or w"
+            )
+    return (
+        sum((Fraction(part[1]) * _SECONDS_PER_UNIT[part[2]] for part in parts), Fraction()) / unit
+    )
 
 
 def mac(text: str) -> str:
@@ -142,8 +149,8 @@ def bracketed(place: str) -> str:
     without_port = "%" not in host and _is_ipv6(place)
     if with_port and without_port:
         raise SpellingError(
-            f"{place!r} could be an address with a port or without one: write [{host}]:{port} or "
-            f"[{place}]"
+            f"{place!r} is ambiguous (an address with or without a port): write [{host}]:{port} "
+            f"or [{place}]"
         )
     if with_port:
         return f"[{host}]:{port}"
@@ -159,9 +166,9 @@ def pairs(text: str) -> dict[str, str]:
     for part in text.split(",") if text.strip() else ():
         key, equals, value = (word.strip() for word in part.partition("="))
         if not key or not equals:
-            raise SpellingError(f"{_shown(part)} is not KEY=VALUE")
+            raise SpellingError(f"{_quote(part)} is not KEY=VALUE")
         if key in found:
-            raise SpellingError(f"{_shown(key)} is given twice")
+            raise SpellingError(f"{_quote(key)} is given twice")
         found[key] = value
     return found
 
@@ -174,18 +181,19 @@ def _is_ipv6(text: str) -> bool:
     return True
 
 
-def _whole(amount: Fraction, text: str, unit: str) -> int:
+def _require_integer(amount: Fraction, text: str, unit: str) -> int:
     if amount.denominator != 1:
-        raise SpellingError(f"{_shown(text)} is not a whole number of {unit}")
+        raise SpellingError(f"{_quote(text)} is not a whole number of {unit}")
     return amount.numerator
 
 
-def _refuse_comma(text: str) -> None:
+def _reject_comma(text: str) -> None:
     if _COMMA.search(text):
         raise SpellingError(
-            f"{_shown(text)}: the comma could mark thousands or a fraction: write 1500 or 1.5"
+            f"{_quote(text)}: the comma could be a thousands separator or a decimal mark: write "
+            "1500 or 1.5"
         )
 
 
-def _shown(text: str) -> str:
+def _quote(text: str) -> str:
     return repr(text.strip()[:_SHOWN_CHARACTERS])
