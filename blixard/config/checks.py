@@ -29,8 +29,7 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
         yield Conflict(
             ("node.name",),
             f"the host name yields {format_value(settings.node.name)}, which is not a valid node "
-            "name "
-            f"({FORMATS['name'].expected}): set node.name",
+            f"name ({FORMATS['name'].expected}): set node.name",
         )
     grpc, http = settings.transport.grpc, settings.transport.http
     listeners = {
@@ -73,8 +72,7 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
             yield Conflict(
                 (f"transport.{wire}.unix_socket", "node.run_dir"),
                 f"the path {format_value(path)} is {length} bytes long; the limit for a socket "
-                "path is "
-                f"{SOCKET_PATH_BYTES_MAX}",
+                f"path is {SOCKET_PATH_BYTES_MAX}",
             )
 
 

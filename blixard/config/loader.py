@@ -86,8 +86,7 @@ def load(
     warnings += [
         f"{setting.source}: {name} = {format_value(setting.value)} was renamed to "
         f"{format_value(RENAMED_VALUES[name, setting.value])}: update the setting, because a "
-        "later version will "
-        "reject the old value"
+        "later version will reject the old value"
         for name, setting in chosen.items()
         if isinstance(setting.value, str) and (name, setting.value) in RENAMED_VALUES
     ]

@@ -80,7 +80,10 @@ def build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="blixardd",
         description="Run one node of a Blixard cluster.",
-        epilog="Flags override BLIXARD_* environment variables, which override the settings file, which overrides the defaults. See docs/reference/configuration.md for all settings.",
+        epilog=(
+            "Flags override BLIXARD_* environment variables, which override the settings file, "
+            "which overrides the defaults. See docs/reference/configuration.md for all settings."
+        ),
     )
     parser.add_argument(
         "-c", "--config", type=Path, help=f"read settings from this file (default: {DEFAULT_PATH})"

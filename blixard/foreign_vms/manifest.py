@@ -104,8 +104,7 @@ class Manifest:
                 raise invalid(
                     "",
                     f"{sanitize(file)}: its {algorithm.upper()} cannot be verified: put the .mf "
-                    "file "
-                    "directly after the .ovf file in the archive",
+                    "file directly after the .ovf file in the archive",
                 )
             if found != expected:
                 raise invalid(

@@ -139,8 +139,7 @@ def _parse_settings(text: str) -> tuple[Settings, str, list[str]]:
             if settings.setdefault(key, value) != value:
                 raise description_error(
                     f"line {place} sets {sanitize(key)} again with a different value: keep only "
-                    "one "
-                    "of the lines"
+                    "one of the lines"
                 )
     sections = [line.strip("[]") for line in lines if line.startswith("[")]
     return settings, " ".join(notes), sections

@@ -237,8 +237,7 @@ class Pipeline:
             raise BlixardError(
                 Code.UNAVAILABLE,
                 f"the timestamp of {given} does not match the clock of {self._node_ctx.node}, "
-                "which "
-                "cannot be verified until more voters have reported their time",
+                "which cannot be verified until more voters have reported their time",
                 retry_after=1.0,
             )
         if issued_ms < now_ms - window_ms:

@@ -195,8 +195,7 @@ class Router:
                 raise BlixardError(
                     Code.UNAVAILABLE,
                     f"{self._node_ctx.node} has no leader: the node is partitioned from the "
-                    "others, "
-                    "or the cluster has lost quorum; blixard cluster status shows which",
+                    "others, or the cluster has lost quorum; blixard cluster status shows which",
                     retry_after=1.0,
                 )
             except BlixardError as error:

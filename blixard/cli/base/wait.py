@@ -28,7 +28,7 @@ _DEFAULT_TIMEOUT_SECONDS = 300
 
 def effective_timeout(timeout_seconds: int | None) -> int:
     """Return the timeout in seconds, applying the default."""
-    return _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout_seconds
+    return _DEFAULT_TIMEOUT_SECONDS if timeout_seconds is None else timeout_seconds
 
 
 def vm_spinner(session: Session, text: str, name: str) -> AbstractContextManager[None]:

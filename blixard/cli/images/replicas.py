@@ -306,7 +306,7 @@ async def _wait_and_show(
     if wait:
         name, _, version = reference.partition(":")
         watched = session.client.watch_image_transfers(
-            name, version=version, until_done=True, timeout_seconds=timeout or 0
+            name, version=version, until_done=True, timeout_seconds=timeout_seconds or 0
         )
         left: tuple[ImageTransfer, ...] = ()
         warned = set[str]()
@@ -320,7 +320,7 @@ async def _wait_and_show(
                             warned.add(transfer.node)
                             session.print_note(f"{reference} is waiting: {transfer.problem}")
         for transfer in sorted(left, key=lambda transfer: not transfer.problem):
-            why = transfer.problem or f"still {transfer.phase} after {timeout} s"
+            why = transfer.problem or f"still {transfer.phase} after {timeout_seconds} s"
             # Not UNAVAILABLE: that exit code tells a script that the daemon did not respond.
             code = Code.FAILED_PRECONDITION if transfer.problem else Code.DEADLINE_EXCEEDED
             raise BlixardError(code, f"cannot transfer {reference} to {transfer.node}: {why}")

@@ -128,7 +128,7 @@ async def _wait_applied(
     """Wait until the node has applied the change, if `wait` is set, and return the volume."""
     if not wait:
         return volume
-    limit = _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout_seconds
+    limit = _DEFAULT_TIMEOUT_SECONDS if timeout_seconds is None else timeout_seconds
     volume = await session.client.volume(volume.name, wait_seconds=limit)
     if volume.state is VolumeState.FAILED:
         raise BlixardError(Code.FAILED_PRECONDITION, volume.message)
@@ -136,7 +136,7 @@ async def _wait_applied(
 
 
 async def _wait_deleted(session: Session, name: str, timeout_seconds: int | None) -> None:
-    limit = _DEFAULT_TIMEOUT_SECONDS if timeout is None else timeout_seconds
+    limit = _DEFAULT_TIMEOUT_SECONDS if timeout_seconds is None else timeout_seconds
     try:
         await session.client.volume(name, wait_seconds=limit)
     except BlixardError as error:

@@ -68,6 +68,5 @@ def unsupported_error(limitation: str) -> BlixardError:
     return BlixardError(
         Code.UNSUPPORTED,
         f"this cluster stores its log in etcd, so {limitation}: etcd's operator manages its "
-        "members and "
-        "its leader with etcdctl member and etcdctl move-leader",
+        "members and its leader with etcdctl member and etcdctl move-leader",
     )

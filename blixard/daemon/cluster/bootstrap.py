@@ -47,8 +47,7 @@ def open_log(data_dir: Path) -> RaftStore:
             if (data_dir / "pki").exists():
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"{data_dir} has a cluster's certificates but its state is empty: mount the "
-                    "disk "
+                    f"{data_dir} has a cluster's certificates but no Raft log: mount the disk "
                     f"that holds {directory}. If the log is lost, do not put an older copy in its "
                     "place, because a voter that forgets what it acknowledged can lose committed "
                     'changes. See "A node has lost its Raft log" in '

@@ -16,7 +16,13 @@ from blixard.daemon.cluster.force_new_cluster import (
 )
 from blixard.model.errors import BlixardError
 
-_WARNING = "{name} will become the only voter of cluster {cluster}.\nIts log ends with entry {index} of term {term}; the newest change is from {newest}.\nChanges that only other nodes have will be lost. Recover the node with the highest term and, among\nthose, the highest entry.\n{others}Stop all surviving nodes now. Afterwards they join again under their old names and get their\nVMs back: see docs/operations/disaster-recovery.md."
+_WARNING = (
+    "{name} will become the only voter of cluster {cluster}.\nIts log ends with entry {index} of "
+    "term {term}; the newest change is from {newest}.\nChanges that only other nodes have will be "
+    "lost. Recover the node with the highest term and, among\nthose, the highest "
+    "entry.\n{others}Stop all surviving nodes now. Afterwards they join again under their old "
+    "names and get their\nVMs back: see docs/operations/disaster-recovery.md."
+)
 _TOKENS_WARNING = (
     "\nAll API tokens will be revoked, because the backup does not include later revocations."
 )

@@ -75,9 +75,8 @@ def check_free_space(directory: Path, needed_bytes: int, reserve_bytes: int) -> 
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
             f"not enough free space to copy the disks: {-(-needed_bytes // _MIB)} MiB more are "
-            "needed, "
-            f"{free // _MIB} MiB are free in {directory}, and {reserve_bytes // _MIB} MiB must "
-            "remain free",
+            f"needed, {free // _MIB} MiB are free in {directory}, and {reserve_bytes // _MIB} MiB "
+            "must remain free",
         )
 
 

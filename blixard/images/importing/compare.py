@@ -52,8 +52,7 @@ class VerifyOnlyUpload:
             raise invalid(
                 "size",
                 f"the declared size is {self._size} bytes, but at least {self._received_bytes} "
-                "bytes "
-                "were sent",
+                "bytes were sent",
             )
         await in_thread(lambda: self._sha256.update(data))
 
@@ -76,8 +75,7 @@ class VerifyOnlyUpload:
             raise invalid(
                 "size",
                 f"the declared size is {self._size} bytes, but only {self._received_bytes} bytes "
-                "were "
-                "received",
+                "were received",
             )
         if (found := self._hexdigest()) != self._expected_sha256:
             raise invalid(

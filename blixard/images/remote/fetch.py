@@ -172,8 +172,7 @@ class Downloader:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
                     f"{redact_url(start)}: {problem.reason}; gave up after "
-                    f"{transfer.position.offset} "
-                    "bytes",
+                    f"{transfer.position.offset} bytes",
                     field="url",
                 )
             pause = self._backoff_seconds(failures)

@@ -131,8 +131,7 @@ class DiskSearch:
             "source",
             "the archive contains no disk image; it contains "
             f"{_format_names(self._names) or 'nothing'}; a raw disk is recognised by its boot "
-            "sector, "
-            "or by a name that ends in .raw or .img",
+            "sector, or by a name that ends in .raw or .img",
         )
 
     def _search(
@@ -287,9 +286,8 @@ def _multiple_disks_error(first: FoundDisk, other: FoundDisk) -> BlixardError:
     return invalid(
         "source",
         f"the archive contains several disks ({_format_names([first.name, other.name])}), but an "
-        "image "
-        "is a single disk: unpack the archive and import each disk, or import an OVA as a VM "
-        "with `blixard vm import`",
+        "image is a single disk: unpack the archive and import each disk, or import an OVA as a "
+        "VM with `blixard vm import`",
     )
 
 

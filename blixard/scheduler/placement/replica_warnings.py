@@ -27,10 +27,8 @@ def cordon_warnings(state: ClusterState, node: str) -> Iterator[str]:
     if vms := vms_replicated_on(state, node):
         yield (
             f"node {node} keeps its replicas of {format_vm_names(vm.name for vm in vms)}. A "
-            "failover to "
-            f"this node {_failover_requirement(state)} while the node is cordoned, and is "
-            "impossible while its "
-            "host is down"
+            f"failover to this node {_failover_requirement(state)} while the node is cordoned, "
+            "and is impossible while its host is down"
         )
     if last := vms_with_last_replica_on(state, node):
         yield (
@@ -47,14 +45,12 @@ def removal_warnings(state: ClusterState, node: str) -> Iterator[str]:
     if bare := [vm.name for vm in vms if _is_only_replica(vm, node)]:
         yield (
             f"no replica of {format_vm_names(bare)} remains until the disks have been replicated "
-            "to another "
-            "node"
+            "to another node"
         )
     if others := [vm.name for vm in vms if not _is_only_replica(vm, node)]:
         yield (
             f"the replicas of {format_vm_names(others)} on node {node} are dropped; replicas on "
-            "other nodes "
-            "remain"
+            "other nodes remain"
         )
 
 
@@ -73,8 +69,7 @@ def plan_warnings(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[
     if names := [step.name for step in steps if has_replica_on(state.vms[step.vm], step.target)]:
         yield (
             f"the migration target of {format_vm_names(names)} stores the VM's replica. The "
-            "migration drops "
-            "that replica, and all disks are replicated again"
+            "migration drops that replica, and all disks are replicated again"
         )
 
 

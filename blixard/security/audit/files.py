@@ -127,9 +127,8 @@ class ChainFiles:
         return BlixardError(
             Code.FAILED_PRECONDITION,
             f"{self._directory}: the audit chain {self._name} is broken: {problem}. Keep a copy "
-            "and "
-            "investigate the cause. Then restore the directory from a backup, or move it away to "
-            "start a new chain, which records the gap",
+            "and investigate the cause. Then restore the directory from a backup, or move it "
+            "away to start a new chain, which records the gap",
         )
 
 

@@ -107,8 +107,7 @@ def name_conflict_outcome(
         return refusal
     why = (
         f"the name {new_token.name} is already in use: token names are unique across the cluster, "
-        "so "
-        "choose another name"
+        "so choose another name"
     )
     return replace(refusal, message=why)
 

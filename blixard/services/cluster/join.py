@@ -64,9 +64,8 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{node_ctx.node} cannot reach {request.name} at its advertised address: {why}. "
-                "Set "
-                f"cluster.advertise_address on {request.name} to an address that the other nodes "
-                "can connect to, open that port, and join again",
+                f"Set cluster.advertise_address on {request.name} to an address that the other "
+                "nodes can connect to, open that port, and join again",
                 field="address",
             )
     outcome = await ctx.commit(decide)
@@ -148,8 +147,7 @@ async def leave_cluster(ctx: CallContext, request: r.LeaveClusterRequest) -> r.L
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{node_ctx.node} is still a member according to its own state: first remove it by "
-            "using "
-            "another node",
+            "using another node",
             field="removed",
         )
     if not request.data_lost:

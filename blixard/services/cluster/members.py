@@ -152,8 +152,7 @@ class MemberService:
             raise BlixardError(
                 Code.INVALID_ARGUMENT,
                 f"{node_ctx.node} takes its own address from its settings: give it the addresses "
-                "of "
-                "the other nodes instead",
+                "of the other nodes instead",
                 field="name",
             )
         node_ctx.cluster_ports.peers.set_peer_address(member.id, request.address)

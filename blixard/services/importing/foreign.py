@@ -308,6 +308,5 @@ def _backing_file_error(part: MachineFile) -> BlixardError:
     return invalid(
         "",
         f"{_describe_part(part)} has the backing file {part.backing_file}; {FLATTEN_HINT}, and "
-        "pass that file "
-        f"with --file {part.label}=PATH",
+        f"pass that file with --file {part.label}=PATH",
     )

@@ -43,8 +43,7 @@ def describe_data_loss(
     if stay:
         found.append(
             f"the data that the VMs {_join_truncated(stay)} wrote since their last replication "
-            "(these VMs "
-            "would fail over to their replicas and stay stopped)"
+            "(these VMs would fail over to their replicas and stay stopped)"
         )
     if last_replicas:
         names = [f"VM {name} ({reason})" for name, reason in sorted(last_replicas.items())]

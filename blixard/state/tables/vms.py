@@ -37,11 +37,13 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
     if vm.name != old.name:
         changed["vm_names"] = state.vm_names.remove(old.name).insert(vm.name, vm.uuid)
     if vm.node != old.node:
-        changed["residents"] = vms_by_node.with_vm(
+        changed["vms_by_node"] = vms_by_node.with_vm(
             vms_by_node.without_vm(state.vms_by_node, old), vm
         )
     if vm.standbys is not old.standbys:
-        changed["holdings"] = replica_index.update_index(state.replicas_by_node, vm.uuid, old, vm)
+        changed["replicas_by_node"] = replica_index.update_index(
+            state.replicas_by_node, vm.uuid, old, vm
+        )
     if vm.clone_of is UNSET and old.clone_of is not UNSET:
         changed["clones"] = state.clones.discard(vm.uuid)
     if vm.spec.nics is not old.spec.nics:
@@ -72,7 +74,7 @@ def _load_fields(
     touched = old_loads.keys() | new_loads.keys()
     return {
         "loads": now,
-        "fullness": node_usage.update_index(state.memory_usage, state.nodes, now, touched),
+        "memory_usage": node_usage.update_index(state.memory_usage, state.nodes, now, touched),
     }
 
 

@@ -155,6 +155,5 @@ def _occupied_error(directory: Path, content: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"{directory} contains {content}, which will not be overwritten: open the directory, or "
-        "move "
-        "it away",
+        "move it away",
     )

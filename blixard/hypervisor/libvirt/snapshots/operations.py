@@ -233,8 +233,7 @@ def _no_space_error(free_bytes: int, memory_bytes: int) -> BlixardError:
     return BlixardError(
         Code.RESOURCE_EXHAUSTED,
         f"not enough free space to save the guest's memory: {memory_bytes // MIB} MiB are needed, "
-        "and "
-        f"{free_bytes // MIB} MiB are free",
+        f"and {free_bytes // MIB} MiB are free",
     )
 
 
