@@ -1,0 +1,56 @@
+"""A guest migrates live between a node of version 0.10.0 and a node of this version."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from blixard.model.vm import Power, VmSpec, WaitCondition
+from tests.support.clusters.lab import TIMEOUT_S
+from tests.support.programs.released_versions import extract_version
+from tests.system.lab.drains.guests import Watch
+from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, standing, until
+from tests.system.lab.moves.host import Host
+from tests.system.lab.moves.invariants import astray
+
+OLD_COMMIT = "3cfcc768"
+OLD_NODE, NEW_NODE = "node1", "node2"
+
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
+
+
+def install_old_version(host: Host, package: Path) -> None:
+    """Replace the host's code, and reset its data, which the old version could not read."""
+    host.run("systemctl", "stop", "blixardd")
+    (installed,) = host.path("/opt/blixard/lib").glob("python3.*/site-packages/blixard")
+    shutil.rmtree(installed)
+    shutil.copytree(package, installed)
+    (metadata,) = installed.parent.glob("blixard-*.dist-info/METADATA")
+    metadata.write_text(re.sub(r"(?m)^Version: .*", "Version: 0.10.0", metadata.read_text()))
+    host.run("find", "/var/lib/blixard", "-mindepth", "1", "-delete")
+    host.run("systemctl", "start", "blixardd")
+
+
+def test_a_guest_migrates_live_in_both_directions(tmp_path: Path) -> None:
+    package = extract_version(OLD_COMMIT, tmp_path / "old") / "blixard"
+
+    def prepare(host: Host) -> None:
+        # This node bootstraps the cluster, so the cluster keeps the old feature level.
+        if host.name == OLD_NODE:
+            install_old_version(host, package)
+
+    with standing("versions", prepare=prepare) as cluster:
+        client = cluster.ask()
+        versions = {member.name: member.version for member in client.members().members}
+        assert versions[OLD_NODE] == "0.10.0" != versions[NEW_NODE]
+        spec = VmSpec(name="mixed", image=IMAGE, memory_mib=MEMORY_MIB)
+        client.create_vm(spec, power=Power.RUNNING, on_node=OLD_NODE)
+        client.wait_vm(spec.name, [WaitCondition.RUNNING])
+        with Watch(cluster, [spec.name]) as watch:
+            for target in (NEW_NODE, OLD_NODE):
+                cluster.move(client.vm(spec.name), target)
+                until(lambda: not any(astray(cluster, spec.name)), f"one guest, on {target}")
+            watch.check()
