@@ -1,10 +1,10 @@
 """Bulk data transfer between nodes, outside the daemon's event loop.
 
-`channel` has the authenticated TLS connections. `sidecar` starts and supervises the processes that
-use them. `tunnel` is the sidecar that carries migrations and replication. Start with
-`tunnel.client`.
+`channel` has the authenticated TLS connections (data channels). `sidecar` starts and supervises the
+helper processes (sidecars) that use those connections. `tunnel` is the sidecar that carries
+migrations and replication. Start with `tunnel.client`.
 
-For a live migration, the target's daemon has its tunnel process issue a ticket. The source's daemon
-passes that ticket and the Unix sockets that libvirt will use to its own tunnel process, which opens
-a channel to the target for each stream.
+For example, in a live migration the target's blixardd has its tunnel process issue a one-time
+ticket. The source's blixardd passes that ticket, and the Unix sockets that libvirt will use, to its
+own tunnel process. That process opens a data channel to the target for each socket connection.
 """

@@ -5,5 +5,5 @@ files with holes. `blixard.fileio.qcow2` parses the header of a qcow2 image. The
 a path or a descriptor block and raise OSError. Each caller translates that error.
 
 For example, a sparse copy iterates over `data_extents` of the source, passes each range to
-`write_all`, syncs the new file, and then calls `sync_directory` on the file's directory.
+`write_all`, calls fsync on the new file, and then calls `sync_directory` on the file's directory.
 """

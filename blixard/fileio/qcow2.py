@@ -11,7 +11,8 @@ import struct
 import msgspec
 
 MAGIC = b"QFI\xfb"
-HEADER_READ_BYTES = 65536  # one default cluster: the header, its extensions and the name fit
+# One default cluster, which holds the header, its extensions and the backing file name.
+HEADER_READ_BYTES = 65536
 MAX_NAME_BYTES = 1023
 V2_HEADER_BYTES = 72
 V3_HEADER_BYTES = 104
@@ -73,7 +74,8 @@ def decode_fields(data: bytes) -> Qcow2Header:
         return Qcow2Header(*_FIELDS.unpack(data[:length].ljust(_FIELDS.size, b"\0")))
 
     header = first(_FIELDS.size)
-    # Header extensions follow the last field that the header has. They are not fields.
+    # A shorter header is followed directly by header extensions. Cut those bytes off, so that they
+    # are not decoded as fields.
     if header.version < 3:
         return first(V2_HEADER_BYTES)
     return header if header.header_length > V3_HEADER_BYTES else first(V3_HEADER_BYTES)
@@ -100,15 +102,17 @@ def parse_header(data: bytes) -> Qcow2Header:
 
 
 def bitmap_directory(data: bytes) -> tuple[int, int, int]:
-    """Return the bitmap count and the directory's offset and length. Raises like parse_header.
+    """Return the bitmap count, and the offset and length of the bitmap directory.
 
-    A program without bitmap support clears an autoclear bit when it writes. The count is then 0.
+    The count is 0 if a program without bitmap support has written to the file. Such a program
+    clears an autoclear bit, which invalidates the bitmaps. Raises ValueError for a malformed
+    header.
     """
     header = parse_header(data)
-    found = _extension(data, header, _BITMAPS)
-    if len(found) != _BITMAPS_FIELDS.size or not header.autoclear_features & _BITMAPS_VALID:
+    extension = _extension(data, header, _BITMAPS)
+    if len(extension) != _BITMAPS_FIELDS.size or not header.autoclear_features & _BITMAPS_VALID:
         return 0, 0, 0
-    count, length, offset = _BITMAPS_FIELDS.unpack(found)
+    count, length, offset = _BITMAPS_FIELDS.unpack(extension)
     return count, offset, length
 
 

@@ -52,8 +52,8 @@ def data_runs(data: bytes | bytearray | memoryview) -> Iterator[tuple[int, int]]
     if len(view) <= len(_ZEROS) and _ZEROS.startswith(view):  # stops at the first non-zero byte
         return
     # Few data blocks begin with a zero byte, so only blocks that do are compared in full.
-    firsts, block = bytes(view[::BLOCK_BYTES]), -1
-    while (block := firsts.find(0, block + 1)) >= 0:
+    first_bytes, block = bytes(view[::BLOCK_BYTES]), -1
+    while (block := first_bytes.find(0, block + 1)) >= 0:
         position = block * BLOCK_BYTES
         content = view[position : position + BLOCK_BYTES]
         if _ZEROS.startswith(content):
@@ -65,7 +65,10 @@ def data_runs(data: bytes | bytearray | memoryview) -> Iterator[tuple[int, int]]
 
 
 def write_all(fd: int, data: bytes | memoryview, offset: int) -> None:
-    """Write all of ``data`` at an offset. :raises OSError:"""
+    """Write all of ``data`` at an offset.
+
+    :raises OSError: if a write fails.
+    """
     remaining = memoryview(data)
     while remaining:
         count = os.pwrite(fd, remaining, offset)

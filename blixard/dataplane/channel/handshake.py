@@ -1,8 +1,9 @@
 """Implements the data channel handshake: mutual TLS, then a ticket, then frames.
 
-The client sends the ticket and the channel's subject (``about``), 32 bytes each. The subject is
-the SHA-256 of an image or of a tunnel identifier. The server answers with a length byte and that
-many ASCII characters: the reason for a refusal, or nothing if the channel is accepted.
+The client sends a one-time ticket, which the server's node issued earlier, and the channel's
+subject. Each has 32 bytes. The subject says what the channel carries: it is the SHA-256 of an image
+or of a tunnel identifier. The server answers with a length byte and that many ASCII characters.
+These give the reason for a refusal, and are absent if the channel is accepted.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from blixard.dataplane.channel.tickets import TICKET_BYTES
 from blixard.model.transfer import Carrier
 
 CONNECT_SECONDS = 3.0
-"""A peer that takes longer to connect to is considered unreachable."""
+"""A peer is considered unreachable if connecting to it takes longer than this."""
 HANDSHAKE_SECONDS = 10.0
 _DEAD_PEER_SECONDS = 20
 _SUBJECT_BYTES = 32
@@ -34,21 +35,22 @@ def dial(
 ) -> SocketLink:
     """Open a data channel to the peer that issued the ticket. Blocking.
 
-    :raises PeerUnreachableError: if the peer is unreachable; the caller may try another carrier.
+    :raises PeerUnreachableError: if the peer is unreachable; the caller may try another kind of
+        connection.
     :raises LinkBrokenError: if the peer refuses the ticket.
     """
     try:
-        plain = socket.create_connection((host, port), timeout=CONNECT_SECONDS)
+        tcp_socket = socket.create_connection((host, port), timeout=CONNECT_SECONDS)
     except OSError as error:
         raise PeerUnreachableError(
             f"cannot connect to {peer.name} at {host}:{port}: {error}"
         ) from error
     try:
-        plain.settimeout(HANDSHAKE_SECONDS)
-        set_tcp_options(plain)
-        connection = context.wrap_socket(plain, server_hostname=peer.host)
+        tcp_socket.settimeout(HANDSHAKE_SECONDS)
+        set_tcp_options(tcp_socket)
+        connection = context.wrap_socket(tcp_socket, server_hostname=peer.host)
     except OSError as error:
-        plain.close()
+        tcp_socket.close()
         raise PeerUnreachableError(
             f"cannot open a data channel to {peer.name} at {host}:{port}: {error}"
         ) from error
@@ -88,12 +90,18 @@ def accept(tcp_socket: socket.socket, context: ssl.SSLContext) -> tuple[ssl.SSLS
 
 
 def send_result(connection: ssl.SSLSocket, refusal: str) -> None:
-    """Send the refusal, or '' to accept the peer. :raises OSError: if the peer has disconnected."""
+    """Send the reason for a refusal, or '' to accept the peer.
+
+    :raises OSError: if the peer has disconnected.
+    """
     connection.sendall(bytes([len(refusal)]) + refusal.encode("ascii"))
 
 
 def receive_exactly(connection: socket.socket, length: int) -> bytes:
-    """Read exactly `length` bytes. :raises OSError: on end of stream or timeout."""
+    """Read exactly `length` bytes.
+
+    :raises OSError: on end of stream or timeout.
+    """
     received = b""
     while len(received) < length:
         piece = connection.recv(length - len(received))

@@ -15,8 +15,11 @@ from blixard.security.tls import load_pems
 
 IMAGE_ALPN = "blixard/image-lane/1"
 TUNNEL_ALPN = "blixard/tunnel/1"
-"""The ALPN names of the data channel protocols. Version 0.10.0 offers ``blixard/image-lane/2``
-before IMAGES and stops using TLS if that name is chosen, so that name must never be used again."""
+"""The ALPN names of the data channel protocols.
+
+Never use the name ``blixard/image-lane/2``. Blixard 0.10.0 offers that name in preference to
+`IMAGE_ALPN`, and stops using TLS if the server chooses it.
+"""
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,7 +48,7 @@ class Credentials(msgspec.Struct, frozen=True, kw_only=True):
 class TlsContexts:
     """The client and server TLS contexts, both presenting this node's certificate.
 
-    :param alpn: IMAGES or TUNNELS.
+    :param alpn: `IMAGE_ALPN` or `TUNNEL_ALPN`.
     """
 
     def __init__(self, credentials: Credentials, alpn: str = IMAGE_ALPN) -> None:

@@ -1,8 +1,8 @@
 """Sends and receives frames over a connected TCP, TLS or Unix socket.
 
-A frame consists of the header length and the body length (four bytes each, big-endian), the
-header, and the body. A special end frame marks a clean close, because a killed process also
-produces a plain end of stream.
+A frame consists of the header length and the body length (four bytes each, big-endian), the header,
+and the body. A special end frame marks a clean close, because the end of the stream does not
+distinguish a clean close from a killed process.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class SocketLink:
         self._body = memoryview(bytearray())
 
     def send(self, header: bytes, body: bytes | bytearray | memoryview = b"") -> None:
-        """Send one frame; see `Link`. Frames from different threads are never interleaved."""
+        """Send one frame. Frames from different threads are never interleaved."""
         if len(header) > MAX_HEADER_BYTES or len(body) > MAX_BODY_BYTES:
             raise ValueError(
                 f"the frame is too large: the header has {len(header)} bytes (maximum "
@@ -71,7 +71,7 @@ class SocketLink:
             )
         with self._send_lock:
             self._check_open()
-            begun = time.monotonic()
+            started_at = time.monotonic()
             corked = self._is_tcp and len(body) > _RECORD_BYTES
             if corked:
                 self._cork(True)
@@ -81,10 +81,15 @@ class SocketLink:
             if corked:
                 self._cork(False)
             sent = self._sent
-            self._sent = SendStats(sent.bytes + len(body), sent.seconds + time.monotonic() - begun)
+            self._sent = SendStats(
+                sent.bytes + len(body), sent.seconds + time.monotonic() - started_at
+            )
 
     def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
-        """Return the next frame; see `Link`."""
+        """Return the next frame's header and body, or None if the peer has closed cleanly.
+
+        The body is valid only until the next call, which reuses the buffer.
+        """
         with self._receive_lock:
             self._check_open()
             self._receive_all(self._lengths)
@@ -103,16 +108,16 @@ class SocketLink:
             return bytes(self._header[:header_bytes]), self._body[:body_bytes]
 
     def send_stats(self) -> SendStats:
-        """Return send statistics; see `Link`. Without TCP_INFO, use the time spent in `send`."""
+        """Return the send statistics from TCP_INFO or, without it, from timing `send`."""
         if self._is_tcp:
             with suppress(OSError, struct.error):  # the socket is closed, or the kernel is too old
                 info = self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-                acked, trip, busy, no_room = _TCP_INFO.unpack(info)
-                return SendStats(acked, (busy - no_room) / 1e6, trip / 1e6)
+                acked, min_rtt, busy_time, window_limited = _TCP_INFO.unpack(info)
+                return SendStats(acked, (busy_time - window_limited) / 1e6, min_rtt / 1e6)
         return self._sent
 
     def close(self) -> None:
-        """Close the connection after the frames already sent; see `Link`."""
+        """Close the connection after the frames already sent. Idempotent."""
         with self._close_lock:
             if self._closed:
                 return
@@ -123,7 +128,8 @@ class SocketLink:
                 self._send_all(_END_FRAME, wait_seconds=_CLOSE_TIMEOUT_SECONDS)
             self._send_lock.release()
         with suppress(OSError):  # the peer may have closed the connection
-            # Avoid SSLSocket.shutdown: a receiving thread would get ciphertext afterwards.
+            # Avoid SSLSocket.shutdown, which removes the TLS layer from the socket. A thread that
+            # is still receiving would then get ciphertext.
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
         with self._send_lock, self._receive_lock:
             self._socket.close()
@@ -144,12 +150,12 @@ class SocketLink:
     def _send_all(
         self, data: bytes | bytearray | memoryview, wait_seconds: float | None = None
     ) -> None:
-        left = memoryview(data)
-        while left:
+        remaining = memoryview(data)
+        while remaining:
             try:
                 with self._io_lock:
-                    while left:
-                        left = left[self._write(left) :]
+                    while remaining:
+                        remaining = remaining[self._write(remaining) :]
             except ssl.SSLWantReadError:
                 self._wait(select.POLLIN, wait_seconds)
             except (BlockingIOError, ssl.SSLWantWriteError):
@@ -158,18 +164,18 @@ class SocketLink:
                 raise self._broken_error(error) from error
 
     def _receive_all(self, buffer: memoryview) -> None:
-        left = buffer
-        while left:
+        remaining = buffer
+        while remaining:
             try:
                 with self._io_lock:
-                    while left:
-                        if not (count := self._read(left)):
+                    while remaining:
+                        if not (count := self._read(remaining)):
                             raise self._broken_error("unexpected end of stream")
-                        left = left[count:]
+                        remaining = remaining[count:]
             except ssl.SSLWantWriteError:
                 self._wait(select.POLLOUT)
             except (BlockingIOError, ssl.SSLWantReadError):
-                self._set_low_watermark(len(left))
+                self._set_low_watermark(len(remaining))
                 self._wait(select.POLLIN)
             except OSError as error:
                 raise self._broken_error(error) from error
@@ -180,11 +186,11 @@ class SocketLink:
         Part of a TLS record may already have been read from the socket, so one record length is
         subtracted from `expected_bytes`. See socket(7).
         """
-        least = max(1, min(expected_bytes - _RECORD_BYTES, _LOW_WATERMARK_BYTES_MAX))
-        if self._is_tcp and least != self._low_watermark:
+        watermark = max(1, min(expected_bytes - _RECORD_BYTES, _LOW_WATERMARK_BYTES_MAX))
+        if self._is_tcp and watermark != self._low_watermark:
             with suppress(OSError):  # a closed socket is reported by the next read
-                self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
-                self._low_watermark = least
+                self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, watermark)
+                self._low_watermark = watermark
 
     def _wait(self, event: int, seconds: float | None = None) -> None:
         """Wait until the socket is ready. `close` interrupts the wait by shutting it down."""

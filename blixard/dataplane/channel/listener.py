@@ -22,9 +22,11 @@ _PAUSE_SECONDS = 0.1
 class Listener:
     """Accepts data channels on a listening socket and serves each channel in its own thread.
 
-    :param serve: called with the link and the channel's subject; blocks while the channel is open.
-    :param on_refused: called with the reason for a refused connection: UNPROVED (the handshake
-        failed), CROWDED (too many handshakes in progress), or a ticket `Refusal` value.
+    :param serve: called with the link and the channel's subject, a SHA-256 that identifies the
+        image or tunnel. Blocks while the channel is open.
+    :param on_refused: called with the reason for a refused connection: `REFUSED_UNAUTHENTICATED`
+        (the handshake failed), `REFUSED_OVERLOADED` (too many handshakes in progress), or the value
+        of the `RefusalReason` for an invalid ticket.
     """
 
     def __init__(
@@ -83,13 +85,13 @@ class Listener:
 
     def _authenticate(self, tcp_socket: socket.socket) -> tuple[SocketLink, str] | None:
         try:
-            connection, ticket, about = handshake.accept(tcp_socket, self.contexts.server)
+            connection, ticket, subject = handshake.accept(tcp_socket, self.contexts.server)
         except OSError:
             tcp_socket.close()
             self._on_refused(REFUSED_UNAUTHENTICATED)
             return None
         try:
-            name = self._tickets.redeem(ticket, peer_uri(connection), about)
+            name = self._tickets.redeem(ticket, peer_uri(connection), subject)
             handshake.send_result(connection, "")
         except TicketRefusedError as error:
             with suppress(OSError):
@@ -100,4 +102,4 @@ class Listener:
         except OSError:
             connection.close()
             return None
-        return SocketLink(connection, name, Carrier.LANE), about
+        return SocketLink(connection, name, Carrier.LANE), subject

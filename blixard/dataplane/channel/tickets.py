@@ -1,4 +1,8 @@
-"""Issues short-lived one-time tickets that each admit one node to one data channel."""
+"""Issues short-lived one-time tickets that each admit one node to one data channel.
+
+A ticket is valid for one *subject*: the SHA-256 that identifies the image or tunnel that the
+channel will carry.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +66,7 @@ class TicketIssuer:
         self._lock = threading.Lock()
 
     def issue(self, bearer: Peer, subject: str) -> bytes:
-        """Return a new ticket for the node `bearer` and the subject `subject`, a SHA-256."""
+        """Return a new ticket that lets the node `bearer` open one channel for `subject`."""
         ticket, now = secrets.token_bytes(TICKET_BYTES), self._now()
         with self._lock:
             self._drop_expired(now)
@@ -93,7 +97,10 @@ class TicketIssuer:
             return issued.bearer.name
 
     def _drop_expired(self, now: float) -> None:
-        """Drop old tickets. Recently expired tickets are kept to give a precise refusal."""
+        """Drop old tickets.
+
+        Recently expired tickets are kept, so that they are refused as expired and not as unknown.
+        """
         # The dict is in order of issue, which is also the order of expiry.
         for ticket, issued in tuple(self._issued.items()):
             if len(self._issued) < _TICKETS_MAX and now < issued.expires_at + 10 * TICKET_SECONDS:

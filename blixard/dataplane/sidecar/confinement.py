@@ -1,8 +1,8 @@
 """Permanently drops the privileges of the current process (capabilities(7), landlock(7)).
 
 The process can still write below at most one directory, read Python and system libraries, and use
-the network. If the kernel lacks Landlock or the service manager blocks it, the process keeps the
-file access that any process of its user has without capabilities.
+the network. If the kernel lacks Landlock or the service manager blocks Landlock, only the
+capabilities are dropped, and ordinary file permissions are the only limit on file access.
 """
 
 from __future__ import annotations
@@ -65,7 +65,10 @@ class _CapabilityHeader(ctypes.Structure):
 
 
 def die_with_parent(parent: int) -> None:
-    """Have the kernel kill this process when the process `parent` ends. Exit if it has ended."""
+    """Have the kernel kill this process when the process `parent` ends.
+
+    Exit immediately if `parent` has already ended.
+    """
     _call(_libc.prctl, _PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent:
         os._exit(1)

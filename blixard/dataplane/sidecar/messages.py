@@ -1,4 +1,7 @@
-"""Defines the control messages common to all sidecars. Each is one packet on a Unix socket."""
+"""Defines the control messages common to all sidecars (helper processes of blixardd).
+
+Each message is one packet on a Unix socket.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
 
 class Answer(Message, frozen=True):
-    """A sidecar's reply to the request with the same `call` number; see `Keeper.request`."""
+    """A sidecar's reply to the request that has the same `call` number."""
 
     call: int
 

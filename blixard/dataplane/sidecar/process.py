@@ -1,4 +1,4 @@
-"""Starts a sidecar and provides the daemon's handle to the process and its control socket."""
+"""Starts a sidecar (a helper process of blixardd), and wraps the process and its control socket."""
 
 from __future__ import annotations
 
@@ -22,8 +22,11 @@ MessageT = TypeVar("MessageT")
 _log = structlog.get_logger(__name__)
 
 EXIT_TIMEOUT_SECONDS = 45.0
-"""How long a sidecar may take to exit before it is killed. After a kill, the received part of an
-image has to be hashed again."""
+"""How long a sidecar may take to exit before it is killed.
+
+The timeout is long because a kill is costly: the part of an image that the sidecar had received
+must be hashed again.
+"""
 ABANDON_SECONDS = 1.0
 """How long to wait for the exit of a sidecar that may hang."""
 
@@ -46,8 +49,9 @@ class SidecarKind(Generic[MessageT]):
 
 
 class Sidecar(Generic[MessageT]):
-    """A running sidecar, created by `start`. The process exits on `request_stop` or with the
-    daemon.
+    """A running sidecar, created by `start`.
+
+    The process exits after `request_stop`, or when blixardd exits.
 
     `port` is the port on which the sidecar accepts data channels, or 0 if it accepts none.
     """
@@ -76,13 +80,13 @@ class Sidecar(Generic[MessageT]):
 
         :raises ConnectionError: if the sidecar has exited.
         """
-        data, numbers = [encode(message)], [file.fileno() for file in files]
+        data, descriptors = [encode(message)], [file.fileno() for file in files]
         async with self._write_lock:
             while True:
                 if self._control.fileno() < 0:
                     raise BrokenPipeError(errno.EPIPE, f"{self.kind.name} has exited")
                 try:
-                    socket.send_fds(self._control, data, numbers)
+                    socket.send_fds(self._control, data, descriptors)
                 except BlockingIOError:
                     await _wait_writable(self._control)
                 else:
@@ -101,7 +105,9 @@ class Sidecar(Generic[MessageT]):
             return None
         try:
             return self.kind.decoder.decode(data)
-        except msgspec.MsgspecError as error:  # it parses untrusted input, so may be compromised
+        except msgspec.MsgspecError as error:
+            # A sidecar parses untrusted input, so an invalid message may mean that it has been
+            # compromised.
             _log.error(f"killing {self.kind.name}, which sent an invalid message", why=str(error))
             with suppress(ProcessLookupError):
                 self._process.kill()
@@ -110,7 +116,8 @@ class Sidecar(Generic[MessageT]):
     def request_stop(self) -> None:
         """Ask the sidecar to shut down cleanly."""
         self.is_stopping = True
-        # A process that is stuck never closes its end, so `receive` must not wait for that.
+        # A sidecar that hangs never closes its end of the socket. For such a sidecar, shut down
+        # both directions, so that `receive` returns anyway.
         with suppress(OSError):  # the sidecar has already exited
             self._control.shutdown(socket.SHUT_RDWR if self.kind.may_hang else socket.SHUT_WR)
 
@@ -164,7 +171,7 @@ async def start(
 
 
 def _environment() -> dict[str, str]:
-    """Return the sidecar's environment: the import path and few malloc arenas (mallopt(3))."""
+    """Return the sidecar's environment: the import path, and a limit on malloc arenas."""
     paths = os.pathsep.join(path for path in sys.path if path)
     return {"PYTHONPATH": paths, "MALLOC_ARENA_MAX": "2", "LANG": "C.UTF-8"}
 

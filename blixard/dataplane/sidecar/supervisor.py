@@ -1,4 +1,4 @@
-"""Starts a sidecar on demand and stops the sidecar when it is idle."""
+"""Starts a sidecar (a helper process of blixardd) on demand, and stops it when it is idle."""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ MessageT = TypeVar("MessageT")
 AnswerT = TypeVar("AnswerT", bound=Answer)
 
 KEEP_ALIVE_SECONDS = 30.0
-"""Minimum time that a sidecar is kept after `Supervisor.ensure_running`, even if the sidecar
-reports `Idle`. This equals the lifetime of a data channel ticket, so that an issued ticket stays
-usable.
+"""The minimum time that a sidecar is kept after `Supervisor.ensure_running`, even if it is idle.
+
+The value equals the lifetime of a data channel ticket. A ticket exists only in the memory of the
+sidecar that issued it, so stopping the sidecar earlier would invalidate the ticket.
 """
 
 _log = structlog.get_logger(__name__)
@@ -67,7 +68,7 @@ class Supervisor(Generic[MessageT]):
     async def ensure_running(self) -> Sidecar[MessageT]:
         """Return the sidecar, starting it first if necessary.
 
-        :raises BlixardError: if the sidecar cannot be started or the keeper is closed.
+        :raises BlixardError: if the sidecar cannot be started or the supervisor is closed.
         """
         async with self._start_lock:
             if self._closed:
@@ -78,9 +79,9 @@ class Supervisor(Generic[MessageT]):
                     await asyncio.wait(self._reader_tasks)
                 self._process = await self._start()
                 work = self._read_messages(self._process)
-                following = spawn(work, name=self._kind.name, on_failure=self._on_failure)
-                self._reader_tasks.add(following)
-                following.add_done_callback(self._reader_tasks.discard)
+                reader_task = spawn(work, name=self._kind.name, on_failure=self._on_failure)
+                self._reader_tasks.add(reader_task)
+                reader_task.add_done_callback(self._reader_tasks.discard)
             return self._process
 
     async def request(
@@ -101,16 +102,19 @@ class Supervisor(Generic[MessageT]):
         self._pending_replies[call] = answer
         try:
             await process.send(make_request(call), files)
-            answered = await answer
+            reply = await answer
         except ConnectionError as error:
             raise self.exited_error() from error
         finally:
             del self._pending_replies[call]
-        assert isinstance(answered, expected)
-        return answered
+        assert isinstance(reply, expected)
+        return reply
 
     async def notify(self, message: Message) -> None:
-        """Send an update to the running sidecar, if any. A new sidecar starts up to date."""
+        """Send an update to the running sidecar, if any.
+
+        A sidecar that starts later needs no update, because it starts with the current values.
+        """
         if self._process is not None:
             with suppress(ConnectionError):
                 await self._process.send(message)

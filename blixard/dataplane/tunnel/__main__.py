@@ -1,7 +1,7 @@
-"""Runs the tunnel process: `python -m blixard.dataplane.tunnel FD`, where FD is the socket to the
-daemon.
+"""Runs the tunnel process: `python -m blixard.dataplane.tunnel FD`.
 
-The process and all its tunnels end when the daemon exits for any reason.
+FD is the descriptor of the control socket to blixardd. The process and all its tunnels end when
+blixardd exits for any reason.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from blixard.dataplane.tunnel.worker import Worker
 
 def main() -> None:
     """Serve the daemon until the control socket is closed."""
-    # A service manager or terminal signals all processes, but the daemon controls the shutdown.
+    # A service manager or terminal signals all processes at once. Ignore these signals, because
+    # blixardd decides when this process shuts down.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     control = socket.socket(fileno=int(sys.argv[1]))

@@ -1,4 +1,8 @@
-"""Controls the tunnel process from the daemon."""
+"""Controls the tunnel process from blixardd.
+
+The tunnel process is a helper process that forwards local Unix sockets to another node over TLS. A
+tunnel has one named *stream* for each socket that it forwards.
+"""
 
 from __future__ import annotations
 
@@ -33,11 +37,11 @@ _FIREWALL_HINT = (
 _log = structlog.get_logger(__name__)
 
 StreamConnector = Callable[[str], Awaitable[socket.socket]]
-"""Connects to the local destination of a stream in `names.STREAMS`. Raises BlixardError."""
+"""Connects to the local destination of a stream in `subjects.STREAMS`. Raises BlixardError."""
 
 
 async def start(begin: m.Begin, listen_socket: socket.socket) -> TunnelProcess:
-    """Start the tunnel process; see `blixard.dataplane.sidecar.process.start`."""
+    """Start the tunnel process with `begin` as its first message. Raises OSError on failure."""
     return await process.start(TUNNEL_SIDECAR, begin, listen_socket)
 
 
@@ -49,9 +53,7 @@ class Observer(Protocol):
         ...
 
     def on_channel_refused(self, reason: str) -> None:
-        """Count a refused data channel; see `blixard.dataplane.channel.listener.Listener` for the
-        reasons.
-        """
+        """Count an incoming data channel that was refused, for example for an expired ticket."""
         ...
 
 
@@ -131,9 +133,9 @@ class TunnelManager:
         :raises BlixardError: UNAVAILABLE if the process cannot be started or has exited.
         """
         process = await self.supervisor.ensure_running()
-        for before in tuple(self._ends.values()):
-            if before.operation == operation and before.connect_stream is not None:
-                await before.request_close("a new attempt replaced the tunnel")
+        for existing in tuple(self._ends.values()):
+            if existing.operation == operation and existing.connect_stream is not None:
+                await existing.request_close("a new attempt replaced the tunnel")
         end = self._new_end(process, peer, operation)
         end.connect_stream = connect_stream
         answer = await self._request(
@@ -152,13 +154,15 @@ class TunnelManager:
         *,
         on_end: Callable[[], None],
     ) -> TunnelEnd:
-        """Open a tunnel that forwards the connections made to the `listen_sockets` sockets.
+        """Open a tunnel that forwards the connections made to `listen_sockets`.
 
         :param host: the IP address to connect to.
-        :param listen_sockets: one listening socket for each of `names.STREAMS`, in that order, or a
-            single connected socket. The process gets duplicates; the caller closes its own sockets.
+        :param listen_sockets: one listening socket for each of `subjects.STREAMS`, in that order,
+            or a single connected socket. The process gets duplicates; the caller closes its own
+            sockets.
         :param on_end: see `TunnelEnd`. If `open` raises, `on_end` may or may not have been called.
-        :raises BlixardError: UNAVAILABLE if the peer is unreachable or refuses; also as `admit`.
+        :raises BlixardError: UNAVAILABLE if the peer is unreachable or refuses the tunnel, or if
+            the tunnel process cannot be started or has exited.
         """
         process = await self.supervisor.ensure_running()
         end = self._new_end(process, peer, offer.operation)

@@ -9,7 +9,7 @@ from contextlib import suppress
 from blixard.dataplane.channel.ports import Link, LinkBrokenError
 
 BUFFER_BYTES = 256 * 1024
-"""Larger than the default buffer of a Unix socket."""
+"""Larger than the default buffer of a Unix socket, so that one read can empty that buffer."""
 
 
 class ByteCounter:
@@ -28,9 +28,9 @@ class ByteCounter:
     def take(self) -> tuple[int, int]:
         """Return the bytes sent and received since the last call, and reset the counters."""
         with self._lock:
-            taken = self._sent, self._received
+            counts = self._sent, self._received
             self._sent = self._received = 0
-            return taken
+            return counts
 
 
 def forward(local: socket.socket, link: Link, counter: ByteCounter) -> None:
@@ -40,13 +40,13 @@ def forward(local: socket.socket, link: Link, counter: ByteCounter) -> None:
     socket and the link.
     """
     local.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * BUFFER_BYTES)
-    outward = threading.Thread(
+    sender = threading.Thread(
         target=_send, args=(local, link, counter), name="outward", daemon=True
     )
-    outward.start()
+    sender.start()
     if not _receive(local, link, counter):
         shut_down(local)
-    outward.join()
+    sender.join()
 
 
 def shut_down(local: socket.socket) -> None:

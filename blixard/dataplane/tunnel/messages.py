@@ -1,6 +1,7 @@
-"""Defines the control messages between the daemon and the tunnel process.
+"""Defines the control messages between blixardd and the tunnel process.
 
-The `tunnel` fields hold the number that the daemon assigns to each tunnel end.
+The `tunnel` fields hold the number that blixardd assigns to each tunnel end. A *stream* is one of
+the named sockets that a tunnel forwards, such as "disks" or "memory".
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ class Admit(Message, frozen=True):
 
 
 class Open(Message, frozen=True):
-    """Open a tunnel; answered by `Opened`. The sockets for `names.STREAMS` are attached."""
+    """Open a tunnel; answered by `Opened`. The sockets for `subjects.STREAMS` are attached."""
 
     call: int
     tunnel: int

@@ -1,4 +1,8 @@
-"""Implements the source end of a tunnel, which forwards local connections to the target."""
+"""Implements the source end of a tunnel, which forwards local connections to the target.
+
+A *stream* is one of the named sockets that a tunnel forwards. Each connection needs a one-time
+ticket, which the source requests from the target over the tunnel's heartbeat channel.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +19,16 @@ from blixard.dataplane.tunnel.forwarding import ByteCounter, forward
 from blixard.dataplane.tunnel.tunnel import Tunnel, start_thread
 
 Dial = Callable[[str, bytes], SocketLink]
-"""Opens a data channel to the target, given the subject and ticket. Raises PeerUnreachableError or
-LinkBrokenError.
+"""Opens a data channel to the target, given the SHA-256 that identifies the channel, and a ticket.
+
+Raises PeerUnreachableError or LinkBrokenError.
 """
 
 
 class TunnelSource:
     """Accepts local connections and forwards each over its own data channel.
 
-    :param listen_sockets: one listening socket for each of `names.STREAMS`, in that order, or a
+    :param listen_sockets: one listening socket for each of `subjects.STREAMS`, in that order, or a
         single connected socket, which is forwarded as the first stream.
     """
 
@@ -48,14 +53,14 @@ class TunnelSource:
         :raises LinkBrokenError: if the target refuses the tunnel.
         """
         self._tunnel_ticket = ticket
-        pulse = self._dial(subjects.tunnel_subject(operation), ticket)
-        start_thread("tunnel", self._tunnel.run, pulse, self._on_message)
+        heartbeat = self._dial(subjects.tunnel_subject(operation), ticket)
+        start_thread("tunnel", self._tunnel.run, heartbeat, self._on_message)
         self._tunnel.wait_for_peer()
         if len(self._listen_sockets) == 1:
             start_thread("connected", self._forward, subjects.STREAMS[0], self._listen_sockets[0])
             return
-        for stream, listening in zip(subjects.STREAMS, self._listen_sockets, strict=True):
-            start_thread(stream, self._accept, stream, listening)
+        for stream, listen_socket in zip(subjects.STREAMS, self._listen_sockets, strict=True):
+            start_thread(stream, self._accept, stream, listen_socket)
 
     def _on_message(self, stream: str, payload: bytes) -> None:
         if stream in self._tickets:
@@ -78,7 +83,7 @@ class TunnelSource:
             self._tunnel.send(stream)
             try:
                 ticket = self._tickets[stream].get(timeout=HANDSHAKE_SECONDS)
-                lane = self._dial(subjects.stream_subject(self._tunnel_ticket, stream), ticket)
+                channel = self._dial(subjects.stream_subject(self._tunnel_ticket, stream), ticket)
             except queue.Empty:
                 self._tunnel.end(
                     f"{self._tunnel.peer} did not admit a connection for the {stream} stream"
@@ -86,6 +91,6 @@ class TunnelSource:
             except (PeerUnreachableError, LinkBrokenError) as error:
                 self._tunnel.end(f"cannot open a connection for the {stream} stream: {error}")
             else:
-                lane.disable_send_timeout()
-                with self._tunnel.track(lane):
-                    forward(local, lane, self._counter)
+                channel.disable_send_timeout()
+                with self._tunnel.track(channel):
+                    forward(local, channel, self._counter)

@@ -1,4 +1,8 @@
-"""Derives the ticket subjects for the data channels of a tunnel."""
+"""Derives the ticket subjects for the data channels of a tunnel.
+
+A *subject* is a SHA-256 that identifies what a data channel carries. A ticket admits a channel only
+for the subject that the ticket was issued for.
+"""
 
 from __future__ import annotations
 

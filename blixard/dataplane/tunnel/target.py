@@ -14,11 +14,14 @@ from blixard.dataplane.tunnel.forwarding import ByteCounter, forward
 from blixard.dataplane.tunnel.tunnel import Tunnel
 
 StreamConnector = Callable[[str], socket.socket]
-"""Connects to the local destination of a stream. Blocking; raises OSError."""
+"""Connects to the local destination of a stream, such as "disks". Blocks; raises OSError."""
 
 
 class TunnelTarget:
-    """Serves one tunnel's data channels. Ends the tunnel if the source does not open it in time."""
+    """Serves the data channels of one tunnel.
+
+    The tunnel ends if the source does not open it before the ticket expires.
+    """
 
     def __init__(
         self,
@@ -47,7 +50,10 @@ class TunnelTarget:
         self._open_timer.start()
 
     def try_serve(self, link: SocketLink, subject: str) -> bool:
-        """Serve a data channel until it ends; return False if it belongs to another tunnel."""
+        """Serve a data channel until it ends. Return False if it belongs to another tunnel.
+
+        :param subject: the SHA-256 that identifies the channel as the heartbeat or as a stream.
+        """
         if subject == self._subject:
             self._open_timer.cancel()
             self.tunnel.run(link, self._on_message)

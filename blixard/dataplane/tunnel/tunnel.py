@@ -67,7 +67,10 @@ class Tunnel:
             self._first_frame.set()
 
     def wait_for_peer(self) -> None:
-        """Wait for the peer's first frame. :raises LinkBrokenError: if the tunnel has ended."""
+        """Wait for the peer's first frame.
+
+        :raises LinkBrokenError: if the tunnel has ended.
+        """
         if not self._first_frame.wait(self._timeout_seconds):
             self.end(f"{self.peer} did not respond")
         if self.has_ended:
@@ -83,7 +86,10 @@ class Tunnel:
 
     @contextmanager
     def track(self, *held: socket.socket | SocketLink) -> Iterator[None]:
-        """Cut the connections if the tunnel ends or has ended; close them on leaving the block."""
+        """Track connections for the duration of the block, and close them when the block exits.
+
+        The connections are cut as soon as the tunnel ends, or immediately if it has already ended.
+        """
         with self._lock:
             self._connections.update(held)
         if self.has_ended:
@@ -113,12 +119,13 @@ class Tunnel:
 
     def _close_connections(self) -> None:
         with self._lock:
-            held = tuple(self._connections)
-        for connection in held:
+            connections = tuple(self._connections)
+        for connection in connections:
             if isinstance(connection, socket.socket):
                 shut_down(connection)
-        for connection in held:
-            if isinstance(connection, SocketLink):  # closing blocks if the peer does not read
+        for connection in connections:
+            # Use a thread, because closing blocks if the peer does not read.
+            if isinstance(connection, SocketLink):
                 start_thread("end", self._close_link, connection)
 
     def _close_link(self, link: SocketLink) -> None:

@@ -27,7 +27,7 @@ REPORT_SECONDS = 1.0
 
 
 class Worker:
-    """Executes the daemon's commands in the tunnel process.
+    """Executes the commands of blixardd (the daemon) in the tunnel process.
 
     :param control: the socket to the daemon.
     :param begin: the daemon's first message.
@@ -59,10 +59,10 @@ class Worker:
     def run(self) -> None:
         """Handle commands until the daemon exits or shuts down the control socket."""
         while True:
-            wait = REPORT_SECONDS if self._tunnels else self._idle_seconds
-            if not select.select([self._control], [], [], wait)[0]:
+            timeout = REPORT_SECONDS if self._tunnels else self._idle_seconds
+            if not select.select([self._control], [], [], timeout)[0]:
                 self._report_bytes()
-                if not self._tunnels and wait == self._idle_seconds:
+                if not self._tunnels and timeout == self._idle_seconds:
                     self._send(Idle())
                 continue
             message, files = receive_message(self._control, m.tunnel_process_decoder.decode)
@@ -135,26 +135,29 @@ class Worker:
                 context=context,
             )
 
-        problem, no_way = "", False
+        problem, unreachable = "", False
         try:
             TunnelSource(tunnel, listen_sockets, dial_to, self._counter).open(
                 request.operation, request.ticket
             )
         except (PeerUnreachableError, LinkBrokenError) as error:
-            problem, no_way = str(error), isinstance(error, PeerUnreachableError)
+            problem, unreachable = str(error), isinstance(error, PeerUnreachableError)
         except Exception as error:
             traceback.print_exc()  # stderr goes to the daemon's log
             problem = f"the tunnel failed: {error!r}"
         if problem:
             tunnel.end(problem)
-        self._send(m.Opened(call=request.call, problem=problem, no_way=no_way))
+        self._send(m.Opened(call=request.call, problem=problem, no_way=unreachable))
 
     def _serve(self, link: SocketLink, subject: str) -> None:
         if not any(target.try_serve(link, subject) for target in tuple(self._targets.values())):
             link.close()  # the channel's tunnel has ended
 
     def _connect_stream(self, tunnel: int, stream: str) -> socket.socket:
-        """Ask the daemon for a socket to a stream's destination. The daemon always answers."""
+        """Ask the daemon for a socket to a stream's destination.
+
+        No timeout is needed, because the daemon always answers.
+        """
         call, answer = next(self._call_ids), SimpleQueue[tuple[m.Reached, list[socket.socket]]]()
         self._pending_replies[call] = answer
         self._send(m.Reach(call=call, tunnel=tunnel, stream=stream))

@@ -1,6 +1,7 @@
 """Defines the backend calls that inspect and export foreign domains for adoption.
 
-A foreign domain is a domain that this backend does not manage. Only `discard_foreign` changes one.
+A foreign domain is a domain that this backend does not manage. Adoption creates a Blixard VM from a
+copy of such a domain. `discard_foreign` is the only call that changes a foreign domain.
 """
 
 from __future__ import annotations
@@ -47,7 +48,8 @@ class AdoptionBackend(Protocol):
     ) -> tuple[ForeignDomain, Machine]:
         """Describe a foreign domain that can be adopted now, including its disk sizes.
 
-        Raises NOT_FOUND and FAILED_PRECONDITION as export_foreign.
+        Raises NOT_FOUND if the domain does not exist or is not foreign, and FAILED_PRECONDITION
+        with the reason if it cannot be adopted.
         """
         ...
 
@@ -64,9 +66,11 @@ class AdoptionBackend(Protocol):
         *,
         disk: int = 0,
     ) -> ImageFormat | None:
-        """Write a complete disk of a foreign domain to an empty file, like Backend.export_disk.
+        """Write a disk of a foreign domain, including its backing files, to an empty file.
 
         `disk` is the index among the domain's disks. Every disk but the first is written as qcow2.
+        Returns the format of the written image, or None if `on_progress` cancelled the export by
+        returning False.
 
         Raises NOT_FOUND if the domain does not exist or is not foreign, FAILED_PRECONDITION with
         the reason if it cannot be adopted, and CONFLICT if the disk changed during the export.
@@ -77,7 +81,8 @@ class AdoptionBackend(Protocol):
 def require_discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
     """Return the named domain.
 
-    :raises BlixardError: as Adopting.discard_foreign.
+    :raises BlixardError: NOT_FOUND if no domain has the name; FAILED_PRECONDITION if the domain is
+        not orphaned.
     """
     for domain in domains:
         if domain.name == name:
@@ -94,7 +99,8 @@ def require_discardable(domains: tuple[ForeignDomain, ...], name: str) -> Foreig
 def require_adoptable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
     """Return the named domain.
 
-    :raises BlixardError: as Adopting.export_foreign.
+    :raises BlixardError: NOT_FOUND if no domain has the name; FAILED_PRECONDITION if the domain
+        cannot be adopted.
     """
     for domain in domains:
         if domain.name == name:

@@ -53,7 +53,7 @@ __all__ = [
 ]
 
 ProgressCallback = Callable[[int, int], Awaitable[bool]]
-"""Progress callback, given the bytes done and the total. False cancels and undoes the work."""
+"""Receives the bytes done and the total. Returning False cancels and undoes the work."""
 
 
 class DomainState(StrEnum):
@@ -83,11 +83,11 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
 
     :param reason: human-readable reason for the state; may be empty.
     :param revision: the revision of the persistent definition, which applies at the next boot.
-    :param running_revision: the revision of the running guest's hot-pluggable settings, from its
-        boot or the last update(); None while off.
+    :param running_revision: the revision whose hot-pluggable settings the running guest has. It is
+        set at boot and by each update(); None while off.
     :param boot_revision: the revision that the running guest booted from; None if off or unknown.
     :param changed: the parts of the persistent definition that have drifted since define():
-        ``memory``, ``vcpus``, ``disks``, ``cards``.
+        ``memory``, ``vcpus``, ``disks``, ``cards`` (NICs).
     :param addresses: the guest's IP addresses; empty while off.
     :param pid: identifies the current boot and differs after every start; None while off.
     :param disk_bytes: virtual size of the root disk; None if unknown.
@@ -98,13 +98,15 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param memory_mib: the running guest's actual memory; None while off. A resize takes time, and
         never takes effect in a guest without a balloon driver.
     :param max_memory_mib: the memory limit that the guest booted with; None while off.
-    :param reverting: the request number that revert_note() stored in the definition, or 0.
+    :param reverting: the request number that record_revert() stored in the definition, or 0.
     :param saved: the domain is off, and its next start restores saved memory (managed save).
     :param keeps_name: the domain is off, but the hypervisor currently cannot rename it.
     :param machine: the running guest's machine type; '' while off.
-    :param platform: the number of the CPU baseline that the guest booted with; 0 for none.
-    :param leased: the running guest's DHCP leases on ``nat``, by MAC address.
-    :param other_accelerator: the persistent definition is not for the backend's accelerator.
+    :param platform: the number of the CPU baseline (the cluster's common CPU model and machine
+        type) that the guest booted with; 0 for none.
+    :param leased: the running guest's DHCP leases on the ``nat`` network, by MAC address.
+    :param other_accelerator: the persistent definition was written for a different accelerator (KVM
+        or TCG) than the backend now uses.
     """
 
     uuid: str
@@ -225,16 +227,19 @@ class Backend(
         ...
 
     async def define(self, domain: Domain) -> None:
-        """Write the persistent definition, and create any missing directory, overlay and seed.
+        """Write the persistent definition, and create the domain's missing files.
+
+        Those files are the directory, the root disk's overlay and the cloud-init seed ISO.
 
         A running guest picks up a changed definition at its next boot. An existing overlay is left
         unchanged; use grow_disk() to enlarge it. An existing domain keeps its name; use rename() to
-        change it. A failed first define leaves nothing behind, except after UNAVAILABLE: the
-        outcome is then unknown, and define() or undefine() resolves it.
+        change it. A failed first define leaves nothing behind, except after UNAVAILABLE. The
+        outcome is then unknown, and the caller settles it by calling define() or undefine().
 
         Raises ALREADY_EXISTS if another domain has the name or the uuid; FAILED_PRECONDITION if an
         existing overlay has another base or is larger, or the base image is unusable;
-        RESOURCE_EXHAUSTED if the disk is full; and the firmware errors of start().
+        RESOURCE_EXHAUSTED if the disk is full; and FAILED_PRECONDITION with field ``firmware`` if
+        the host lacks the firmware.
         """
         ...
 
@@ -322,8 +327,8 @@ class Backend(
         and its disk cannot grow during the copy. An existing copy counts as success.
 
         `on_progress` is called several times a second. If it returns False, the partial copy is
-        removed and this method returns False. A cancelled caller must make `on_progress` return
-        False.
+        removed and this method returns False. Cancelling the calling task does not stop the copy,
+        so a cancelled caller must make `on_progress` return False.
 
         Raises FAILED_PRECONDITION if the source is missing, active or saved, or has another base or
         a larger disk; CONFLICT if the source disk changed during the copy; RESOURCE_EXHAUSTED if
@@ -339,7 +344,7 @@ class Backend(
         Works like copy_disk. The copies are from one point in time and contain no snapshots, and
         either all or none are created. A running guest keeps running; its guest agent, if
         responsive, briefly freezes the file systems. The guest is always thawed, at the latest when
-        the next backend opens.
+        the backend is opened again after a crash.
 
         Raises like copy_disk, except that an active source is allowed. Also raises
         FAILED_PRECONDITION for a missing snapshot, and a retryable CONFLICT if the guest stopped.
@@ -352,7 +357,8 @@ class Backend(
         """Write the root disk of a stopped domain, including its base image, to an empty file.
 
         Returns the format of the written image, or None if `on_progress` returned False. The domain
-        cannot start during the export. A cancelled caller must make `on_progress` return False.
+        cannot start during the export. Cancelling the calling task does not stop the export, so a
+        cancelled caller must make `on_progress` return False.
 
         Raises FAILED_PRECONDITION if the domain is missing, active or saved, and RESOURCE_EXHAUSTED
         if the disk is full.
@@ -367,10 +373,10 @@ class Backend(
         ...
 
     async def set_dns_names(self, names: Mapping[str, str]) -> None:
-        """Replace Blixard's DNS records on ``nat`` with `names`, keyed by IPv4 address.
+        """Replace Blixard's DNS records on the ``nat`` network with `names`, keyed by IPv4 address.
 
-        Does nothing until a guest has needed the network. The caller repeats the call when a guest
-        runs.
+        Does nothing while the network does not exist. The network is created when the first guest
+        needs it, so the caller repeats the call once a guest runs.
         """
         ...
 

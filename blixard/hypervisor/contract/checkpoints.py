@@ -1,10 +1,12 @@
 """Defines the backend calls that read a domain's disks at one point in time.
 
-Each consumer (backup or replication) has a *chain* of checkpoints, and requests the changes since
-the last checkpoint that it stored safely. A domain has one read session (`CheckpointExport`) at a
-time, and a session can be preempted. The unread extents then remain pending: at the next checkpoint
-the consumer reads those extents and the new changes. The consumer's data is complete as of the
-first checkpoint that leaves nothing pending.
+A *checkpoint* is a point in time from which changes to the disks are tracked. Each consumer (backup
+or replication) has its own named series of checkpoints, called a *chain*. The consumer requests the
+changes since the last checkpoint whose data it stored safely.
+
+A domain has one read session (`CheckpointExport`) at a time, and a session can be preempted. The
+unread extents then remain pending: at the next checkpoint the consumer reads those extents and the
+new changes. The consumer's data is complete as of the first checkpoint that leaves nothing pending.
 """
 
 from __future__ import annotations
@@ -22,7 +24,10 @@ READ_BYTES_MAX = 4 << 20
 
 
 class Extent(NamedTuple):
-    """A range of complete blocks at guest offsets. `zero`: the range is known to read as zeros."""
+    """A range of complete blocks, at the offsets that the guest sees.
+
+    `zero` is true if the range is known to read as zeros.
+    """
 
     offset: int
     length: int
@@ -81,12 +86,15 @@ class CheckpointExport(Protocol):
 
     @property
     def quiesced(self) -> bool:
-        """Whether the guest was off, or its agent froze its file systems and thawed them again."""
+        """Whether the guest was off, or its guest agent froze and thawed its file systems."""
         ...
 
     @property
     def freeze_problem(self) -> str:
-        """The problem with this freeze, or with an earlier one that suspended freezing; or ''."""
+        """Why the file system freeze was slow, failed or was skipped; otherwise ''.
+
+        A freeze is skipped for a while after an earlier freeze was slow or failed.
+        """
         ...
 
     @property
@@ -143,9 +151,7 @@ class StoredDisk(Protocol):
 
 
 class CheckpointBackend(Protocol):
-    """The checkpoint part of blixard.hypervisor.contract.backend.Backend, whose common rules apply
-    here.
-    """
+    """The checkpoint part of `Backend`, whose common rules apply here."""
 
     def checkpoint(
         self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
@@ -181,8 +187,8 @@ class CheckpointBackend(Protocol):
     async def create_volume_from_image(self, overlay: Overlay) -> None:
         """Create the file of a volume at `overlay.path`, with a copy of the base image's data.
 
-        The file must not exist. `write_disk` then grows it and makes it durable. After a
-        failure the caller removes it.
+        The file must not exist. The caller then uses `write_disk` to grow the file and make it
+        durable. After a failure, the caller removes the file.
 
         Raises RESOURCE_EXHAUSTED when the disk is full.
         """
@@ -208,8 +214,8 @@ class CheckpointBackend(Protocol):
     async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:
         """Check the structure of a disk's file without changing it.
 
-        Returns what is wrong, as the predicate of a sentence about the file; '' if the file is
-        sound or missing. An exception means that the check could not run.
+        Returns a phrase that can follow the file's name, such as "has a damaged header"; '' if the
+        file is intact or missing. An exception means that the check could not run.
 
         :param uuid: the domain that may have the disk. It cannot start during the check. If its
             guest is running, only the header is checked.

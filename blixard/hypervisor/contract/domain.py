@@ -43,8 +43,7 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):
-    """A cloud-init NoCloud data source, attached to the guest as an ISO 9660 disk.
-
+    """A cloud-init seed: a NoCloud data source, attached to the guest as an ISO 9660 disk.
     :param path: absolute path of the ISO, inside the domain's directory.
     :param hostname: ``local-hostname`` of the meta-data.
     :param instance_id: a new ID makes cloud-init treat the next boot as a first boot.
@@ -78,7 +77,7 @@ class Cdrom(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GuestPlatform(msgspec.Struct, frozen=True, kw_only=True):
-    """The CPU baseline that a guest sees on every host: a versioned machine type and a CPU.
+    """A CPU baseline: the machine type and CPU that a guest sees on every host of the cluster.
 
     :param number: the baseline's number, which :class:`Observation` reports.
     :param cpu: None to use the host's CPU.
@@ -95,14 +94,15 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     """Everything needed to run one VM on this host.
 
     :param uuid: canonical lower-case UUID, which identifies the domain in all other calls.
-    :param directory: absolute path that holds the overlay, seed, console log and firmware
-        variables. undefine() removes the directory, so nothing in it may outlive the domain.
+    :param directory: absolute path that holds the overlay, cloud-init seed, console log and
+        firmware variables. undefine() removes the directory, so nothing in it may outlive the
+        domain.
     :param revision: the spec revision this definition came from; :class:`Observation` reports it.
     :param max_vcpus: the most vCPUs that update() can hot-plug up to; 0 disables hot-plug.
     :param max_memory_mib: the same limit for memory.
     :param disks: volumes, in the order in which the guest sees them.
     :param cdrom: the media in the CD-ROM drive that every domain has; None for an empty drive.
-    :param platform: None for the host's CPU and newest machine type.
+    :param platform: the CPU baseline; None for the host's CPU and newest machine type.
     :param drivers: the media in a second CD-ROM drive, which exists only if this is set.
     """
 

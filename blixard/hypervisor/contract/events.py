@@ -17,7 +17,7 @@ RESYNC = Event(uuid="", resync=True)
 class EventQueue:
     """Collects domains that changed and hands each to the consumer once.
 
-    Not thread-safe: everything happens on the event loop that iterates.
+    Not thread-safe: call all methods on the consumer's event loop.
     """
 
     def __init__(self) -> None:

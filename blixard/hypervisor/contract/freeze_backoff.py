@@ -1,7 +1,8 @@
-"""Suspends file system freezes of a guest whose last freeze was slow or failed. Pure.
+"""Suspends file system freezes of a guest whose last freeze was slow or failed. No I/O.
 
-A guest writes nothing while it is being frozen. Without a pause, a freeze hook that takes longer
-than the replication interval would run back to back.
+A guest cannot write to its disks during a freeze. If a freeze hook in the guest takes longer than
+the replication interval, the next freeze would start as soon as the last one ends, and the guest
+would be stalled almost all the time.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 SLOW_SECONDS = 10.0
-"""Windows' Volume Shadow Copy Service does not hold writes for longer than this either."""
+"""A freeze that takes longer counts as slow. Windows' Volume Shadow Copy has the same limit."""
 FIRST_PAUSE_SECONDS = 600
 LONGEST_PAUSE_SECONDS = 6 * 3600
 """Less than a day, so that each daily backup tries again."""
@@ -32,9 +33,11 @@ def slow_freeze_problem(seconds: float) -> str:
 
 
 class FreezeBackoff:
-    """Tracks backoff per domain and chain, so replication problems do not affect backups.
+    """Tracks the backoff for each domain and chain.
 
-    All times are seconds on one monotonic clock.
+    A chain is the series of checkpoints of one consumer (backup or replication). A problem during
+    replication therefore does not suspend the freezes for backups. All times are seconds on one
+    monotonic clock.
     """
 
     def __init__(self) -> None:
@@ -46,7 +49,10 @@ class FreezeBackoff:
         return pause.reason if pause is not None and now < pause.until else ""
 
     def record(self, uuid: str, chain: str, problem: str, now: float) -> str:
-        """Record the outcome of a freeze; returns the problem together with its consequence."""
+        """Record the outcome of a freeze.
+
+        Returns `problem` with a note on how long freezing is now suspended; '' without a problem.
+        """
         last = self._pauses.pop((uuid, chain), None)
         if not problem:
             return ""
@@ -55,7 +61,8 @@ class FreezeBackoff:
         self._pauses = {
             key: pause
             for key, pause in self._pauses.items()
-            if now < pause.until + LONGEST_PAUSE_SECONDS  # the domain may be gone
+            # Drop old entries, whose domain may be gone.
+            if now < pause.until + LONGEST_PAUSE_SECONDS
         }
         self._pauses[uuid, chain] = _Pause(seconds, now + seconds, reason)
         return reason

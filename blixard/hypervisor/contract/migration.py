@@ -1,8 +1,9 @@
 """Defines the backend calls for the source and the target of a migration.
 
 The caller keeps this order: `receive` on the target, `send` on the source, transfer of the run
-permit, and only then `start` on the target to resume the guest. `undefine` removes an abandoned
-incoming guest. See docs/development/decisions/052-vm-migration.md for the reasons.
+permit (the exclusive right to run the VM), and only then `start` on the target to resume the guest.
+`undefine` removes an abandoned incoming guest. See docs/development/decisions/052-vm-migration.md
+for the reasons.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     :param drivers_path: the media in the second CD-ROM drive; '' for none.
     :param volumes: the file of each volume, by volume name.
     :param cards: the source type (as in libvirt's XML) and source name of each NIC, by MAC address.
-    :param owner: the owner to record in the domain's metadata.
+    :param owner: the owner to record in the domain's metadata, which identifies the backend that
+        manages the domain.
     :param direct_io: whether the disks can be opened with O_DIRECT.
     :param name: the domain's name, which may be newer than the running guest's name on the source.
     :param live: True for a live migration, False for an offline migration.
@@ -110,10 +112,11 @@ class MigrationBackend(Protocol):
     ) -> TargetLayout:
         """Prepare everything that the hypervisor does not migrate. Do not define the domain.
 
-        This creates the directory, empty disks of the exact sizes, the seed and the networks.
-        Leftovers of an earlier attempt, including a paused guest, are removed first, because data
-        in an old disk would show through. Call this only for a VM that has no run permit here. A
-        running guest is left unchanged and causes FAILED_PRECONDITION.
+        This creates the directory, empty disks of the exact sizes, the cloud-init seed and the
+        networks. Leftovers of an earlier attempt, including a paused guest, are removed first.
+        Otherwise the guest would see old data in the disk blocks that the migration does not write.
+        Call this only for a VM that has no run permit here. A running guest is left unchanged and
+        causes FAILED_PRECONDITION.
 
         :param domain: its root disk must have the same size as on the source.
         :param volume_bytes: the virtual size of each volume, by name.
@@ -159,7 +162,8 @@ class MigrationBackend(Protocol):
         guest.
 
         The tunnel to the target must already be closed. Raises `unresponsive_error` for a paused
-        guest whose process hangs, because the hypervisor may still be about to give that guest up.
+        guest whose process hangs, because the hypervisor may still be about to complete the
+        migration and remove the guest from this host.
         """
         ...
 
@@ -174,8 +178,8 @@ class MigrationBackend(Protocol):
     async def live_migration_blocker(self, uuid: str) -> str:
         """Return why an active guest cannot be live-migrated; '' if it can.
 
-        Raises `unresponsive_error` if the guest's process hangs, because it cannot shut down
-        either.
+        Raises `unresponsive_error` if the guest's process hangs, because such a guest cannot be
+        shut down for an offline migration either.
         """
         ...
 

@@ -40,7 +40,8 @@ class Tunnels(Protocol):
         incoming guest and the backend once they listen (`disks`, `memory`, `files`). An existing
         tunnel for the same operation is closed. This end closes when the source's end does.
 
-        :raises BlixardError: UNAVAILABLE if tunnels are not available; names the setting to change.
+        :raises BlixardError: UNAVAILABLE if tunnels are not available. The message names the
+            setting to change.
         """
         ...
 

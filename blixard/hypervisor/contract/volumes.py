@@ -1,4 +1,4 @@
-"""Defines the backend calls for volume files; see blixard.hypervisor.contract.backend."""
+"""Defines the backend calls for volumes, which are a VM's additional disks."""
 
 from __future__ import annotations
 

@@ -42,18 +42,21 @@ def is_checkpoint_bitmap(name: str, consistent: bool) -> bool:
 
 
 def list_bitmaps(path: Path) -> dict[str, bool]:
-    """Map each bitmap's name to whether it recorded every write; empty without a file. Blocks."""
+    """Map the name of each bitmap to whether the bitmap has recorded every write.
+
+    The result is empty if the file does not exist. Blocks.
+    """
     try:
         with path.open("rb") as file:
             count, offset, length = bitmap_directory(file.read(HEADER_READ_BYTES))
             directory = os.pread(file.fileno(), min(length, _DIRECTORY_BYTES_MAX), offset)
-        found, at = {}, 0
+        bitmaps, position = {}, 0
         for _ in range(count):
-            flags, name_bytes, before = _ENTRY.unpack_from(directory, at)
-            start = at + _ENTRY.size + before
+            flags, name_bytes, extra_bytes = _ENTRY.unpack_from(directory, position)
+            start = position + _ENTRY.size + extra_bytes
             name = directory[start : start + name_bytes].decode(errors="replace")
-            found[name] = flags & (_IN_USE | _RECORDING) == _RECORDING
-            at = (start + name_bytes + 7) // 8 * 8
+            bitmaps[name] = flags & (_IN_USE | _RECORDING) == _RECORDING
+            position = (start + name_bytes + 7) // 8 * 8
     except FileNotFoundError:
         return {}
     except OSError as error:
@@ -61,18 +64,16 @@ def list_bitmaps(path: Path) -> dict[str, bool]:
     except (ValueError, OverflowError, struct.error) as error:
         message = f"{path} is damaged or is not a Blixard disk: {error}"
         raise BlixardError(Code.FAILED_PRECONDITION, message) from error
-    return found
+    return bitmaps
 
 
 async def add(path: Path, name: str) -> None:
-    """Add a bitmap. Raises as blixard.hypervisor.disks.qemu_img.run_on_file."""
+    """Add a bitmap. Raises BlixardError if qemu-img fails."""
     await _run_bitmap_command(path, name, "--add", "-g", str(BLOCK_BYTES))
 
 
 async def drop(path: Path, selector: BitmapSelector) -> None:
-    """Durably remove the selected bitmaps. Raises as
-    blixard.hypervisor.disks.qemu_img.run_on_file.
-    """
+    """Durably remove the selected bitmaps. Raises BlixardError if qemu-img fails."""
     for name, consistent in (await asyncio.to_thread(list_bitmaps, path)).items():
         if selector(name, consistent):
             await _run_bitmap_command(path, name, "--remove")

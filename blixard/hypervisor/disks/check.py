@@ -31,7 +31,7 @@ QUICK_CHECK_BYTES = 128 << 30
 _CLEAN, _INCOMPLETE, _CORRUPT, _LEAKS = 0, 1, 2, 3
 _HOST_ERRORS = (errno.ENOMEM, errno.EACCES, errno.EMFILE, errno.ENFILE, errno.EAGAIN)
 _FILE_BYTES_PER_MEMORY_BYTE = 16 << 10
-"""qemu-img keeps two bytes for each cluster of 64 KiB; this allows twice that."""
+"""qemu-img needs two bytes of memory for each 64 KiB cluster. This ratio allows twice as much."""
 _DETAIL_CHARACTERS = 120
 
 
@@ -41,7 +41,9 @@ def damaged_disk_error(path: Path | str, problem: str) -> BlixardError:
 
 
 async def find_damage(path: Path, *, base_path: str = "", in_use: bool = False) -> str:
-    """Describe the file's damage as the predicate of a sentence; '' if it is intact or missing.
+    """Describe the file's damage; '' if the file is intact or missing.
+
+    The description is a phrase that can follow the file's name, such as "has a damaged header".
 
     :param base_path: the image that the file must name as its base; '' accepts any.
     :param in_use: a guest has the file open, so only the header is checked.
@@ -88,13 +90,13 @@ async def _table_damage(path: Path, size: int) -> str:
         # -U takes no lock, so a qemu-nbd that is reading the file is no obstacle.
         arguments = ("check", "-q", "-U", qcow2_without_backing(fd))
         try:
-            ended = await sandbox.run(QEMU_IMG, arguments, fds=(fd,), limits=limits)
+            result = await sandbox.run(QEMU_IMG, arguments, fds=(fd,), limits=limits)
         except TimeoutError as error:
-            why = f"{QEMU_IMG} did not finish checking {path} within {TIMEOUT_SECONDS} s"
-            raise BlixardError(Code.UNAVAILABLE, why) from error
+            message = f"{QEMU_IMG} did not finish checking {path} within {TIMEOUT_SECONDS} s"
+            raise BlixardError(Code.UNAVAILABLE, message) from error
         except OSError as error:
             raise translate_os_error(error, f"starting {QEMU_IMG}") from error
-        return _describe_check_result(ended, qcow2_without_backing(fd), fd_path(fd))
+        return _describe_check_result(result, qcow2_without_backing(fd), fd_path(fd))
 
 
 def _describe_check_result(ended: RunResult, *file_names: str) -> str:

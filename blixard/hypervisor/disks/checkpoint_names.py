@@ -1,4 +1,8 @@
-"""Names checkpoints and validates read requests for all backends."""
+"""Names checkpoints and validates read requests for all backends.
+
+A *chain* is the series of checkpoints of one consumer, such as backup or replication. A
+checkpoint's name is its chain's name, a dot, and 24 random hex digits.
+"""
 
 from __future__ import annotations
 
@@ -59,5 +63,5 @@ def new_checkpoint_name(chain: str) -> str:
 
 def chain_of(checkpoint: str) -> str:
     """Return a checkpoint's chain; '' for a name that Blixard did not generate."""
-    found = _CHECKPOINT.fullmatch(checkpoint)
-    return found[1] if found else ""
+    match = _CHECKPOINT.fullmatch(checkpoint)
+    return match[1] if match else ""

@@ -1,7 +1,8 @@
-"""Creates the disks of a clone so that either all of them exist or none counts.
+"""Creates the disks of a clone as a unit, so that an incomplete set is never used.
 
 The root disk is renamed into place last. Its presence therefore proves that the volumes are
-complete and from the same point in time. Without it, files from an earlier attempt are recreated.
+complete and from the same point in time. If the root disk is missing, any files from an earlier
+attempt are recreated.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ def missing_snapshot_error(clone_source: CloneSource) -> BlixardError:
 def check_files(
     root: Path, domain: Domain, clone_source: CloneSource, inspect: OverlayInspector
 ) -> None:
-    """Raise FAILED_PRECONDITION for a missing source file, or as `inspect` does. Blocks."""
+    """Raise FAILED_PRECONDITION if a source file is missing or `inspect` rejects it. Blocks."""
     root_exists = inspect(replace(domain.overlay, path=str(root)))
     missing = [path for path in clone_source.volumes if not Path(path).exists()]
     if missing or not root_exists:
@@ -64,8 +65,7 @@ def allocated_bytes(path: Path) -> int:
 
 
 def check_free_space(directory: Path, needed_bytes: int, reserve_bytes: int) -> None:
-    """Raise RESOURCE_EXHAUSTED if using `needed_bytes` bytes would leave less than `reserve_bytes`.
-    Blocks.
+    """Raise RESOURCE_EXHAUSTED unless `needed_bytes` fit and leave `reserve_bytes` free. Blocks.
 
     This is checked before copying, because guests pause when a copy fills their file system.
     """
@@ -113,17 +113,19 @@ async def create_atomically(
 
 async def run_steps(steps: Sequence[tuple[int, CloneStep]], on_progress: ProgressCallback) -> bool:
     """Run the steps, each weighted by its size in bytes, and report overall progress."""
-    total, before = sum(size for size, _ in steps), 0
+    total, finished_bytes = sum(size for size, _ in steps), 0
     for size, step in steps:
 
         async def report_progress(
-            done: int, of: int, size: int = size, before: int = before
+            done: int, step_total: int, size: int = size, finished_bytes: int = finished_bytes
         ) -> bool:
-            return await on_progress(before + size * min(done, of) // max(of, 1), total)
+            return await on_progress(
+                finished_bytes + size * min(done, step_total) // max(step_total, 1), total
+            )
 
         if not await report_progress(0, 1) or not await step(report_progress):
             return False
-        before += size
+        finished_bytes += size
     return True
 
 

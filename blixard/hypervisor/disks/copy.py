@@ -54,8 +54,8 @@ async def copy_root_disk(
     An existing root disk counts as the copy, because the file gets its name only once it is
     complete and durable. A directory created for a failed copy is removed.
 
-    Raises as `inspect` does, RESOURCE_EXHAUSTED if the disk is full, and CONFLICT if the source
-    changed during the copy.
+    Raises FAILED_PRECONDITION if the source is missing or `inspect` rejects a disk,
+    RESOURCE_EXHAUSTED if the disk is full, and CONFLICT if the source changed during the copy.
     """
     if await asyncio.to_thread(inspect, domain.overlay):
         return True
@@ -78,18 +78,18 @@ async def copy_file(
     source: Path, target: Path, on_progress: ProgressCallback, *, expect_unchanged: bool = True
 ) -> bool:
     """Copy a file with FileCopier. If `on_progress` cancels, remove the copy and return False."""
-    copy = await in_thread(
+    copier = await in_thread(
         lambda: FileCopier(source, target, expect_unchanged=expect_unchanged),
         undo=FileCopier.discard,
     )
     try:
-        while await in_thread(copy.step):
-            if not await on_progress(copy.done_bytes, copy.total_bytes):
+        while await in_thread(copier.step):
+            if not await on_progress(copier.done_bytes, copier.total_bytes):
                 return False
-        await in_thread(copy.finish)
+        await in_thread(copier.finish)
         return True
     finally:
-        await in_thread(copy.discard)
+        await in_thread(copier.discard)
 
 
 class FileCopier:
@@ -144,17 +144,17 @@ class FileCopier:
 
     def step(self) -> bool:
         """Copy one slice, and return whether more remains."""
-        left = SLICE_BYTES
-        while left > 0 and self._offset < self._initial_stat.st_size:
+        remaining = SLICE_BYTES
+        while remaining > 0 and self._offset < self._initial_stat.st_size:
             if self._offset >= self._data_end and not self._find_data():
                 self._offset = self._initial_stat.st_size
                 break
-            count = self._copy(min(left, self._data_end - self._offset))
+            count = self._copy(min(remaining, self._data_end - self._offset))
             if not count:
                 raise self._source_changed_error()
             self._offset += count
             self.done_bytes += count
-            left -= count
+            remaining -= count
         return self._offset < self._initial_stat.st_size
 
     def _find_data(self) -> bool:
@@ -165,24 +165,26 @@ class FileCopier:
         return extent is not None
 
     def _copy(self, count: int) -> int:
-        at = self._offset
+        offset = self._offset
         if self._use_copy_file_range:
             try:
-                return os.copy_file_range(self._source_fd, self._target_fd, count, at, at)
+                return os.copy_file_range(self._source_fd, self._target_fd, count, offset, offset)
             except OSError as error:
                 if error.errno not in _NO_RANGE_COPY:
                     raise
                 self._use_copy_file_range = False
-        return os.pwrite(self._target_fd, os.pread(self._source_fd, min(count, 1 << 20), at), at)
+        return os.pwrite(
+            self._target_fd, os.pread(self._source_fd, min(count, 1 << 20), offset), offset
+        )
 
     def finish(self) -> None:
         """Commit the copy durably.
 
         :raises BlixardError: CONFLICT if the source changed.
         """
-        now = self._source.stat()
+        after = self._source.stat()
         before = self._initial_stat
-        if self._expect_unchanged and (now.st_ino, now.st_size, now.st_mtime_ns) != (
+        if self._expect_unchanged and (after.st_ino, after.st_size, after.st_mtime_ns) != (
             before.st_ino,
             before.st_size,
             before.st_mtime_ns,

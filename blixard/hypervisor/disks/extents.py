@@ -17,20 +17,20 @@ def merge(extents: Iterable[Extent]) -> list[Extent]:
 
     A range is zero only if no extent marks it as data.
     """
-    given = sorted(extent for extent in extents if extent.length > 0)
-    data = _coalesce(extent for extent in given if not extent.zero)
-    zeros = _coalesce(extent for extent in given if extent.zero)
+    ordered = sorted(extent for extent in extents if extent.length > 0)
+    data = _coalesce(extent for extent in ordered if not extent.zero)
+    zeros = _coalesce(extent for extent in ordered if extent.zero)
     return sorted([*data, *_subtract_sorted(zeros, data)])
 
 
 def union(older: Iterable[Extent], newer: Iterable[Extent]) -> list[Extent]:
     """Return the union. Where extents overlap, `newer` decides whether the range is zero."""
-    winning = merge(newer)
-    return merge([*_subtract_sorted(merge(older), winning), *winning])
+    merged_newer = merge(newer)
+    return merge([*_subtract_sorted(merge(older), merged_newer), *merged_newer])
 
 
 def subtract(extents: Iterable[Extent], removed: Iterable[Extent]) -> list[Extent]:
-    """Subtract `removed`. After a preempted session, `subtract(to_read(...), done)` is pending."""
+    """Return the parts of `extents` that are not in `removed`."""
     return _subtract_sorted(merge(extents), merge(removed))
 
 
@@ -43,9 +43,9 @@ def intersect(extents: Iterable[Extent], bounds: Iterable[Extent]) -> list[Exten
 def align_to_blocks(extents: Iterable[Extent], size_bytes: int) -> list[Extent]:
     """Round the extents outward to block boundaries, within a disk of `size_bytes`.
 
-    A block is zero only where all of it is known to be.
+    A block is marked as zero only if the entire block is known to be zero.
     """
-    found = []
+    aligned = []
     for offset, length, zero in merge(extents):
         end = min(offset + length, size_bytes)
         if end <= offset:
@@ -53,16 +53,19 @@ def align_to_blocks(extents: Iterable[Extent], size_bytes: int) -> list[Extent]:
         first, last = _round_down(offset), min(_round_up(end), size_bytes)
         inner, inner_end = _round_up(offset), end if end == size_bytes else _round_down(end)
         if zero and inner < inner_end:
-            found.append(Extent(first, inner - first))
-            found.append(Extent(inner, inner_end - inner, zero=True))
-            found.append(Extent(inner_end, last - inner_end))
+            aligned.append(Extent(first, inner - first))
+            aligned.append(Extent(inner, inner_end - inner, zero=True))
+            aligned.append(Extent(inner_end, last - inner_end))
         else:
-            found.append(Extent(first, last - first))
-    return merge(found)
+            aligned.append(Extent(first, last - first))
+    return merge(aligned)
 
 
 def extents_to_read(pending: Iterable[Extent], disk: DiskReader) -> list[Extent]:
-    """Return the extents to read at this checkpoint, given those still pending from `since`."""
+    """Return the extents to read at this checkpoint.
+
+    :param pending: the extents that the previous read session left unread.
+    """
     if not disk.incremental:
         return list(disk.extents)
     return align_to_blocks(union(pending, disk.extents), disk.size_bytes)
@@ -105,18 +108,18 @@ def _coalesce(ordered: Iterable[Extent]) -> list[Extent]:
 
 def _subtract_sorted(extents: Sequence[Extent], holes: Sequence[Extent]) -> list[Extent]:
     """Subtract `holes` from `extents`. Both must be sorted and non-overlapping."""
-    left = []
+    remaining = []
     index = 0
     for extent in extents:
         offset, end = extent.offset, extent.offset + extent.length
         while index < len(holes) and holes[index].offset < end:
             hole_end = holes[index].offset + holes[index].length
             if holes[index].offset > offset:
-                left.append(Extent(offset, holes[index].offset - offset, extent.zero))
+                remaining.append(Extent(offset, holes[index].offset - offset, extent.zero))
             offset = max(offset, hole_end)
             if hole_end > end:
                 break
             index += 1
         if offset < end:
-            left.append(Extent(offset, end - offset, extent.zero))
-    return left
+            remaining.append(Extent(offset, end - offset, extent.zero))
+    return remaining

@@ -47,9 +47,10 @@ async def flatten(
 
     :param source: a disk that is not being written.
     :param size_bytes: the upper bound of the work, reported to `on_progress` as the total.
-    :param is_own_disk: the disk belongs to this node, so the sandbox user temporarily owns it. A
-        foreign domain's disk keeps its owner, because a crash would leave the wrong owner; only the
-        resource limits then apply.
+    :param is_own_disk: the disk belongs to this node, so it is temporarily given to the sandbox
+        user. Otherwise the disk keeps its owner, because a crash would leave another program's file
+        with the wrong owner. qemu-img then runs with the resource limits, but not as the sandbox
+        user.
     :param target_format: the output format.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
         qemu-img's message, or if a file of the chain cannot be opened.
@@ -71,12 +72,12 @@ async def flatten(
             while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:
                 if not await on_progress(os.fstat(fd).st_blocks * 512, size_bytes):
                     return False
-            ended = await _await_result(work)
+            result = await _await_result(work)
         finally:
             await cancel_and_wait(work)
-    if ended.status:
-        stderr = ended.stderr.decode("utf-8", "replace")
-        raise _exit_error(ended.status, stderr.replace(fd_path(fds[0]), str(source)))
+    if result.status:
+        stderr = result.stderr.decode("utf-8", "replace")
+        raise _exit_error(result.status, stderr.replace(fd_path(fds[0]), str(source)))
     return True
 
 
@@ -112,10 +113,10 @@ async def _open_chain(
             image: dict[str, object] | None = None
             for fd, driver in zip(reversed(fds), reversed(formats), strict=True):
                 file = {"driver": "file", "filename": fd_path(fd)}
-                above: dict[str, object] = {"driver": driver, "file": file}
+                block_node: dict[str, object] = {"driver": driver, "file": file}
                 if driver == "qcow2":
-                    above["backing"] = image
-                image = above
+                    block_node["backing"] = image
+                image = block_node
             assert image is not None
             return tuple(fds), image
         path, format_ = path.parent / header.backing_path, header.backing_format
@@ -133,8 +134,8 @@ async def _open_for_sandbox(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
         if sandbox.identity is None or os.fstat(fd).st_mode & _WORLD_READABLE:
             yield fd
         else:
-            async with lend_to_sandbox(path, sandbox) as own:
-                yield own
+            async with lend_to_sandbox(path, sandbox) as lent_fd:
+                yield lent_fd
     finally:
         await in_thread(lambda: os.close(fd))
 
@@ -145,8 +146,8 @@ async def _lend_to_sandbox(fd: int, sandbox: Sandbox) -> AsyncIterator[None]:
     if sandbox.identity is None:
         yield
         return
-    before, to = os.fstat(fd), sandbox.identity
-    await in_thread(lambda: os.fchown(fd, to.uid, to.gid))
+    before, identity = os.fstat(fd), sandbox.identity
+    await in_thread(lambda: os.fchown(fd, identity.uid, identity.gid))
     try:
         yield
     finally:

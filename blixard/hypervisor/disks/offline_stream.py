@@ -30,7 +30,7 @@ _LENGTH = struct.Struct(">Q")
 _RANGE_HEADER = struct.Struct(">QQ")  # offset and length of data; length 0 ends the file
 
 BlockingProgressCallback = Callable[[int, int], bool]
-"""Progress callback, given the bytes done and the total. False cancels the transfer."""
+"""Receives the bytes done and the total. Returning False cancels the transfer."""
 
 
 class FileEntry(msgspec.Struct, frozen=True):
@@ -70,15 +70,15 @@ def send(
 
     :raises BlixardError: UNAVAILABLE if the connection is lost, or the target's error.
     """
-    letter = TransferManifest(files=_file_entries(files), notes=notes)
-    unique_files = [packed for packed in letter.files if not packed.same_as]
-    total = sum(_allocated_bytes(files[packed.name]) for packed in unique_files)
-    done, begun = 0, time.monotonic()
+    manifest = TransferManifest(files=_file_entries(files), notes=notes)
+    unique_files = [entry for entry in manifest.files if not entry.same_as]
+    total = sum(_allocated_bytes(files[entry.name]) for entry in unique_files)
+    done, started_at = 0, time.monotonic()
     try:
-        _send_message(sock, msgspec.msgpack.encode(letter))
-        for packed in unique_files:
-            with files[packed.name].open("rb") as file:
-                for offset, length in _slices(file.fileno(), packed.size_bytes):
+        _send_message(sock, msgspec.msgpack.encode(manifest))
+        for entry in unique_files:
+            with files[entry.name].open("rb") as file:
+                for offset, length in _slices(file.fileno(), entry.size_bytes):
                     if not on_progress(done, max(total, done)):
                         return False
                     if _has_reply(sock):  # an early reply is an error
@@ -87,7 +87,9 @@ def send(
                     _send_range(sock, file.fileno(), offset, length)
                     done += length
                     if bytes_per_second:
-                        time.sleep(max(0.0, begun + done / bytes_per_second - time.monotonic()))
+                        time.sleep(
+                            max(0.0, started_at + done / bytes_per_second - time.monotonic())
+                        )
             sock.sendall(_RANGE_HEADER.pack(0, 0))
         return _read_reply(sock) and on_progress(done, done)
     except (OSError, EOFError, msgspec.MsgspecError) as error:
@@ -101,15 +103,15 @@ def receive(sock: socket.socket, path_for: Callable[[str], Path]) -> TransferMan
     :raises BlixardError: if the transfer is incomplete.
     """
     try:
-        letter = msgspec.msgpack.decode(_receive_message(sock), type=TransferManifest)
-        for packed in letter.files:
-            if packed.same_as:
-                _link(path_for(packed.same_as), path_for(packed.name))
+        manifest = msgspec.msgpack.decode(_receive_message(sock), type=TransferManifest)
+        for entry in manifest.files:
+            if entry.same_as:
+                _link(path_for(entry.same_as), path_for(entry.name))
             else:
-                _receive_file(sock, path_for(packed.name), packed.size_bytes)
+                _receive_file(sock, path_for(entry.name), entry.size_bytes)
     except (OSError, EOFError, msgspec.MsgspecError) as error:
         raise _transfer_error(error) from error
-    return letter
+    return manifest
 
 
 def send_reply(sock: socket.socket, problem: BlixardError | None) -> None:
@@ -139,13 +141,13 @@ def _read_reply(sock: socket.socket) -> bool:
 
 
 def _file_entries(files: Mapping[str, Path]) -> tuple[FileEntry, ...]:
-    known: dict[tuple[int, int], str] = {}
-    packed = []
+    name_by_inode: dict[tuple[int, int], str] = {}
+    entries = []
     for name, path in files.items():
-        found = path.stat()
-        first = known.setdefault((found.st_dev, found.st_ino), name)
-        packed.append(FileEntry(name, found.st_size, "" if first == name else first))
-    return tuple(packed)
+        stat = path.stat()
+        first = name_by_inode.setdefault((stat.st_dev, stat.st_ino), name)
+        entries.append(FileEntry(name, stat.st_size, "" if first == name else first))
+    return tuple(entries)
 
 
 def _link(file: Path, other: Path) -> None:
@@ -163,20 +165,20 @@ def _receive_file(sock: socket.socket, path: Path, size_bytes: int) -> None:
     try:
         os.ftruncate(fd, size_bytes)
         while True:
-            offset, left = _RANGE_HEADER.unpack(_receive_exactly(sock, _RANGE_HEADER.size))
-            if not left:
+            offset, remaining = _RANGE_HEADER.unpack(_receive_exactly(sock, _RANGE_HEADER.size))
+            if not remaining:
                 break
-            if offset + left > size_bytes:
+            if offset + remaining > size_bytes:
                 raise BlixardError(
                     Code.INVALID_ARGUMENT,
                     f"{path.name} is larger than the size in the transfer manifest",
                 )
-            while left:
-                count = sock.recv_into(buffer, min(left, len(buffer)))
+            while remaining:
+                count = sock.recv_into(buffer, min(remaining, len(buffer)))
                 if not count:
                     raise EOFError("the connection closed in the middle of a file")
                 _pwrite(fd, buffer[:count], offset, path)
-                offset, left = offset + count, left - count
+                offset, remaining = offset + count, remaining - count
         os.fsync(fd)
         sync_directory(path.parent)
     finally:
@@ -225,8 +227,8 @@ def _receive_exactly(sock: socket.socket, count: int) -> bytes:
 
 
 def _allocated_bytes(path: Path) -> int:
-    found = path.stat()
-    return min(found.st_size, found.st_blocks * 512)
+    stat = path.stat()
+    return min(stat.st_size, stat.st_blocks * 512)
 
 
 def _transfer_error(error: Exception) -> BlixardError:

@@ -1,7 +1,8 @@
-"""Sets aside the disks that a VM left on this host when it failed over. Every function blocks.
+"""Keeps the disks that a VM left on this host when it failed over to another node.
 
-Nothing is copied. Each disk is renamed within its own directory tree, which may be a separate file
-system.
+These *old disks* may hold writes that never reached the replica. Nothing is copied. Volumes may be
+on a different file system than root disks, so each disk is renamed within its own directory tree.
+Every function blocks.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from blixard.hypervisor.host.files import (
 )
 from blixard.hypervisor.host.layout import Layout
 
-_STAT_BLOCK_BYTES = 512  # the unit of st_blocks, whatever the file system's is
+_STAT_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
 
 
 class OldDisks(NamedTuple):
@@ -29,7 +30,9 @@ class OldDisks(NamedTuple):
 
 
 def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -> OldDisks:
-    """Durably set the disks aside. Safe to repeat after a crash. Without a disk, keep nothing.
+    """Durably move a VM's disks to directories named after `key`. Safe to repeat after a crash.
+
+    If the VM has no disk on this host, its other files are removed.
 
     :param volumes: the name of each volume, by UUID.
     """
@@ -56,7 +59,7 @@ def remove(layout: Layout, key: str) -> None:
 
 
 def _rename(source: Path, destination: Path) -> None:
-    """Rename without overwriting; rename(2) protects only non-empty directories."""
+    """Rename without overwriting. rename(2) would replace a file or an empty directory."""
     if source.exists():
         if destination.exists():
             raise FileExistsError(0, "the destination already exists:", str(destination))

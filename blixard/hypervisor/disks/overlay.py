@@ -60,8 +60,8 @@ def inspect_overlay(overlay: Overlay) -> bool:
 async def grow_overlay(path: Path, size_bytes: int) -> None:
     """Durably grow the overlay of a stopped guest to `size_bytes`.
 
-    QEMU enlarges its tables first and writes the size into the header last, so whatever ends it
-    early leaves an image of the old size.
+    QEMU enlarges its tables first and writes the size into the header last, so an interruption at
+    any point leaves an image of the old size.
 
     Raises RESOURCE_EXHAUSTED when the disk is full, UNAVAILABLE when qemu-img did not finish in
     time or another process uses the image.
@@ -117,15 +117,15 @@ def check_existing(overlay: Overlay, header: Qcow2Header) -> None:
     """Raise FAILED_PRECONDITION unless the existing file matches `overlay`."""
     # A smaller overlay is accepted, because it is about to be grown.
     size_bytes = max(header.size_bytes, overlay.size_bytes)
-    for field, found, wanted in (
+    for field, actual, expected in (
         ("base_path", header.backing_path, overlay.base_path),
         ("base_format", header.backing_format, overlay.base_format),
         ("size_bytes", size_bytes, overlay.size_bytes),
     ):
-        if found != wanted:
+        if actual != expected:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the disk {overlay.path} was created with {found!r}, not {wanted!r}",
+                f"the disk {overlay.path} was created with {actual!r}, not {expected!r}",
                 field=f"overlay.{field}",
             )
 

@@ -18,7 +18,8 @@ from blixard.hypervisor.host.files import (
 class PendingFile:
     """A file that is unnamed until `publish`, and so disappears if the process exits first.
 
-    File systems without O_TMPFILE (NFS) get a partial file instead. Methods raise OSError.
+    File systems without O_TMPFILE, such as NFS, get a file with a temporary name instead. Methods
+    raise OSError.
     """
 
     def __init__(self, path: Path) -> None:

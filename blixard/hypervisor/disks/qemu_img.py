@@ -99,8 +99,8 @@ async def lend_to_sandbox(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
     """Open a file and make the sandbox user its owner for the duration of the context.
 
     QEMU reopens /dev/fd/N, which needs permission on the file but not on its directory. After a
-    crash the sandbox user still owns the file, but cannot list its directory. libvirt resets the
-    owner when the guest starts, and so does the next call of this function.
+    crash the sandbox user still owns the file, but cannot list the file's directory. libvirt resets
+    the owner when the guest starts, and so does the next call of this function.
 
     Raises FAILED_PRECONDITION if the file cannot be opened.
     """
@@ -153,7 +153,7 @@ async def run_on_file(
         file_bytes=os.fstat(fd).st_size + METADATA_BYTES,
     )
     try:
-        ended = await image_sandbox().run(program, arguments, fds=(fd,), limits=limits)
+        result = await image_sandbox().run(program, arguments, fds=(fd,), limits=limits)
     except FileNotFoundError as error:
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"{error.args[-1]} is not installed on this host"
@@ -162,9 +162,9 @@ async def run_on_file(
         raise BlixardError(
             Code.UNAVAILABLE, f"{program} did not finish within {timeout_seconds:g} s"
         ) from error
-    if ended.status != 0:
-        stderr = ended.stderr.decode("utf-8", "replace").replace(fd_path(fd), str(path))
-        raise exit_error(program, ended.status, stderr)
+    if result.status != 0:
+        stderr = result.stderr.decode("utf-8", "replace").replace(fd_path(fd), str(path))
+        raise exit_error(program, result.status, stderr)
 
 
 def exit_error(program: str, status: int, stderr: str) -> BlixardError:

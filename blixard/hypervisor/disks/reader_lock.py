@@ -16,8 +16,9 @@ GRACE_SECONDS = 10.0
 
 
 class ReaderHold:
-    """One reader's hold on the lock. `cleanup` is unwound at its end, before the next reader
-    runs.
+    """One reader's hold on the lock, which lasts for one read session.
+
+    The callbacks in `cleanup` run when the session ends, before the next reader starts.
     """
 
     def __init__(self) -> None:
@@ -64,12 +65,12 @@ class ReaderLock:
     @asynccontextmanager
     async def acquire(self, uuid: str) -> AsyncIterator[ReaderHold]:
         """Acquire the domain's reader lock. A reader is not preempted before it calls begin()."""
-        turn = await self._wait(uuid)
+        hold = await self._wait(uuid)
         try:
-            yield turn
+            yield hold
         finally:
-            await turn.end("the reader closed the checkpoint export")
-            if self._current.get(uuid, (None,))[0] is turn:
+            await hold.end("the reader closed the checkpoint export")
+            if self._current.get(uuid, (None,))[0] is hold:
                 del self._current[uuid]
 
     def begin(self, uuid: str, hold: ReaderHold, *, preemptible: bool = True) -> None:
@@ -101,9 +102,9 @@ class ReaderLock:
             async with queue:  # held by the first waiter
                 if current := self._current.get(uuid):
                     await self._preempt(uuid, current[0])
-                turn = ReaderHold()
-                self._current[uuid] = (turn, None)
-                return turn
+                hold = ReaderHold()
+                self._current[uuid] = (hold, None)
+                return hold
         finally:
             self._waiter_counts[uuid] -= 1
             if not self._waiter_counts[uuid]:
@@ -111,10 +112,10 @@ class ReaderLock:
 
     async def _preempt(self, uuid: str, hold: ReaderHold) -> None:
         await hold.started.wait()
-        _, since = self._current.get(uuid, (hold, None))
+        _, started_at = self._current.get(uuid, (hold, None))
         with suppress(TimeoutError):
             async with asyncio.timeout_at(
-                None if since is None else since + self.time_slice_seconds
+                None if started_at is None else started_at + self.time_slice_seconds
             ):
                 await hold.ended.wait()
         hold.stop_requested.set()

@@ -47,21 +47,24 @@ async def extract(
 
     `target` contains no snapshots. `copy` is deleted on success. Returns False if cancelled.
 
-    :param base_path: for a root disk, the base image of both files; None for a volume.
+    :param base_path: for a root disk, the overlay that names the base image of both files; None for
+        a volume.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
         qemu-img's message.
     """
     async with AsyncExitStack() as stack:
-        size, old, new = await _open_files(stack, copy, target, base_path)
+        size, source_fd, target_fd = await _open_files(stack, copy, target, base_path)
         arguments = ["convert", "-q", "-n", "-O", "qcow2"]
-        fds, base = [old, new], None
+        fds, base = [source_fd, target_fd], None
         if base_path is not None:
             fds.append(await stack.enter_async_context(_open_read_only(base_path.base_path)))
             base = _block_node(fds[-1], base_path.base_format)
             arguments += ["-B", fd_path(fds[-1]), "-F", base_path.base_format]
         if snapshot:
             arguments += ["-l", f"snapshot.name={snapshot}"]
-        arguments += [_json_filename(_block_node(fd, "qcow2", base)) for fd in (old, new)]
+        arguments += [
+            _json_filename(_block_node(fd, "qcow2", base)) for fd in (source_fd, target_fd)
+        ]
         if not await _run(arguments, fds, size, on_progress):
             return False
     await in_thread(lambda: _finish(copy, target))
@@ -73,16 +76,21 @@ async def create_thin_overlay(
 ) -> bool:
     """Create a root disk that stores the differences between standalone `copy` and the base.
 
-    The result and errors are as for `extract`.
+    `copy` is deleted on success. Returns False if cancelled, and raises the same errors as
+    `extract`.
     """
     target = Path(base_path.path)
     async with AsyncExitStack() as stack:
-        size, old, new = await _open_files(stack, copy, target, base_path)
+        size, source_fd, target_fd = await _open_files(stack, copy, target, base_path)
         base = await stack.enter_async_context(_open_read_only(base_path.base_path))
-        # An empty overlay reads like the copy, and a safe rebase preserves that content.
-        above = _json_filename(_block_node(new, "qcow2", _block_node(old, "qcow2")))
-        arguments = ["rebase", "-q", "-b", fd_path(base), "-F", base_path.base_format, above]
-        if not await _run(arguments, [old, new, base], size, on_progress):
+        # The new, empty overlay is opened with `copy` as its backing file, and so has the same
+        # content. A safe rebase onto the base image preserves that content by writing the
+        # differences into the overlay.
+        overlay_name = _json_filename(
+            _block_node(target_fd, "qcow2", _block_node(source_fd, "qcow2"))
+        )
+        arguments = ["rebase", "-q", "-b", fd_path(base), "-F", base_path.base_format, overlay_name]
+        if not await _run(arguments, [source_fd, target_fd, base], size, on_progress):
             return False
     await rebase_qcow2(partial_path(target), base_path.base_path, base_path.base_format)
     await in_thread(lambda: _finish(copy, target))
@@ -100,9 +108,11 @@ async def _open_files(
         () if base_path is None else ("-u", "-F", base_path.base_format, "-b", base_path.base_path)
     )
     await create_qcow2(partial_path(target), header.size_bytes, *base)
-    old = await stack.enter_async_context(lend_to_sandbox(copy, image_sandbox()))
-    new = await stack.enter_async_context(lend_to_sandbox(partial_path(target), image_sandbox()))
-    return header.size_bytes, old, new
+    source_fd = await stack.enter_async_context(lend_to_sandbox(copy, image_sandbox()))
+    target_fd = await stack.enter_async_context(
+        lend_to_sandbox(partial_path(target), image_sandbox())
+    )
+    return header.size_bytes, source_fd, target_fd
 
 
 def _finish(copy: Path, target: Path) -> None:
@@ -146,12 +156,12 @@ async def _run(
             read, written = (os.fstat(fd).st_blocks * 512 for fd in fds[:2])
             if not await on_progress(written, read):
                 return False
-        ended = await work
+        result = await work
     except TimeoutError as error:
         message = f"{QEMU_IMG} did not finish within {_TIMEOUT_SECONDS} s"
         raise BlixardError(Code.UNAVAILABLE, message) from error
     finally:
         await cancel_and_wait(work)
-    if ended.status:
-        raise exit_error(QEMU_IMG, ended.status, ended.stderr.decode("utf-8", "replace"))
+    if result.status:
+        raise exit_error(QEMU_IMG, result.status, result.stderr.decode("utf-8", "replace"))
     return True

@@ -1,9 +1,9 @@
 """Erases saved guest memory that would become readable when a qcow2 disk grows.
 
 An internal snapshot stores the guest's memory in the disk image, past the end of the virtual disk.
-A revert maps that area into the active image, and QEMU does not clear it when the disk grows. The
-area is overwritten before the disk grows, so a crash at any point exposes nothing. Snapshots keep
-their own copy. Format: QEMU, docs/interop/qcow2.txt.
+A revert maps that area into the active image, and QEMU does not clear the area when the disk grows,
+so the guest could read the old memory. The area is overwritten before the disk grows, so a crash at
+any point exposes nothing. Snapshots keep their own copy. Format: QEMU, docs/interop/qcow2.txt.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _OFFSET_MASK = 0x00FF_FFFF_FFFF_FE00
 _MAX_CLUSTER_BITS, _MAX_L1 = 21, 1 << 22
 _READS_AS_ZERO = 1
 _WRITE_BYTES = 16 << 20
-"""A running guest waits while QEMU executes one command."""
+"""The most that one command erases. It is small because a running guest waits for each command."""
 
 
 def erase_commands(path: Path) -> list[str]:
@@ -44,7 +44,10 @@ def erase_commands(path: Path) -> list[str]:
 
 
 def check_erased(path: Path) -> None:
-    """Raise FAILED_PRECONDITION if saved memory is left: QEMU's monitor hides write errors."""
+    """Raise FAILED_PRECONDITION if saved memory is left.
+
+    This check is needed because QEMU's monitor does not report a failed write.
+    """
     if erase_commands(path):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -72,8 +75,8 @@ def _saved_clusters(fd: int) -> Iterator[tuple[int, int]]:
             continue
         entries = _read_table(fd, table & _OFFSET_MASK, cluster_bytes // _ENTRY.size)
         for index, entry in enumerate(entries):
-            place = 0 if entry & _READS_AS_ZERO else entry & _OFFSET_MASK
-            if place and not zeros.startswith(os.pread(fd, cluster_bytes, place)):
+            file_offset = 0 if entry & _READS_AS_ZERO else entry & _OFFSET_MASK
+            if file_offset and not zeros.startswith(os.pread(fd, cluster_bytes, file_offset)):
                 yield table_index * table_span + index * cluster_bytes, cluster_bytes
 
 

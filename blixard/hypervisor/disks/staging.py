@@ -2,8 +2,9 @@
 
 The staging directory is next to the VM directories, so one rename turns it into the VM's directory.
 Volumes may be on another file system, so they are written next to their final paths. They are
-renamed before the VM is recorded, so that no worker finds a volume without its file. An empty
-marker file per volume in the staging directory allows cleanup if the VM is never created.
+renamed into place before the VM is added to the cluster state, so that no control loop finds a
+volume without its file. The staging directory has an empty marker file for each volume, so that the
+volumes can be removed if the VM is never created.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from blixard.hypervisor.host.files import (
 from blixard.hypervisor.host.layout import Layout, VmFiles
 
 STALE_SECONDS = 600.0
-"""The age after which a proposed command can no longer be applied."""
+"""The age after which the Raft command that creates the restored VM can no longer be applied."""
 _PREFIX, _VOLUME, _MARK = "restoring-", "volume-", "restored"
 
 
@@ -75,27 +76,28 @@ class Staging:
 
     def was_handed_over(self, vm_files: VmFiles) -> bool:
         """Return whether the VM's directory came from this restore."""
-        mark = vm_files.directory / _MARK
-        return mark.exists() and mark.read_bytes() == self.id.encode()
+        marker = vm_files.directory / _MARK
+        return marker.exists() and marker.read_bytes() == self.id.encode()
 
     def _volume_marker(self, uuid: str) -> Path:
         return self.files.directory / f"{_VOLUME}{uuid}.qcow2"
 
     @staticmethod
     def _volumes(files: VmFiles) -> list[str]:
-        found = files.directory.glob(f"{_VOLUME}*.qcow2")
-        return [path.stem.removeprefix(_VOLUME) for path in found]
+        markers = files.directory.glob(f"{_VOLUME}*.qcow2")
+        return [path.stem.removeprefix(_VOLUME) for path in markers]
 
 
 def find_stale(vms: Path) -> list[Staging]:
     """Return staging directories that are incomplete or old. Some may still be written to."""
-    found = []
+    stale = []
     for path in vms.glob(f"{_PREFIX}*"):
         try:
-            # Without the marker, no command was proposed.
+            # The marker is written before the command that creates the VM is proposed. A directory
+            # without the marker therefore belongs to no VM.
             age = time.time() - (path / _MARK).stat().st_mtime
         except FileNotFoundError:
             age = STALE_SECONDS
         if age >= STALE_SECONDS:
-            found.append(Staging(vms, path.name.removeprefix(_PREFIX)))
-    return found
+            stale.append(Staging(vms, path.name.removeprefix(_PREFIX)))
+    return stale

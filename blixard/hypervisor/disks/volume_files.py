@@ -21,7 +21,7 @@ from blixard.model.errors import BlixardError, Code
 async def create_volume(path: Path, size_bytes: int) -> None:
     """Create a sparse volume in which only the tables are allocated.
 
-    See blixard.hypervisor.contract.volumes.
+    The file appears atomically, and an existing file is left unchanged.
 
     Raises UNAVAILABLE when qemu-img did not finish in time.
     """

@@ -64,12 +64,12 @@ class FakeAgents:
                 Code.NOT_FOUND, f"VM {name} has no program {command.argv[0]!r}", field="command"
             )
         loop = asyncio.get_running_loop()
-        until = loop.time() + command.timeout_seconds
+        deadline = loop.time() + command.timeout_seconds
         printed = {"stdout": 0, "stderr": 0}
         for step in program(command):
             self._check(uuid)
             if isinstance(step, float):
-                await asyncio.sleep(max(0.0, min(step, until - loop.time())))
+                await asyncio.sleep(max(0.0, min(step, deadline - loop.time())))
             elif isinstance(step, GuestExit):
                 yield step
                 return
@@ -81,7 +81,7 @@ class FakeAgents:
             if max(printed.values()) > OUTPUT_BYTES_MAX:
                 yield GuestExit(signal=9, truncated=True)
                 return
-            if loop.time() >= until:
+            if loop.time() >= deadline:
                 raise BlixardError(
                     Code.DEADLINE_EXCEEDED,
                     f"the command in VM {name} was killed: it ran longer than "
@@ -121,9 +121,9 @@ class FakeAgents:
         if file is None:
             raise _path_error(path, name, "does not exist", Code.NOT_FOUND)
         yield GuestFile(size_bytes=len(file.content), mode=file.mode)
-        for at in range(0, len(file.content), READ_BYTES):
+        for offset in range(0, len(file.content), READ_BYTES):
             self._check(uuid)
-            yield file.content[at : at + READ_BYTES]
+            yield file.content[offset : offset + READ_BYTES]
         yield _file_metadata(file)
 
     async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
@@ -139,20 +139,27 @@ class FakeAgents:
         archive = b"".join([data async for data in body])
         self._check(uuid)
         try:
-            new = _unpack_archive(archive, path)
+            unpacked = _unpack_archive(archive, path)
         except tarfile.TarError as error:
             raise _path_error(
                 path, name, f"cannot be copied: {error}", field="directory"
             ) from error
-        for at, file in new.items():
-            exists = at in files or at in _DIRECTORIES
-            if exists and self._is_directory(uuid, at) != (file.kind == tarfile.DIRTYPE):
+        for member_path, file in unpacked.items():
+            exists = member_path in files or member_path in _DIRECTORIES
+            if exists and self._is_directory(uuid, member_path) != (file.kind == tarfile.DIRTYPE):
                 text = (
-                    f"was not changed: {at} is a directory on one side of the copy but not on the "
+                    f"was not changed: {member_path} is a directory on one side of the copy but "
+                    "not on the "
                     "other"
                 )
                 raise _path_error(path, name, text, field="directory")
-        files.update({at: file for at, file in new.items() if not self._is_directory(uuid, at)})
+        files.update(
+            {
+                member_path: file
+                for member_path, file in unpacked.items()
+                if not self._is_directory(uuid, member_path)
+            }
+        )
         return _file_metadata(_File(archive, 0o600))
 
     async def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
@@ -165,9 +172,9 @@ class FakeAgents:
             raise _path_error(path, name, "does not exist", Code.NOT_FOUND, field="directory")
         archive = _File(_pack_archive(files, path), 0o600)
         yield GuestFile(size_bytes=len(archive.content), mode=archive.mode)
-        for at in range(0, len(archive.content), READ_BYTES):
+        for offset in range(0, len(archive.content), READ_BYTES):
             self._check(uuid)
-            yield archive.content[at : at + READ_BYTES]
+            yield archive.content[offset : offset + READ_BYTES]
         yield _file_metadata(archive)
 
     def _is_directory(self, uuid: str, path: str) -> bool:
@@ -176,24 +183,24 @@ class FakeAgents:
 
 
 def _unpack_archive(archive: bytes, path: str) -> dict[str, _File]:
-    found = {path: _File(b"", 0o755, tarfile.DIRTYPE)}
+    files = {path: _File(b"", 0o755, tarfile.DIRTYPE)}
     with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
         for member in tar:
             file = tar.extractfile(member) if member.isreg() or member.islnk() else None
-            found[posixpath.normpath(f"{path}/{member.name}")] = (
+            files[posixpath.normpath(f"{path}/{member.name}")] = (
                 _File(b"", member.mode, member.type, member.linkname)
                 if file is None
                 else _File(file.read(), member.mode)
             )
-    return found
+    return files
 
 
 def _pack_archive(files: Mapping[str, _File], path: str) -> bytes:
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
-        for at, file in sorted(files.items()):
-            if posixpath.commonpath((at, path)) == path:
-                member = tarfile.TarInfo(posixpath.relpath(at, path))
+        for member_path, file in sorted(files.items()):
+            if posixpath.commonpath((member_path, path)) == path:
+                member = tarfile.TarInfo(posixpath.relpath(member_path, path))
                 member.type, member.linkname = file.kind, file.link
                 member.mode, member.size = file.mode, len(file.content)
                 tar.addfile(member, io.BytesIO(file.content))
@@ -240,8 +247,8 @@ def _cat(command: GuestCommand) -> list[_Step]:
 
 
 def _env(command: GuestCommand) -> list[_Step]:
-    known: Mapping[str, str] = {**ENVIRONMENT, **command.environment}
-    return [GuestOutput(stdout="".join(f"{k}={v}\n" for k, v in known.items()).encode())]
+    environment: Mapping[str, str] = {**ENVIRONMENT, **command.environment}
+    return [GuestOutput(stdout="".join(f"{k}={v}\n" for k, v in environment.items()).encode())]
 
 
 def _sleep(command: GuestCommand) -> list[_Step]:

@@ -61,8 +61,8 @@ class FakeBackend(
         await self.reader_lock.end_all("the backend was closed")
         for uuid in (*self._consoles, *(uuid for uuid, _ in self._displays)):
             self._end_console(uuid)
-        for guest in self._shutdown_tasks:
-            guest.cancel()
+        for task in self._shutdown_tasks:
+            task.cancel()
         for outcome in await asyncio.gather(*self._shutdown_tasks, return_exceptions=True):
             if isinstance(outcome, Exception):
                 raise outcome
@@ -94,17 +94,17 @@ class FakeBackend(
         self.dns_names = dict(names)
 
     async def _define(self, domain: Domain) -> None:
-        known = self._records.get(domain.uuid)
-        if known is not None:
-            domain = msgspec.structs.replace(domain, name=known.domain.name)
+        existing = self._records.get(domain.uuid)
+        if existing is not None:
+            domain = msgspec.structs.replace(domain, name=existing.domain.name)
         self._check_name(domain)
-        if known is not None and known.domain.directory != domain.directory:
-            raise _wrong_directory_error(known.domain, domain.directory)
+        if existing is not None and existing.domain.directory != domain.directory:
+            raise _wrong_directory_error(existing.domain, domain.directory)
         async with prepare_storage(domain, make_placeholder):
             self._inject_fault("define:commit", domain.uuid)
             size = await asyncio.to_thread(placeholder_bytes, Path(domain.overlay.path))
             record = msgspec.structs.replace(
-                known or DomainRecord(domain=domain), domain=domain, disk_bytes=size, reverting=0
+                existing or DomainRecord(domain=domain), domain=domain, disk_bytes=size, reverting=0
             )
             async with self._name_lock:
                 self._check_name(domain)
@@ -114,16 +114,23 @@ class FakeBackend(
         record = self._require_record(domain.uuid)
         if record.state in ACTIVE_STATES and record.booted is not None:
             check_bridges(domain.nics, self._networks, self.faults.has_bridge)
-            balloon = self._has_balloon(domain.uuid)
+            has_balloon = self._has_balloon(domain.uuid)
             if record.booted.disks != domain.disks:
                 await self.reader_lock.end(domain.uuid, "a volume is being attached or detached")
-            before = apply_resize(record.booted, domain, has_balloon=balloon)
-            booted, held = apply_live_changes(before, domain), apply_without_detach(before, domain)
-            keeps = len(held.disks) > len(booted.disks) and self.faults.keeps_disks(domain.uuid)
+            resized = apply_resize(record.booted, domain, has_balloon=has_balloon)
+            booted, with_all_disks = (
+                apply_live_changes(resized, domain),
+                apply_without_detach(resized, domain),
+            )
+            keeps_disks = len(with_all_disks.disks) > len(booted.disks) and self.faults.keeps_disks(
+                domain.uuid
+            )
             await asyncio.to_thread(fake_volumes.check_volumes, domain)
-            await self._save(msgspec.structs.replace(record, booted=held if keeps else booted))
-            if keeps:
-                raise not_released_error(domain, held)
+            await self._save(
+                msgspec.structs.replace(record, booted=with_all_disks if keeps_disks else booted)
+            )
+            if keeps_disks:
+                raise not_released_error(domain, with_all_disks)
 
     async def _rename(self, uuid: str, name: str) -> None:
         record = self._require_record(uuid)
@@ -135,12 +142,12 @@ class FakeBackend(
 
     async def discard_foreign(self, name: str, is_orphaned: OrphanPredicate) -> None:
         self._begin_call("discard_foreign")
-        found = require_discardable(await self.list_foreign(is_orphaned), name)
-        record = self._require_record(found.uuid)
+        orphan = require_discardable(await self.list_foreign(is_orphaned), name)
+        record = self._require_record(orphan.uuid)
         if record.state in ACTIVE_STATES:
             message = f"domain {name} is running: shut it down first"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
-        await self._undefine(found.uuid, record.domain.directory)
+        await self._undefine(orphan.uuid, record.domain.directory)
 
     async def _undefine(self, uuid: str, directory: str) -> None:
         self._incoming.pop(uuid, None)

@@ -89,9 +89,9 @@ class FakeCheckpoints(FakeDomains):
     ) -> AsyncIterator[CheckpointExport]:
         check_chain(chain)
         self._begin_call("checkpoint", check_uuid(uuid))
-        async with self.reader_lock.acquire(uuid) as turn:
+        async with self.reader_lock.acquire(uuid) as hold:
             yield await self._serial.run(
-                uuid, self._take_checkpoint(uuid, chain, since, quiesce, turn)
+                uuid, self._take_checkpoint(uuid, chain, since, quiesce, hold)
             )
 
     async def chains(self, uuid: str) -> frozenset[str]:
@@ -147,12 +147,12 @@ class FakeCheckpoints(FakeDomains):
             if problem := await asyncio.to_thread(content.find_damage, path):
                 raise damaged_disk_error(path, problem)
         disks = await asyncio.to_thread(lambda: {path: DiskContent(path) for path in paths})
-        known = {} if self.faults.loses_checkpoints(uuid) else record.checkpoints
-        marks = known.get(since, {}) if chain_of(since) == chain else {}
+        checkpoints = {} if self.faults.loses_checkpoints(uuid) else record.checkpoints
+        positions = checkpoints.get(since, {}) if chain_of(since) == chain else {}
         name = new_checkpoint_name(chain)
         kept = {
-            checkpoint: disk_marks
-            for checkpoint, disk_marks in known.items()
+            checkpoint: disk_positions
+            for checkpoint, disk_positions in checkpoints.items()
             if chain_of(checkpoint) != chain or checkpoint == since
         }
         kept[name] = {Path(path).name: (*disk.position,) for path, disk in disks.items()}
@@ -163,8 +163,8 @@ class FakeCheckpoints(FakeDomains):
             self._inject_fault("checkpoint:read", uuid)
 
         def reader(path: str) -> _Reader:
-            mark = marks.get(Path(path).name)
-            return _Reader(disks[path], None if mark is None else LogPosition(*mark), check)
+            position = positions.get(Path(path).name)
+            return _Reader(disks[path], None if position is None else LogPosition(*position), check)
 
         has_agent = record.state is DomainState.RUNNING and not self.faults.lacks_agent(uuid)
         freezes = quiesce and has_agent
@@ -184,8 +184,8 @@ class FakeCheckpoints(FakeDomains):
     async def _delete_chain(self, uuid: str, chain: str) -> None:
         record = self._require_record(uuid)
         kept = {
-            checkpoint: disk_marks
-            for checkpoint, disk_marks in record.checkpoints.items()
+            checkpoint: disk_positions
+            for checkpoint, disk_positions in record.checkpoints.items()
             if chain_of(checkpoint) != chain
         }
         await self._save_silently(replace(record, checkpoints=kept))
@@ -211,9 +211,9 @@ def _prepare_for_writing(path: Path, size_bytes: int, base: Overlay | None) -> i
         fake_volumes.grow_volume(path, size_bytes)
     else:
         make_directory(path.parent)
-        had = placeholder_bytes(path) if path.exists() else 0
-        overlay = replace(base, path=str(path), size_bytes=max(had, size_bytes))
-        if not is_placeholder(overlay) or had < size_bytes:
+        current_bytes = placeholder_bytes(path) if path.exists() else 0
+        overlay = replace(base, path=str(path), size_bytes=max(current_bytes, size_bytes))
+        if not is_placeholder(overlay) or current_bytes < size_bytes:
             write_placeholder(overlay)
     content.truncate_torn_record(path)
     return DiskContent(path).size_bytes

@@ -58,15 +58,16 @@ class FakeClones(FakeDomains):
         await asyncio.to_thread(
             disk_clone.check_files, Path(root), domain, clone_source, is_placeholder
         )
-        held: dict[str, bytes] = {}
+        snapshot_contents: dict[str, bytes] = {}
         if clone_source.snapshot:
             snapshots = await asyncio.to_thread(self._snapshot_files.load, clone_source.uuid)
-            if (kept := snapshots.get(clone_source.snapshot)) is None:
+            if (snapshot := snapshots.get(clone_source.snapshot)) is None:
                 raise disk_clone.missing_snapshot_error(clone_source)
-            held = {**kept.volumes, root: kept.overlay}
+            snapshot_contents = {**snapshot.volumes, root: snapshot.overlay}
         files = {**clone_source.volumes, root: domain.overlay.path}
         return await asyncio.to_thread(
             lambda: {
-                copy: held.get(path) or Path(path).read_bytes() for path, copy in files.items()
+                copy: snapshot_contents.get(path) or Path(path).read_bytes()
+                for path, copy in files.items()
             }
         )

@@ -24,7 +24,7 @@ _RECORD = struct.Struct(">8sQQ?")  # magic, offset, length, zeros; then the data
 
 
 class LogPosition(NamedTuple):
-    """A position in a disk's write log, with a CRC that distinguishes the log from other disks."""
+    """A position in a disk's write log. The CRC distinguishes the logs of different disks."""
 
     length: int
     crc: int
@@ -69,20 +69,20 @@ class DiskContent:
 
     def written_extents(self, since: LogPosition | None = None) -> list[Extent]:
         """Return the blocks written after `since`, or all written blocks if `since` is None."""
-        found: list[Extent] = []
+        written: list[Extent] = []
         for logged_write in self._writes:
             if since is None or logged_write.end > since.length:
-                found = extents.union(found, [logged_write.extent])
-        return extents.align_to_blocks(found, self.size_bytes)
+                written = extents.union(written, [logged_write.extent])
+        return extents.align_to_blocks(written, self.size_bytes)
 
     def read(self, offset: int, length: int) -> bytes:
         """Read bytes as a guest would see them. A root disk's base image is treated as raw."""
         data = bytearray(self._read_base(offset, length))
-        for extent, at in self._writes:
+        for extent, position in self._writes:
             start = max(offset, extent.offset)
             count = min(offset + length, extent.offset + extent.length) - start
             if count > 0:
-                source = at + start - extent.offset
+                source = position + start - extent.offset
                 part = bytes(count) if extent.zero else self._body[source : source + count]
                 data[start - offset : start - offset + count] = part
         return bytes(data)
@@ -97,25 +97,25 @@ class DiskContent:
             with suppress(FileNotFoundError):
                 image_bytes = Path(self._base).stat().st_size
         written = self.written_extents()
-        looked_at = [
+        to_compare = [
             *(extent for extent in written if not extent.zero),
             *extents.intersect(
                 written, extents.align_to_blocks([Extent(0, image_bytes)], self.size_bytes)
             ),
         ]
-        found = {}
-        candidates = extents.merge(Extent(extent.offset, extent.length) for extent in looked_at)
+        differing = {}
+        candidates = extents.merge(Extent(extent.offset, extent.length) for extent in to_compare)
         for offset, length, _ in extents.split_for_reading(candidates, BLOCK_BYTES):
             if (block := self.read(offset, length)) != self._read_base(offset, length):
-                found[offset] = block if block.strip(b"\0") else b""
-        return found
+                differing[offset] = block if block.strip(b"\0") else b""
+        return differing
 
     def _read_base(self, offset: int, length: int) -> bytes:
-        found = b""
+        data = b""
         if self._base:
             with suppress(FileNotFoundError), Path(self._base).open("rb") as image:
-                found = os.pread(image.fileno(), length, offset)
-        return found.ljust(length, b"\0")
+                data = os.pread(image.fileno(), length, offset)
+        return data.ljust(length, b"\0")
 
 
 def write(path: Path | str, offset: int, data: bytes | memoryview) -> None:
@@ -160,14 +160,14 @@ def _append(path: Path | str, record: bytes) -> None:
 
 
 def _parse_writes(body: bytes) -> list[_Write]:
-    at = body.find(_MAGIC)
-    at = len(body) if at < 0 else at
-    found = [_Write(Extent(0, at), 0)] if at else []
-    while at + _RECORD.size <= len(body):
-        magic, offset, length, zeros = _RECORD.unpack_from(body, at)
-        at += _RECORD.size
-        if magic != _MAGIC or (not zeros and at + length > len(body)):
+    position = body.find(_MAGIC)
+    position = len(body) if position < 0 else position
+    writes = [_Write(Extent(0, position), 0)] if position else []
+    while position + _RECORD.size <= len(body):
+        magic, offset, length, zeros = _RECORD.unpack_from(body, position)
+        position += _RECORD.size
+        if magic != _MAGIC or (not zeros and position + length > len(body)):
             break
-        found.append(_Write(Extent(offset, length, zeros), at))
-        at += 0 if zeros else length
-    return found
+        writes.append(_Write(Extent(offset, length, zeros), position))
+        position += 0 if zeros else length
+    return writes

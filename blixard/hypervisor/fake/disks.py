@@ -83,8 +83,8 @@ class FakeDisks(FakeDomains):
         self, is_orphaned: OrphanPredicate = never_orphaned
     ) -> tuple[ForeignDomain, ...]:
         self._begin_call("foreign")
-        found = [*self.foreign_domains, *map(_as_orphan, self._orphaned_records(is_orphaned))]
-        return tuple(sorted(found, key=lambda domain: domain.name))
+        domains = [*self.foreign_domains, *map(_as_orphan, self._orphaned_records(is_orphaned))]
+        return tuple(sorted(domains, key=lambda domain: domain.name))
 
     def _orphaned_records(self, is_orphaned: OrphanPredicate) -> list[DomainRecord]:
         records = self._records.values()

@@ -20,7 +20,7 @@ _OK = bytes(4)
 _PIXEL_FORMAT = struct.pack(">BBBBHHHBBBxxx", 32, 24, 0, 1, 255, 255, 255, 16, 8, 0)
 _SET_ENCODINGS, _UPDATE_REQUEST, _CUT_TEXT = 2, 3, 6
 _LENGTHS = {0: 20, _SET_ENCODINGS: 4, _UPDATE_REQUEST: 10, 4: 8, 5: 6, _CUT_TEXT: 8}
-"""By message type, the length of a viewer's message, or of its fixed part if the length varies."""
+"""The length of each type of viewer message, or of its fixed part if the length varies."""
 
 
 def _serve(name: str) -> Generator[tuple[bytes, int], bytes, bytes]:

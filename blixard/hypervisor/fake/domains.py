@@ -78,7 +78,7 @@ class FakeDomains:
         self._events = EventQueue()
         self._serial = KeyedQueue()
         self.reader_lock = ReaderLock()
-        self._name_lock = asyncio.Lock()  # two new domains must not take one name at once
+        self._name_lock = asyncio.Lock()  # keeps two domains from taking the same name concurrently
         self._shutdown_tasks: set[asyncio.Task[None]] = set()
         self._consoles: dict[str, FakeConsole] = {}
         self._agents = FakeAgents(self._check_agent)
@@ -88,9 +88,8 @@ class FakeDomains:
         self._aborted_migrations: set[str] = set()  # outgoing migrations that were cancelled
         self._opened = False
         self.dns_names: dict[str, str] = {}  # the DNS names on the nat network, by address
-        self.foreign_domains: list[
-            ForeignDomain
-        ] = []  # simulated foreign domains with raw disk files
+        # Simulated foreign domains (domains that Blixard does not manage), with raw disk files.
+        self.foreign_domains: list[ForeignDomain] = []
 
     @property
     def name(self) -> str:
@@ -169,28 +168,28 @@ class FakeDomains:
 
 
 def _observation(record: DomainRecord, networks: NetworkTable, *, has_agent: bool) -> Observation:
-    on = record.state in ACTIVE_STATES
+    active = record.state in ACTIVE_STATES
     booted = record.booted or record.domain
     platform = booted.platform
-    cards = record.domain.nics + (booted.nics if on else ())
+    nics = record.domain.nics + (booted.nics if active else ())
     return Observation(
         uuid=record.domain.uuid,
         name=record.domain.name,
         state=record.state,
         reason=record.reason,
         revision=record.domain.revision,
-        addresses=guest_addresses(booted.nics, networks) if on else (),
-        pid=record.boots if on else None,
+        addresses=guest_addresses(booted.nics, networks) if active else (),
+        pid=record.boots if active else None,
         disk_bytes=record.disk_bytes or None,
-        running_revision=booted.revision if on else None,
-        boot_revision=(record.boot_revision or None) if on else None,
-        agent_connected=on and has_agent,
-        macs=tuple(sorted({nic.mac for nic in cards})),
-        vcpus=booted.vcpus if on else None,
-        memory_mib=booted.memory_mib if on else None,
-        max_memory_mib=(booted.max_memory_mib or booted.memory_mib) if on else None,
+        running_revision=booted.revision if active else None,
+        boot_revision=(record.boot_revision or None) if active else None,
+        agent_connected=active and has_agent,
+        macs=tuple(sorted({nic.mac for nic in nics})),
+        vcpus=booted.vcpus if active else None,
+        memory_mib=booted.memory_mib if active else None,
+        max_memory_mib=(booted.max_memory_mib or booted.memory_mib) if active else None,
         reverting=record.reverting,
-        machine="" if not on else MACHINE if platform is None else platform.machine,
-        platform=platform.number if on and platform is not None else 0,
-        leased=leases(booted.nics, networks) if on else {},
+        machine="" if not active else MACHINE if platform is None else platform.machine,
+        platform=platform.number if active and platform is not None else 0,
+        leased=leases(booted.nics, networks) if active else {},
     )

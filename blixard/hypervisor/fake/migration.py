@@ -117,12 +117,12 @@ class FakeMigration(FakeDomains):
     async def live_migration_blocker(self, uuid: str) -> str:
         self._begin_call("why_not_live", check_uuid(uuid))
         record = self._require_record(uuid)
-        kept = await asyncio.to_thread(self._snapshot_files.load, uuid)
-        return f"{record.domain.name} has the snapshots {', '.join(kept)}" if kept else ""
+        snapshots = await asyncio.to_thread(self._snapshot_files.load, uuid)
+        return f"{record.domain.name} has the snapshots {', '.join(snapshots)}" if snapshots else ""
 
     async def _receive(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
-        if (known := self._records.get(domain.uuid)) is not None:
-            if known.state is DomainState.RUNNING:
+        if (existing := self._records.get(domain.uuid)) is not None:
+            if existing.state is DomainState.RUNNING:
                 raise already_running_error(domain.uuid)
             await asyncio.to_thread(self._store.remove, domain.uuid)
             del self._records[domain.uuid]
@@ -175,9 +175,9 @@ class FakeMigration(FakeDomains):
         on_progress: Callable[[MigrationProgress], None],
     ) -> bool:
         uuid, total = record.domain.uuid, record.disk_bytes
-        standing = replace(record, state=DomainState.PAUSED, reason=REASON_MIGRATING)
+        paused = replace(record, state=DomainState.PAUSED, reason=REASON_MIGRATING)
         if record.state is DomainState.RUNNING:
-            await self._save(standing)
+            await self._save(paused)
         on_progress(
             MigrationProgress(stage=MigrationStage.SWITCHING, bytes_done=total, bytes_total=total)
         )
@@ -235,8 +235,8 @@ class FakeMigration(FakeDomains):
             self._inject_fault("send:disks", uuid)
             if uuid in self._aborted_migrations:
                 return False
-            kept = await asyncio.to_thread(self._snapshot_files.load, uuid)
-            await target._accept_offline(record, kept)
+            snapshots = await asyncio.to_thread(self._snapshot_files.load, uuid)
+            await target._accept_offline(record, snapshots)
             self._inject_fault("send:answered", uuid)
             on_progress(
                 MigrationProgress(stage=MigrationStage.DISKS, bytes_done=total, bytes_total=total)
@@ -253,8 +253,8 @@ class FakeMigration(FakeDomains):
     ) -> None:
         domain = self._incoming.pop(record.domain.uuid)
         await asyncio.to_thread(_copy_disks, record.domain, domain)
-        for kept in snapshots.values():
-            relocated = relocate_snapshot(kept, domain)
+        for snapshot in snapshots.values():
+            relocated = relocate_snapshot(snapshot, domain)
             await asyncio.to_thread(self._snapshot_files.save, domain.uuid, relocated)
         await self._save(replace(record, domain=domain, booted=None, reason=REASON_ARRIVED))
 
@@ -271,7 +271,7 @@ def relocate_snapshot(snapshot: StoredSnapshot, target: Domain) -> StoredSnapsho
     """Return a snapshot with its paths rewritten for the domain on the target host. No I/O."""
     old = snapshot.record.domain
     volumes = {disk.name: disk.path for disk in target.disks}
-    moved = {disk.path: volumes.get(disk.name, disk.path) for disk in old.disks}
+    new_paths = {disk.path: volumes.get(disk.name, disk.path) for disk in old.disks}
     overlay = replace(old.overlay, path=target.overlay.path, base_path=target.overlay.base_path)
     domain = replace(
         old,
@@ -280,7 +280,7 @@ def relocate_snapshot(snapshot: StoredSnapshot, target: Domain) -> StoredSnapsho
         overlay=overlay,
         seed=target.seed,
         console_log=target.console_log,
-        disks=tuple(replace(disk, path=moved[disk.path]) for disk in old.disks),
+        disks=tuple(replace(disk, path=new_paths[disk.path]) for disk in old.disks),
         cdrom=target.cdrom,
         drivers=target.drivers,
     )
@@ -291,7 +291,7 @@ def relocate_snapshot(snapshot: StoredSnapshot, target: Domain) -> StoredSnapsho
         snapshot,
         record=replace(snapshot.record, domain=domain, booted=booted),
         overlay=line + b"\n" + written,
-        volumes={moved.get(path, path): text for path, text in snapshot.volumes.items()},
+        volumes={new_paths.get(path, path): text for path, text in snapshot.volumes.items()},
     )
 
 
@@ -310,5 +310,5 @@ def _copy_disks(source_domain: Domain, target_domain: Domain) -> None:
 def _copy_guest_writes(source: Path, copy: Path) -> None:
     """Copy the guest's writes but not the first line, which contains host-specific paths."""
     written = source.read_bytes().partition(b"\n")[2]
-    own = copy.read_bytes().partition(b"\n")[0]
-    copy.write_bytes(own + b"\n" + written)
+    header = copy.read_bytes().partition(b"\n")[0]
+    copy.write_bytes(header + b"\n" + written)

@@ -15,26 +15,26 @@ def check_bridges(
     nics: Sequence[Nic], networks: NetworkTable, has_bridge: Callable[[str], bool]
 ) -> None:
     """Raise FAILED_PRECONDITION for a NIC on a bridge that the host lacks."""
-    for place, nic in enumerate(nics):
+    for index, nic in enumerate(nics):
         bridge = networks.bridges.get(nic.network)
         if bridge is not None and not has_bridge(bridge):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"network {nic.network!r} uses the bridge {bridge!r}, which does not exist on "
                 "this host",
-                field=f"nics.{place}.network",
+                field=f"nics.{index}.network",
             )
 
 
 def guest_addresses(nics: Sequence[Nic], networks: NetworkTable) -> tuple[str, ...]:
     """Return the addresses that a running guest would get from DHCP, in NIC order."""
-    found = []
+    addresses = []
     for nic in nics:
         if nic.network == USER_NETWORK:
-            found.append(USER_NETWORK_ADDRESS)
+            addresses.append(USER_NETWORK_ADDRESS)
         elif nic.network == NAT_NETWORK:
-            found.append(_lease_address(nic, networks.nat_subnet))
-    return tuple(dict.fromkeys(found))
+            addresses.append(_lease_address(nic, networks.nat_subnet))
+    return tuple(dict.fromkeys(addresses))
 
 
 def leases(nics: Sequence[Nic], networks: NetworkTable) -> dict[str, str]:

@@ -25,14 +25,14 @@ def is_placeholder(overlay: Overlay) -> bool:
         return False
     size = placeholder_bytes(path)
     base = _first_line(path).partition(" bytes on ")[2]
-    for field, found, wanted in (
+    for field, actual, expected in (
         ("size_bytes", max(size, overlay.size_bytes), overlay.size_bytes),
         ("base_path", base, overlay.base_path),
     ):
-        if found != wanted:
+        if actual != expected:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the disk {path} was created with {found!r}, not {wanted!r}",
+                f"the disk {path} was created with {actual!r}, not {expected!r}",
                 field=f"overlay.{field}",
             )
     return True

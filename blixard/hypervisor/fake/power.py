@@ -98,10 +98,11 @@ class FakePower(FakeDomains):
             self._schedule_power_off(uuid, record.boots)
 
     def _schedule_power_off(self, uuid: str, boot: int) -> None:
-        # The task stays in _guests while it runs. A failed task stays too, so that close() raises.
-        guest = asyncio.get_running_loop().create_task(self._power_off(uuid, boot))
-        self._shutdown_tasks.add(guest)
-        guest.add_done_callback(self._on_power_off_done)
+        # The task stays in `_shutdown_tasks` while it runs. A failed task stays there too, so that
+        # close() raises the task's exception.
+        task = asyncio.get_running_loop().create_task(self._power_off(uuid, boot))
+        self._shutdown_tasks.add(task)
+        task.add_done_callback(self._on_power_off_done)
 
     def _on_power_off_done(self, task: asyncio.Task[None]) -> None:
         if task.cancelled() or task.exception() is None:

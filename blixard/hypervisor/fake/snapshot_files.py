@@ -53,13 +53,13 @@ class SnapshotFiles:
 
     def load(self, uuid: str) -> dict[str, StoredSnapshot]:
         """Return a domain's snapshots by name, skipping any that are removed concurrently."""
-        kept = []
+        snapshots = []
         # The domain's directory is missing while the domain is being removed.
         with file_errors("reading fake snapshots"), suppress(FileNotFoundError):
             for file in sorted(self._directory(uuid).glob("*.json")):
                 with suppress(FileNotFoundError):
-                    kept.append(msgspec.json.decode(file.read_bytes(), type=StoredSnapshot))
-        return {snapshot.name: snapshot for snapshot in kept}
+                    snapshots.append(msgspec.json.decode(file.read_bytes(), type=StoredSnapshot))
+        return {snapshot.name: snapshot for snapshot in snapshots}
 
     def save(self, uuid: str, snapshot: StoredSnapshot) -> None:
         """Save a snapshot atomically."""

@@ -29,12 +29,12 @@ class FakeSnapshots(FakeDomains):
     async def snapshots(self, uuid: str) -> tuple[ObservedSnapshot, ...]:
         self._begin_call("snapshots", check_uuid(uuid))
         self._require_record(uuid)
-        kept = await asyncio.to_thread(self._snapshot_files.load, uuid)
+        snapshots = await asyncio.to_thread(self._snapshot_files.load, uuid)
         return tuple(
             ObservedSnapshot(
                 name=snapshot.name, power=snapshot.power, created_at_ms=snapshot.created_at_ms
             )
-            for _, snapshot in sorted(kept.items())
+            for _, snapshot in sorted(snapshots.items())
         )
 
     async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
@@ -63,7 +63,7 @@ class FakeSnapshots(FakeDomains):
             return
         await self.reader_lock.end(uuid, "a snapshot is being taken")
         overlay = await asyncio.to_thread(Path(record.domain.overlay.path).read_bytes)
-        kept = StoredSnapshot(
+        snapshot = StoredSnapshot(
             name=name,
             description=description,
             created_at_ms=int(time.time() * 1000),
@@ -71,7 +71,7 @@ class FakeSnapshots(FakeDomains):
             overlay=overlay,
             volumes=await asyncio.to_thread(_read_volumes, record),
         )
-        await asyncio.to_thread(self._snapshot_files.save, uuid, kept)
+        await asyncio.to_thread(self._snapshot_files.save, uuid, snapshot)
         self._inject_fault("snapshot_create:done", uuid)
 
     async def _delete(self, uuid: str, name: str) -> None:
@@ -82,19 +82,19 @@ class FakeSnapshots(FakeDomains):
         await self._save(replace(self._require_record(uuid), reverting=request_number))
 
     async def _revert(self, uuid: str, name: str, run: bool | None) -> None:
-        now = self._require_record(uuid)
-        kept = (await asyncio.to_thread(self._snapshot_files.load, uuid)).get(name)
-        if kept is None:
+        current = self._require_record(uuid)
+        snapshot = (await asyncio.to_thread(self._snapshot_files.load, uuid)).get(name)
+        if snapshot is None:
             raise BlixardError(
                 Code.NOT_FOUND, f"domain {uuid} has no snapshot {name!r}", field="snapshot"
             )
         await self.reader_lock.end(uuid, "the domain is being reverted to a snapshot")
-        await self._save(replace(now, checkpoints={}))
+        await self._save(replace(current, checkpoints={}))
         self._end_console(uuid)
-        await asyncio.to_thread(write_private, Path(now.domain.overlay.path), kept.overlay)
-        for path, text in kept.volumes.items():
+        await asyncio.to_thread(write_private, Path(current.domain.overlay.path), snapshot.overlay)
+        for path, text in snapshot.volumes.items():
             await asyncio.to_thread(write_private, Path(path), text)
-        await self._save(_record_after_revert(kept, now.boots, run))
+        await self._save(_record_after_revert(snapshot, current.boots, run))
         self._inject_fault("snapshot_revert:done", uuid)
 
 

@@ -39,12 +39,12 @@ def volume_size(path: Path) -> int | None:
         raise translate_os_error(error, f"reading the volume {path}") from error
     if head.startswith(b"QFI"):  # an imported VM has real qcow2 files
         return volume_files.volume_size(path)
-    found = _HEADER.match(head.decode(errors="replace"))
-    if found is None:
+    match = _HEADER.match(head.decode(errors="replace"))
+    if match is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"{path} is damaged or is not a Blixard volume"
         )
-    return int(found[1])
+    return int(match[1])
 
 
 def require_size(path: Path) -> int:

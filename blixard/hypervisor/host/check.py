@@ -37,7 +37,10 @@ def check_uuid(uuid: str) -> str:
 
 
 def check_owner(owner: str) -> str:
-    """Return `owner`, which may be empty. Raise INVALID_ARGUMENT if it is malformed."""
+    """Return `owner`, the ID of the backend that manages a domain, which may be empty.
+
+    Raises INVALID_ARGUMENT if the ID is malformed.
+    """
     if not _OWNER.fullmatch(owner):
         raise invalid("owner", f"{owner!r} must be at most 128 letters, digits, '.', '_' or '-'")
     return owner

@@ -23,11 +23,11 @@ OverlayFactory = Callable[[Overlay], Awaitable[bool]]
 
 @asynccontextmanager
 async def prepare_storage(domain: Domain, make_overlay: OverlayFactory) -> AsyncIterator[None]:
-    """Ensure that the directory, overlay and seed exist durably inside the context.
+    """Create the directory, root disk and cloud-init seed durably, then run the block.
 
-    If preparation or the body fails, newly created files are removed. The exception is UNAVAILABLE
-    from the body: the definition may still take effect and must not refer to missing files. A later
-    define() or undefine() resolves that case.
+    If preparation or the block fails, newly created files are removed. They are kept if the block
+    raises UNAVAILABLE, because the definition may still take effect and must not refer to missing
+    files. A later define() or undefine() resolves that case.
 
     A change to an existing seed is not rolled back. The definition still has its earlier revision,
     so the caller sees that the change is incomplete and repeats it.
@@ -59,23 +59,27 @@ async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExit
         undo.push_async_callback(asyncio.to_thread, remove_directory, directory)
     if await make_overlay(domain.overlay):
         undo.push_async_callback(_unlink, domain.overlay.path)
-        if domain.overlay.must_exist:  # an earlier check could race with the disk's removal
+        # Checked here, because the disk could be removed after an earlier check.
+        if domain.overlay.must_exist:
             raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} no longer exists")
     if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):
         undo.push_async_callback(_unlink, domain.seed.path)
 
 
 def _write_seed(seed: Seed) -> bool:
-    """Write the seed; return True if it is new. Skip an equal seed: a guest may be reading it."""
+    """Write the cloud-init seed, and return True if the file is new.
+
+    An unchanged seed is not rewritten, because a guest may be reading it.
+    """
     path = Path(seed.path)
     image = build_seed(seed)
     try:
-        found: bytes | None = path.read_bytes()
+        existing: bytes | None = path.read_bytes()
     except FileNotFoundError:
-        found = None
-    if found != image:
+        existing = None
+    if existing != image:
         write_private(path, image)
-    return found is None
+    return existing is None
 
 
 async def _unlink(path: str) -> None:

@@ -14,7 +14,7 @@ from blixard.model.errors import BlixardError, Code
 
 # Traversable so that the hypervisor's user can reach its files, but not listable.
 DIRECTORY_MODE = 0o711
-# Guest disks and seeds contain tenants' data and secrets.
+# Guest disks and cloud-init seeds contain tenants' data and secrets.
 PRIVATE_MODE = 0o600
 PARTIAL_SUFFIX = ".partial"
 
@@ -26,7 +26,10 @@ _EXHAUSTION_ERRORS = frozenset(
 
 
 def partial_path(path: Path) -> Path:
-    """Return the temporary path for `path`. It is fixed, so leftovers do not accumulate."""
+    """Return the temporary path at which `path` is written.
+
+    The name is always the same, so interrupted writes do not accumulate files.
+    """
     return path.with_name(path.name + PARTIAL_SUFFIX)
 
 
@@ -72,7 +75,7 @@ def make_directory(path: Path) -> bool:
         created = False
     else:
         created = True
-    path.chmod(DIRECTORY_MODE)  # mkdir's mode passes through the umask
+    path.chmod(DIRECTORY_MODE)  # the umask would restrict a mode that is passed to mkdir
     sync_directory(path.parent)
     return created
 

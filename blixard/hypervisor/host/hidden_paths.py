@@ -25,20 +25,20 @@ def explain_missing(path: Path) -> str:
 def hiding_setting(path: str, mountinfo: str) -> str:
     """Return the systemd.exec(5) setting that hides `path`, or ''. No I/O.
 
-    :param mountinfo: as proc_pid_mountinfo(5) describes it.
+    :param mountinfo: the text of /proc/self/mountinfo; see proc_pid_mountinfo(5).
     """
-    above = [
-        (len(fields[4]), place, fields)
-        for place, fields in enumerate(map(str.split, mountinfo.splitlines()))
+    parent_mounts = [
+        (len(fields[4]), index, fields)
+        for index, fields in enumerate(map(str.split, mountinfo.splitlines()))
         if len(fields) > 5 and PurePosixPath(path).is_relative_to(fields[4])
     ]
-    if not above:
+    if not parent_mounts:
         return ""
-    fields = max(above)[2]
-    root, point, options = fields[3:6]
+    fields = max(parent_mounts)[2]
+    root, mount_point, options = fields[3:6]
     if "/systemd-private-" in root:
         return "PrivateTmp="
     if "/systemd/inaccessible/" in root:
-        return "ProtectHome=" if point in _HOMES else "InaccessiblePaths="
-    emptied = point in _HOMES and "tmpfs" in fields[6:] and "ro" in options.split(",")
+        return "ProtectHome=" if mount_point in _HOMES else "InaccessiblePaths="
+    emptied = mount_point in _HOMES and "tmpfs" in fields[6:] and "ro" in options.split(",")
     return "ProtectHome=" if emptied else ""

@@ -37,7 +37,11 @@ class VmFiles:
         self.tpm_state = directory / "tpm.state"
 
     def uefi_variables(self, *, secure_boot: bool) -> Path:
-        """Return the UEFI variables' path. Secure boot has its own: keyless ones boot anything."""
+        """Return the path of the UEFI variables.
+
+        Secure boot uses a separate file. Variables that were created without secure boot have no
+        enrolled keys, so firmware that used them would boot unsigned code.
+        """
         return self.directory / "nvram-secure.fd" if secure_boot else self.nvram
 
 

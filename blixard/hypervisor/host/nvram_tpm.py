@@ -26,12 +26,12 @@ def read(path: Path | None) -> bytes:
 
 def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
     """Durably write the boot state of a VM whose domain is not defined yet."""
-    places = (files.uefi_variables(secure_boot=secure_boot), files.tpm_state)
+    paths = (files.uefi_variables(secure_boot=secure_boot), files.tpm_state)
     with file_errors(f"writing to {files.directory}"):
-        for place, content in zip(places, (state.variables, state.tpm), strict=True):
+        for path, content in zip(paths, (state.variables, state.tpm), strict=True):
             if content:
                 make_directory(files.directory)
-                write_private(place, content)
+                write_private(path, content)
 
 
 def copy_variables(source: VmFiles, clone: Domain) -> None:

@@ -1,12 +1,17 @@
 """Stores this host's run permits in files for libvirt's hook (packaging/libvirt/hooks).
 
+A run permit is a node's exclusive right to run a VM. Its epoch is a fencing token that increases
+each time the permit moves. The hook refuses to start a guest that has no permit on this host.
+
 ::
 
-    <run>/permits/           outlives the daemon, because virsh can start guests without it
+    <run>/permits/           outlives blixardd, because virsh can start guests without blixardd
       <uuid>                 a VM's run permit: boot ID, cluster, node, epoch
       <uuid>.<operation>     a ticket that admits the guest during an incoming migration
-    <data>/permits           a symlink to it, as domain metadata names only the data directory;
-                             without the link the hook does not check that directory's VMs
+    <data>/permits           a symlink to <run>/permits
+
+The hook needs the symlink because a domain's metadata leads only to the data directory. Without the
+symlink, the hook does not check the VMs in that data directory.
 
 A file is valid only during the host boot that it names, even on a persistent file system,
 because a permit may have moved to another node while the host was down.
@@ -32,8 +37,8 @@ class PermitFiles:
     raise BlixardError (UNAVAILABLE) if a file cannot be written.
 
     :param boot: the kernel's boot ID.
-    :param issuer: the cluster, its incarnation and the node, one word each, for readers of the
-        files.
+    :param issuer: three words that identify the cluster, the cluster's incarnation and this node.
+        They are written into each file.
     """
 
     def __init__(self, run: Path, data: Path, *, boot: str, issuer: str) -> None:
@@ -104,7 +109,9 @@ class PermitFiles:
     def _read_epoch(self, path: Path) -> int | None:
         """Return the epoch of a permit from this boot; None for any other file.
 
-        A permit from an earlier cluster incarnation also stays valid until `grant` replaces it.
+        A permit from another issuer, such as an earlier incarnation of the cluster, stays valid
+        until `grant` replaces it. Its epoch is reported as `_INVALID_EPOCH`, so that `grant` always
+        rewrites the file.
         """
         with suppress(OSError, ValueError):
             prefix, epoch = path.read_text().rsplit(maxsplit=1)

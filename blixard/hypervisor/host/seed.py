@@ -72,19 +72,19 @@ def blank_timestamps(image: bytes) -> bytes:
 
     Only for an image without sub-directories and without system-use fields.
     """
-    blank = bytearray(image)
+    blanked = bytearray(image)
     for descriptor in _descriptors(image):
-        blank[descriptor + _VOLUME_DATES.start : descriptor + _VOLUME_DATES.stop] = (
+        blanked[descriptor + _VOLUME_DATES.start : descriptor + _VOLUME_DATES.stop] = (
             _UNSPECIFIED_DATE * 4
         )
         root = descriptor + _ROOT_RECORD
-        _blank_record(blank, root)
+        _blank_record(blanked, root)
         extent = _read_little_endian(image, root, _RECORD_EXTENT) * SECTOR_BYTES
         for record in _records(
             image, extent, extent + _read_little_endian(image, root, _RECORD_SIZE)
         ):
-            _blank_record(blank, record)
-    return bytes(blank)
+            _blank_record(blanked, record)
+    return bytes(blanked)
 
 
 def _blank_record(image: bytearray, record: int) -> None:

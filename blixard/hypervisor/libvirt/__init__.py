@@ -15,7 +15,7 @@ For example, `start` is `PowerCalls.start`. It takes the lock, ends any backup t
 stopped domain's disks, and runs `domain.lifecycle.start` on a dedicated connection. libvirt then
 reports the start, and `DomainMonitor` yields an event.
 
-Blixard identifies its domains by a metadata element called the mark
-(`blixard.hypervisor.libvirt.xml.metadata`). A domain is *managed* if its mark names this backend's
-owner.
+Blixard identifies its domains by a metadata element called the *mark* (`xml.metadata`). The mark
+includes an *owner*, a string that identifies the backend that defined the domain. A domain is
+*managed* if that owner is this backend's.
 """

@@ -1,4 +1,4 @@
-"""Implements blixard.hypervisor.contract.adoption for the libvirt backend."""
+"""Implements the libvirt backend's calls for adopting domains that Blixard does not manage."""
 
 from __future__ import annotations
 
@@ -64,11 +64,11 @@ class AdoptionCalls:
                 Code.CONFLICT,
                 f"a disk was removed from domain {name} while the domain was being read",
             )
-        part = machine.disks[disk]
-        path = Path(part.file)
+        disk_file = machine.disks[disk]
+        path = Path(disk_file.file)
         before = await asyncio.to_thread(path.stat)
         complete = await flatten(
-            path, part.size_bytes, fd, on_progress=on_progress, format_=part.format
+            path, disk_file.size_bytes, fd, on_progress=on_progress, format_=disk_file.format
         )
         if complete:
             await asyncio.to_thread(foreign.check_unchanged, path, before)

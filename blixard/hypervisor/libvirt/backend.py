@@ -83,23 +83,23 @@ class LibvirtBackend:
         self.jobs = BackupJobs(connection, client.guests, client.serial, owner, directory)
         self.reader_lock = self.jobs.reader_lock
         shared = (self.jobs, client.guests, client.serial, owner)
-        readings = CheckpointExports(
+        exports = CheckpointExports(
             *shared, lambda uuid: tpm_state.state_path(uuid, client.tpm_state_directory)
         )
         domain = DomainCalls(
-            client, self._monitor, self.jobs, readings, self._listeners, accelerator, networks
+            client, self._monitor, self.jobs, exports, self._listeners, accelerator, networks
         )
 
-        self._bind_domains(domain, PowerCalls(client, self._monitor, readings, networks))
+        self._bind_domains(domain, PowerCalls(client, self._monitor, exports, networks))
         self._bind_host(HostCalls(client, accelerator, networks), AdoptionCalls(client))
         self._bind_guest_access(ConsoleCalls(client), self._agents)
         self._bind_disks(
-            DiskCalls(client, readings), CopyCalls(client, DiskCloner(*shared), networks)
+            DiskCalls(client, exports), CopyCalls(client, DiskCloner(*shared), networks)
         )
-        self._bind_snapshots(SnapshotCalls(client, self.jobs, readings, networks))
-        self._bind_checkpoints(CheckpointCalls(readings))
+        self._bind_snapshots(SnapshotCalls(client, self.jobs, exports, networks))
+        self._bind_checkpoints(CheckpointCalls(exports))
         self._bind_migration(
-            OutgoingMigrations(client, readings),
+            OutgoingMigrations(client, exports),
             IncomingMigrations(
                 client, self._monitor, self._listeners, domain.define_unlocked, networks
             ),

@@ -35,10 +35,10 @@ class ConsoleCalls:
 
     async def display(self, uuid: str) -> DisplayStream:
         check_uuid(uuid)
-        handover = DescriptorHandoff()
-        hand = partial(open_display, uuid=uuid, owner=self.client.owner, handoff=handover)
+        handoff = DescriptorHandoff()
+        connect_display = partial(open_display, uuid=uuid, owner=self.client.owner, handoff=handoff)
         try:
-            await self.client.guests.call(f"open the display of domain {uuid}", hand)
-            return await LibvirtDisplay.from_descriptor(handover.take())
+            await self.client.guests.call(f"open the display of domain {uuid}", connect_display)
+            return await LibvirtDisplay.from_descriptor(handoff.take())
         finally:
-            handover.abandon()
+            handoff.abandon()

@@ -1,9 +1,10 @@
 """Reads domain definitions and metadata without waiting for the guest.
 
-libvirt returns a domain's state and metadata, including the mark, even if QEMU hangs. The full XML
-is different: in libvirt 11.3, unlike 9.0, virDomainGetXMLDesc waits up to 30 s while any client's
-call is waiting for QEMU. This module therefore reads the XML only when QEMU is idle and otherwise
-uses a cached copy, so that a hung QEMU never blocks the observation of any domain.
+libvirt returns a domain's state and metadata even if QEMU hangs. That includes the *mark*, the
+metadata element in which Blixard records the domain's owner and revision. The full XML is
+different: in libvirt 11.3, unlike 9.0, virDomainGetXMLDesc waits up to 30 s while any client's call
+is waiting for QEMU. This module therefore reads the XML only when QEMU is idle and otherwise uses a
+cached copy, so that a hung QEMU never blocks the observation of any domain.
 """
 
 from __future__ import annotations
@@ -55,24 +56,25 @@ _log = structlog.get_logger(__name__)
 def query_mark(domain: Any, *, live: bool = False) -> DomainMark | None:
     """Return the mark of the persistent or live definition; None if there is no mark.
 
-    For a guest that was undefined while running, the live mark serves as both.
+    A guest that was undefined while running has no persistent definition, so the mark of its live
+    definition is returned in both cases.
     """
-    found = _read_metadata(domain, NAMESPACE, live=live)
-    return None if found is None else parse_mark(found)
+    attributes = _read_metadata(domain, NAMESPACE, live=live)
+    return None if attributes is None else parse_mark(attributes)
 
 
 def recorded_revert(domain: Any) -> int:
     """Return the revert request number in the persistent definition; 0 if there is none."""
-    found = _read_metadata(domain, REVERT_NAMESPACE, live=False)
-    return 0 if found is None else parse_number(found.get("order", ""))
+    attributes = _read_metadata(domain, REVERT_NAMESPACE, live=False)
+    return 0 if attributes is None else parse_number(attributes.get("order", ""))
 
 
 def _read_metadata(domain: Any, namespace: str, *, live: bool) -> Mapping[str, str] | None:
     """Return the attributes of one of Blixard's metadata elements, or None."""
     persistent, running = libvirt.VIR_DOMAIN_AFFECT_CONFIG, libvirt.VIR_DOMAIN_AFFECT_LIVE
-    for where in (running,) if live else (persistent, running):
+    for flags in (running,) if live else (persistent, running):
         try:
-            text = domain.metadata(libvirt.VIR_DOMAIN_METADATA_ELEMENT, namespace, where)
+            text = domain.metadata(libvirt.VIR_DOMAIN_METADATA_ELEMENT, namespace, flags)
         except libvirt.libvirtError as error:
             if is_no_metadata(error):
                 return None
@@ -92,7 +94,7 @@ def is_qemu_busy(domain: Any) -> bool:
     state, reason = domain.state()
     if state == libvirt.VIR_DOMAIN_PAUSED and reason in _WRITING_MEMORY:
         return True
-    until = time.monotonic() + BUSY_SECONDS
+    deadline = time.monotonic() + BUSY_SECONDS
     while True:
         try:
             control, _, milliseconds = domain.controlInfo()
@@ -102,7 +104,7 @@ def is_qemu_busy(domain: Any) -> bool:
             raise
         if control == libvirt.VIR_DOMAIN_CONTROL_OK:
             return False
-        if milliseconds >= BUSY_SECONDS * 1000 or time.monotonic() >= until:
+        if milliseconds >= BUSY_SECONDS * 1000 or time.monotonic() >= deadline:
             return True
         time.sleep(_POLL_SECONDS)
 
@@ -145,10 +147,10 @@ class DefinitionCache:
         """
         try:
             if not is_qemu_busy(domain):
-                found = read_definition(domain.XMLDesc(0 if live else _INACTIVE))
-                if found is not None:
-                    self._cache[found.uuid, live] = found
-                return found
+                definition = read_definition(domain.XMLDesc(0 if live else _INACTIVE))
+                if definition is not None:
+                    self._cache[definition.uuid, live] = definition
+                return definition
         except libvirt.libvirtError as error:
             if is_no_domain(error) or is_connection_lost(error):
                 raise
@@ -165,13 +167,13 @@ class DefinitionCache:
         if mark is None:
             return None
         uuid = domain.UUIDString()
-        known = self._cache.get((uuid, live))
-        known = known or Definition(
+        cached = self._cache.get((uuid, live))
+        cached = cached or Definition(
             uuid=uuid, name="", revision=0, directory="", owner="", cards=()
         )
         _, max_kib, memory_kib, vcpus, _ = domain.info()
         return replace(
-            known,
+            cached,
             name=domain.name(),
             revision=mark.revision,
             directory=mark.directory,

@@ -55,10 +55,10 @@ class DiskCalls:
     async def _grow_disk(self, uuid: str, size_bytes: int) -> None:
         grow = partial(domains.grow_disk, uuid=uuid, owner=self.client.owner, size_bytes=size_bytes)
         operation = f"grow the disk of domain {uuid}"
-        short = partial(
+        is_smaller = partial(
             domains.is_disk_smaller, uuid=uuid, owner=self.client.owner, size_bytes=size_bytes
         )
-        if not await self.client.guests.call(operation, short):
+        if not await self.client.guests.call(operation, is_smaller):
             return
         await self.readings.before_disk_change(uuid, "a disk is being resized")
         await saved_memory.erase(self.client.guests, uuid, self.client.owner)

@@ -80,7 +80,7 @@ class DomainCalls:
     async def update(self, domain: Domain) -> None:
         check_domain(domain, self.networks.names)
         self.monitor.watch_addresses(domain)
-        act = partial(
+        call = partial(
             update,
             domain=domain,
             owner=self.client.owner,
@@ -90,13 +90,13 @@ class DomainCalls:
 
         async def update_locked() -> None:
             await self.readings.before_volume_change(domain, running=True)
-            await self.client.guests.call(f"update domain {domain.uuid}", act)
+            await self.client.guests.call(f"update domain {domain.uuid}", call)
 
         await self.client.serial.run(domain.uuid, update_locked())
 
     async def rename(self, uuid: str, name: str) -> None:
-        act = partial(names.rename, name=check_name(name))
-        await self.client.call_serialized(self.client.guests, f"rename domain {uuid}", uuid, act)
+        call = partial(names.rename, name=check_name(name))
+        await self.client.call_serialized(self.client.guests, f"rename domain {uuid}", uuid, call)
 
     async def undefine(self, uuid: str, directory: str) -> None:
         check_uuid(uuid)
@@ -124,7 +124,7 @@ class DomainCalls:
 
 
 async def _cache_mode(domain: Domain) -> CacheMode:
-    """Choose the cache mode. O_DIRECT requires support for the overlay, base and volumes."""
+    """Choose the cache mode: O_DIRECT if the overlay, base image and volumes all support it."""
     direct = await asyncio.to_thread(_can_use_direct_io, domain)
     return CacheMode.NONE if direct else CacheMode.WRITEBACK
 

@@ -30,7 +30,7 @@ class HostCalls:
     networks: NetworkTable
 
     async def facts(self) -> HostFacts:
-        found = await self.client.connection.call("describe the host", observing.host_info)
+        info = await self.client.connection.call("describe the host", observing.host_info)
         describe_cpu = partial(host_cpu.query_offer, accelerator=self.accelerator)
         offer = await self.client.connection.call("describe the host's CPU", describe_cpu)
         describe_networks = partial(
@@ -38,11 +38,11 @@ class HostCalls:
         )
         subnet, mtus = await self.client.connection.call("describe the networks", describe_networks)
         return HostFacts(
-            cpus=found.cpus,
-            memory_mib=found.memory_mib,
+            cpus=info.cpus,
+            memory_mib=info.memory_mib,
             accelerator=self.accelerator,
-            hypervisor=f"QEMU {_format_version(found.hypervisor_version)}",
-            library=f"libvirt {_format_version(found.library_version)}",
+            hypervisor=f"QEMU {_format_version(info.hypervisor_version)}",
+            library=f"libvirt {_format_version(info.library_version)}",
             offer=offer,
             nat_subnet=subnet,
             mtus=mtus,
@@ -50,11 +50,11 @@ class HostCalls:
 
     async def name_guests(self, names: Mapping[str, str]) -> None:
         check_dns_names(names)
-        keep = partial(
+        update = partial(
             set_dns_names, name=self.networks.nat_name, owner=self.client.owner, names=names
         )
         await self.client.connection.call(
-            "update the DNS names of the guests on the nat network", keep
+            "update the DNS names of the guests on the nat network", update
         )
 
 

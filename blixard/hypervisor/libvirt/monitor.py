@@ -85,19 +85,19 @@ class DomainMonitor:
         observe = partial(
             observing.observe, uuid=uuid, owner=self._client.owner, definitions=self._definitions
         )
-        found = await self._client.connection.call(f"observe domain {uuid}", observe)
-        if found is None:
+        observation = await self._client.connection.call(f"observe domain {uuid}", observe)
+        if observation is None:
             self._managed_uuids.discard(uuid)
             self._agent_watch.forget(uuid)
             self._definitions.forget(uuid)
             return None
         self._managed_uuids.add(uuid)
-        return self._with_agent_state(found)
+        return self._with_agent_state(observation)
 
     async def observe_all(self) -> tuple[Observation, ...]:
         uuids = await self._client.connection.call("list domains", lookup.list_uuids)
-        found = await asyncio.gather(*(self._observe_if_possible(uuid) for uuid in uuids))
-        return tuple(observation for observation in found if observation is not None)
+        observations = await asyncio.gather(*(self._observe_if_possible(uuid) for uuid in uuids))
+        return tuple(observation for observation in observations if observation is not None)
 
     async def events(self) -> AsyncIterator[Event]:
         async for event in self._events:
@@ -114,7 +114,7 @@ class DomainMonitor:
         self._addresses.forget(uuid)
 
     def watch_addresses(self, domain: Domain) -> None:
-        """Watch the domain's addresses now, because a lease may come right after its start."""
+        """Start watching the domain's addresses, before a DHCP lease can follow its start."""
         self._addresses.register_macs(domain.uuid, (nic.mac for nic in domain.nics))
         if any(nic.network == NAT_NETWORK for nic in domain.nics):
             self._addresses.watch_leases()
@@ -167,7 +167,7 @@ class DomainMonitor:
         if uuid in self._managed_uuids:
             return True
         try:
-            found = await self._client.connection.call(
+            managed = await self._client.connection.call(
                 f"look up domain {uuid}",
                 partial(lookup.is_managed, uuid=uuid, owner=self._client.owner),
             )
@@ -175,9 +175,9 @@ class DomainMonitor:
             if error.code is not Code.UNAVAILABLE:
                 raise
             return False  # libvirtd is down; a resync follows the reconnection
-        if found:
+        if managed:
             self._managed_uuids.add(uuid)
-        return found
+        return managed
 
     async def _is_agent_connected(self, uuid: str) -> bool:
         return await self._client.connection.call(
@@ -190,11 +190,11 @@ class DomainMonitor:
         self._addresses.register_macs(observation.uuid, observation.macs)
         if observation.state is DomainState.PAUSED:
             self._clock_sync.on_paused(observation.uuid)
-        known = self._agent_watch.state(observation.uuid, active=observation.state in ACTIVE_STATES)
+        agent = self._agent_watch.state(observation.uuid, active=observation.state in ACTIVE_STATES)
         return replace(
             observation,
-            agent_connected=known.connected,
-            addresses=known.addresses or observation.addresses,
+            agent_connected=agent.connected,
+            addresses=agent.addresses or observation.addresses,
         )
 
     async def _list_leases(self) -> Leases:

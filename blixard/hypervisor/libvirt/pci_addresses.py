@@ -40,9 +40,9 @@ def with_current_addresses(connect: Any, xml: str, source_xml: str = "") -> str:
         if not is_no_domain(error):
             raise
         known = [_parse_xml(source_xml)] if source_xml else []
-    placed = copy_addresses(root, *known)
-    seated = [assign_root_port(card, root) for card in root.findall("devices/interface")]
-    return _to_xml(root) if placed or any(seated) else xml
+    copied = copy_addresses(root, *known)
+    assigned = [assign_root_port(nic, root) for nic in root.findall("devices/interface")]
+    return _to_xml(root) if copied or any(assigned) else xml
 
 
 def persist_addresses(connect: Any, running: Any) -> None:
@@ -56,21 +56,22 @@ def persist_addresses(connect: Any, running: Any) -> None:
 def copy_addresses(definition: Element, *known: Element) -> bool:
     """Give each device its address from the first `known` definition that has the device.
 
-    Other devices lose their address if it is now taken. Returns whether anything changed. No I/O.
+    A device that no `known` definition has loses its address if another device now has that
+    address. Returns whether anything changed. No I/O.
     """
-    wanted: PciAddresses = {}
-    taken: set[str] = set()
+    desired: PciAddresses = {}
+    used_buses: set[str] = set()
     for domain in known:
         for name, element in _devices(domain):
             address = _address(element)
-            if address is not None and name not in wanted and address["bus"] not in taken:
-                wanted[name] = address
-                taken.add(address["bus"])
+            if address is not None and name not in desired and address["bus"] not in used_buses:
+                desired[name] = address
+                used_buses.add(address["bus"])
     changed, devices = False, dict(_devices(definition))
-    kept = {wanted[name]["bus"] for name in devices.keys() & wanted.keys()}
+    kept_buses = {desired[name]["bus"] for name in devices.keys() & desired.keys()}
     for name, element in devices.items():
-        before, after = _address(element), wanted.get(name)
-        if after is None and (before is None or before["bus"] not in kept):
+        before, after = _address(element), desired.get(name)
+        if after is None and (before is None or before["bus"] not in kept_buses):
             continue
         if before != after:
             changed = True
@@ -78,15 +79,16 @@ def copy_addresses(definition: Element, *known: Element) -> bool:
                 element.remove(old)
             if after is not None:
                 SubElement(element, "address", after)
-    _add_ports(definition, max((int(bus, 16) for bus in kept), default=0))
+    _add_ports(definition, max((int(bus, 16) for bus in kept_buses), default=0))
     return changed
 
 
 def assign_root_port(nic: Element, domain: Element) -> bool:
     """Assign the first free root port to a conventional PCI NIC that has no address.
 
-    Returns whether a port was assigned. libvirt would otherwise add a bridge, on which addresses
-    are not preserved, and could not hot-plug the NIC into a guest without a bridge. No I/O.
+    Returns whether a port was assigned. Without an address, libvirt would put the NIC on a PCI
+    bridge. Addresses on a bridge are not preserved, and hot-plugging fails in a guest that has no
+    bridge. No I/O.
     """
     model = nic.find("model")
     if (
@@ -95,13 +97,13 @@ def assign_root_port(nic: Element, domain: Element) -> bool:
         or _address(nic) is not None
     ):
         return False
-    taken = {
+    used_buses = {
         int(address["bus"], 16)
         for address in map(_address, domain.iterfind("devices/*"))
         if address
     }
     ports = domain.iterfind("devices/controller[@model='pcie-root-port']")
-    free = {int(port.get("index", "0")) for port in ports} - taken
+    free = {int(port.get("index", "0")) for port in ports} - used_buses
     if free:
         bus = f"{min(free):#04x}"
         SubElement(nic, "address", type="pci", domain="0", bus=bus, slot="0", function="0")
@@ -124,10 +126,10 @@ def _devices(domain: Element) -> Iterator[tuple[str, Element]]:
 
 def _address(device: Element) -> dict[str, str] | None:
     """Return the device's PCI address if it is on a root port. Bus 0 is the root bus."""
-    found = device.find("address[@type='pci']")
-    if found is None or not int(found.get("bus", "0"), 16):
+    address = device.find("address[@type='pci']")
+    if address is None or not int(address.get("bus", "0"), 16):
         return None
-    return dict(found.attrib)
+    return dict(address.attrib)
 
 
 def _add_ports(definition: Element, count: int) -> None:

@@ -58,7 +58,8 @@ class PowerCalls:
         await self.client.call_serialized(
             self.client.ends, f"destroy domain {uuid}", uuid, domains.destroy
         )
-        self.monitor.forget_agent(uuid)  # else the next boot would inherit this agent state
+        # Otherwise the next boot would inherit the guest agent's state.
+        self.monitor.forget_agent(uuid)
 
     async def pause(self, uuid: str) -> None:
         await self.client.call_serialized(

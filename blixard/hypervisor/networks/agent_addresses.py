@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 ADDRESSES_MAX = 32
-"""Maximum number of addresses kept per guest, because every change is replicated."""
+"""Maximum number of addresses kept per guest, because every change is written to the Raft log."""
 
 _CONSIDERED_MAX = 4096
 _CHARACTERS_MAX = 45  # an IPv6 address with an IPv4 tail, written out
@@ -19,15 +19,15 @@ def valid_addresses(texts: Iterable[object]) -> tuple[str, ...]:
     and site-local IPv6 (deprecated by RFC 3879, but still assigned by QEMU's user network). Invalid
     values are dropped silently, because a guest can report anything.
     """
-    found: dict[IPv4Address | IPv6Address, None] = {}
-    for at, text in enumerate(texts):
-        if at >= _CONSIDERED_MAX:
+    addresses: dict[IPv4Address | IPv6Address, None] = {}
+    for index, text in enumerate(texts):
+        if index >= _CONSIDERED_MAX:
             break
         address = _parse_address(text)
         if address is not None:
-            found[address] = None
+            addresses[address] = None
     # A stable sort keeps the guest's order.
-    ordered = sorted(found, key=lambda address: address.version)
+    ordered = sorted(addresses, key=lambda address: address.version)
     return tuple(str(address) for address in ordered[:ADDRESSES_MAX])
 
 
@@ -39,11 +39,11 @@ def _parse_address(text: object) -> IPv4Address | IPv6Address | None:
         address = ip_address(text)
     except ValueError:
         return None
-    useless = (
+    unusable = (
         address.is_loopback
         or address.is_link_local
         or address.is_multicast
         or address.is_unspecified
         or (isinstance(address, IPv6Address) and address.is_site_local)
     )
-    return None if useless else address
+    return None if unusable else address

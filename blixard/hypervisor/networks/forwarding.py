@@ -57,7 +57,10 @@ class PortForwarder:
         self._ports: dict[Route, _Port] = {}
 
     async def set_routes(self, routes: Collection[Route]) -> dict[Route, str]:
-        """Listen on exactly these routes, closing all others. Return why any failed to open."""
+        """Listen on exactly these routes, and close all others.
+
+        Returns the reason for each route that could not be opened.
+        """
         for route in self._ports.keys() - set(routes):
             await self._close(route)
         problems = {}
@@ -154,7 +157,10 @@ async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWrite
 
 
 def _check_open(writer: asyncio.StreamWriter) -> None:
-    """Raise an OSError for a lost connection, where a write would raise RuntimeError in uvloop."""
+    """Raise an OSError if the connection is lost.
+
+    Under uvloop, a write to a lost connection raises RuntimeError, which callers do not expect.
+    """
     if writer.is_closing():
         raise ConnectionResetError
 

@@ -40,7 +40,7 @@ def read_neighbours() -> dict[str, tuple[str, ...]]:
 
     :raises OSError: on failure.
     """
-    found: dict[str, set[str]] = {}
+    addresses_by_mac: dict[str, set[str]] = {}
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as netlink:
         netlink.settimeout(_TIMEOUT_SECONDS)
         body = _NDMSG.pack(socket.AF_UNSPEC, 0, 0, 0, 0)
@@ -50,8 +50,8 @@ def read_neighbours() -> dict[str, tuple[str, ...]]:
             data = netlink.recv(_BUFFER_BYTES)
             ended = any(kind in {_DONE, _ERROR} for kind, _ in _messages(data))
             for entry in parse_entries(data):
-                found.setdefault(entry.mac, set()).add(entry.address)
-    return {mac: tuple(sorted(addresses)) for mac, addresses in found.items()}
+                addresses_by_mac.setdefault(entry.mac, set()).add(entry.address)
+    return {mac: tuple(sorted(addresses)) for mac, addresses in addresses_by_mac.items()}
 
 
 def parse_entries(data: bytes) -> Iterator[Neighbour]:
@@ -72,23 +72,23 @@ def parse_entries(data: bytes) -> Iterator[Neighbour]:
 
 
 def _messages(data: bytes) -> Iterator[tuple[int, bytes]]:
-    at = 0
-    while at + _HEADER.size <= len(data):
-        length, kind, *_ = _HEADER.unpack_from(data, at)
+    offset = 0
+    while offset + _HEADER.size <= len(data):
+        length, kind, *_ = _HEADER.unpack_from(data, offset)
         if length < _HEADER.size:
             return
-        yield kind, data[at + _HEADER.size : at + length]
-        at += (length + 3) & ~3
+        yield kind, data[offset + _HEADER.size : offset + length]
+        offset += (length + 3) & ~3
 
 
 def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    at = 0
-    while at + _ATTRIBUTE.size <= len(data):
-        length, kind = _ATTRIBUTE.unpack_from(data, at)
+    offset = 0
+    while offset + _ATTRIBUTE.size <= len(data):
+        length, kind = _ATTRIBUTE.unpack_from(data, offset)
         if length < _ATTRIBUTE.size:
             return
-        yield kind & 0x3FFF, data[at + _ATTRIBUTE.size : at + length]
-        at += (length + 3) & ~3
+        yield kind & 0x3FFF, data[offset + _ATTRIBUTE.size : offset + length]
+        offset += (length + 3) & ~3
 
 
 class NeighbourWatch:

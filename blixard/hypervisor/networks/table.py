@@ -14,11 +14,11 @@ __all__ = ["BUILT_IN_ONLY", "NAT_NETWORK", "USER_NETWORK", "NetworkTable"]
 class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
     """The networks that a :class:`blixard.hypervisor.contract.backend.Nic` can refer to.
 
-    :param bridges: name of a configured network -> name of the host's bridge.
+    :param bridges: maps the name of each configured network to the host's bridge.
     :param nat_name: name of the libvirt network behind ``nat``, and of its bridge: at most 15
         characters.
-    :param nat_subnet: its IPv4 network, without host bits, /29 or larger. The host has the first
-        address, guests get the others by DHCP.
+    :param nat_subnet: the IPv4 subnet of ``nat``, without host bits, /29 or larger. The host has
+        the first address, and guests get the others by DHCP.
     """
 
     bridges: dict[str, str] = {}

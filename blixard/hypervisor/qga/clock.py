@@ -18,12 +18,12 @@ LAG_SECONDS_MIN = 1.0
 async def sync_clock(session: AgentSession, now_ns: Callable[[], int] = time.time_ns) -> float:
     """Advance a guest clock that is behind the host's. Return the lag in seconds.
 
-    The clock is never set back, because the guest's time may be more accurate than the host's.
-    Raises the link's errors, and Refused if the guest does not allow its clock to be set.
+    Raises the session's errors, and AgentRefusedError if the guest does not allow its clock to be
+    set.
     """
     guest_ns = await session.execute("guest-get-time", {}, int)
-    behind = (now_ns() - guest_ns) / SECOND_NS
-    if behind < LAG_SECONDS_MIN:
+    lag_seconds = (now_ns() - guest_ns) / SECOND_NS
+    if lag_seconds < LAG_SECONDS_MIN:
         return 0.0
     try:
         await session.execute("guest-set-time", {"time": now_ns()}, dict[str, Any])
@@ -34,4 +34,4 @@ async def sync_clock(session: AgentSession, now_ns: Callable[[], int] = time.tim
             raise AgentRefusedError(
                 session.name, "guest-set-time", shell.describe_failure(result)
             ) from None
-    return behind
+    return lag_seconds

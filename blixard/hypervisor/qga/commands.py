@@ -35,16 +35,16 @@ async def run_command(
     session: AgentSession, command: GuestCommand, token: str
 ) -> AsyncGenerator[GuestOutput | GuestExit, None]:
     """Implement GuestAgentBackend.run_in_guest. `token` makes the temporary file names unique."""
-    running = _GuestProcess(session, command, f"/tmp/.blixard-{token}")  # noqa: S108 - a guest path
+    process = _GuestProcess(session, command, f"/tmp/.blixard-{token}")  # noqa: S108 - a guest path
     try:
         # Defer cancellation: without the pid, the command could not be killed.
-        await run_uninterrupted(running.start())
-        async with aclosing(running.output()) as outputs:
+        await run_uninterrupted(process.start())
+        async with aclosing(process.output()) as outputs:
             async for output in outputs:
                 yield output
-        yield running.exit_status()
+        yield process.exit_status()
     finally:
-        await run_uninterrupted(running.clean_up())
+        await run_uninterrupted(process.clean_up())
 
 
 class _GuestProcess:
@@ -62,12 +62,12 @@ class _GuestProcess:
 
     async def start(self) -> None:
         self._started = True
-        made = await shell.run(self._session, CREATE_STDIO_FILES, self._directory)
-        if made.status:
+        result = await shell.run(self._session, CREATE_STDIO_FILES, self._directory)
+        if result.status:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"cannot create the command's output files in /tmp in VM {self._session.name}: "
-                f"{shell.describe_failure(made)}",
+                f"{shell.describe_failure(result)}",
                 field="command",
             )
         if self._command.stdin:
@@ -82,15 +82,15 @@ class _GuestProcess:
     async def _write_input(self) -> None:
         """Write the command's standard input to a file in the guest."""
         handle = await open_file(self._session, f"{self._directory}/in", "wb")
-        for at in range(0, len(self._command.stdin), PIECE_BYTES):
-            piece = self._command.stdin[at : at + PIECE_BYTES]
+        for offset in range(0, len(self._command.stdin), PIECE_BYTES):
+            piece = self._command.stdin[offset : offset + PIECE_BYTES]
             await write_piece(self._session, handle, piece)
         await close_file(self._session, handle)
 
     async def output(self) -> AsyncGenerator[GuestOutput, None]:
         """Yield output until the command has ended and all output has been read."""
         loop = asyncio.get_running_loop()
-        until = loop.time() + self._command.timeout_seconds
+        deadline = loop.time() + self._command.timeout_seconds
         delays = shell.poll_delays()
         while True:
             ended = await self._poll()
@@ -103,10 +103,10 @@ class _GuestProcess:
             if any(stream.size > OUTPUT_BYTES_MAX for stream in self._streams):
                 self._truncated = True
                 return
-            if loop.time() > until:
+            if loop.time() > deadline:
                 raise self._timeout_error()
             if not any(parts):
-                await asyncio.sleep(min(next(delays), max(until - loop.time(), 0)))
+                await asyncio.sleep(min(next(delays), max(deadline - loop.time(), 0)))
 
     async def _poll(self) -> bool:
         """Return whether the command has ended. Raise if it could not start."""
@@ -152,10 +152,10 @@ class _GuestProcess:
             async with asyncio.timeout(CLEANUP_SECONDS):
                 for stream in self._streams:
                     await stream.close()
-                running = self._pid and self._status is None
-                pid = str(self._pid) if running else ""
+                is_running = self._pid and self._status is None
+                pid = str(self._pid) if is_running else ""
                 await shell.run(self._session, CLEAN_UP, pid, self._directory)
-                if running:
+                if is_running:
                     await shell.poll(self._session, self._pid)  # lets the agent forget the process
         except (BlixardError, TimeoutError) as error:
             _log.warning(
@@ -198,14 +198,13 @@ async def open_file(session: AgentSession, path: str, mode: str) -> int:
 
 async def read_file(session: AgentSession, handle: int, count: int) -> bytes:
     """Read at most `count` bytes; b'' at the current end of the file."""
-    answer = await session.execute(
+    reply = await session.execute(
         "guest-file-read", {"handle": handle, "count": count}, FileReadReply
     )
-    data = decode_base64(session, "guest-file-read", answer.buf_b64, count)
-    if not data and not answer.eof:
-        raise malformed_reply_error(
-            session.name, "guest-file-read"
-        )  # the caller would otherwise loop forever
+    data = decode_base64(session, "guest-file-read", reply.buf_b64, count)
+    if not data and not reply.eof:
+        # The caller would otherwise loop forever.
+        raise malformed_reply_error(session.name, "guest-file-read")
     return data
 
 

@@ -28,16 +28,16 @@ async def write(
     name, parent = f".blixard-{token}", posixpath.dirname(path)
     result = await shell.run(session, PREPARE_UNPACK, path, parent, name)
     _check_result(session, path, result)
-    place = posixpath.join(path if result.first_word == "inside" else parent, name)
+    work_directory = posixpath.join(path if result.first_word == "inside" else parent, name)
     try:
-        archive = await file_copy.write(session, f"{place}/archive", 0o600, body, token)
+        archive = await file_copy.write(session, f"{work_directory}/archive", 0o600, body, token)
         _check_result(
             session,
             path,
-            await shell.run(session, UNPACK, place, path, timeout_seconds=TAR_SECONDS),
+            await shell.run(session, UNPACK, work_directory, path, timeout_seconds=TAR_SECONDS),
         )
     finally:
-        await run_uninterrupted(file_copy.remove(session, place))
+        await run_uninterrupted(file_copy.remove(session, work_directory))
     return archive
 
 
@@ -50,16 +50,18 @@ async def read(
     _check_result(session, path, result)
     if result.first_word not in _TEMPORARY_DIRECTORIES:
         raise malformed_reply_error(session.name, "guest-exec")
-    place = f"{result.first_word}/{name}"
+    work_directory = f"{result.first_word}/{name}"
     try:
         _check_result(
-            session, path, await shell.run(session, PACK, place, path, timeout_seconds=TAR_SECONDS)
+            session,
+            path,
+            await shell.run(session, PACK, work_directory, path, timeout_seconds=TAR_SECONDS),
         )
-        async with aclosing(file_copy.read(session, f"{place}/archive")) as parts:
+        async with aclosing(file_copy.read(session, f"{work_directory}/archive")) as parts:
             async for part in parts:
                 yield part
     finally:
-        await run_uninterrupted(file_copy.remove(session, place))
+        await run_uninterrupted(file_copy.remove(session, work_directory))
 
 
 _SCRIPT_ERRORS = {

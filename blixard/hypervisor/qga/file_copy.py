@@ -36,9 +36,7 @@ _log = structlog.get_logger(__name__)
 async def write(
     session: AgentSession, path: str, mode: int, body: AsyncIterator[bytes], token: str
 ) -> GuestFile:
-    """Implement GuestAgentBackend.write_to_guest. `token` makes the temporary file's name
-    unique.
-    """
+    """Implement GuestAgentBackend.write_to_guest. `token` makes the temporary name unique."""
     directory = posixpath.dirname(path)
     temporary = posixpath.join(directory, f".blixard-{token}")
     done = False
@@ -63,26 +61,26 @@ async def _write_body(
     session: AgentSession, temporary: str, body: AsyncIterator[bytes]
 ) -> tuple[int, str]:
     """Write the entire body, and return its size and SHA-256."""
-    hashed, size = hashlib.sha256(), 0
+    hasher, size = hashlib.sha256(), 0
     async with _open_guest_file(session, temporary, "wb") as handle:
         async for piece in _regroup(body):
-            hashed.update(piece)
+            hasher.update(piece)
             size += len(piece)
             await write_piece(session, handle, piece)
         await session.execute("guest-file-flush", {"handle": handle}, dict)
-    return size, hashed.hexdigest()
+    return size, hasher.hexdigest()
 
 
 async def _regroup(body: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Regroup the body into full-size pieces, because each piece costs an agent round trip."""
-    held = bytearray()
+    buffer = bytearray()
     async for data in body:
-        held += data
-        while len(held) >= PIECE_BYTES:
-            yield bytes(held[:PIECE_BYTES])
-            del held[:PIECE_BYTES]
-    if held:
-        yield bytes(held)
+        buffer += data
+        while len(buffer) >= PIECE_BYTES:
+            yield bytes(buffer[:PIECE_BYTES])
+            del buffer[:PIECE_BYTES]
+    if buffer:
+        yield bytes(buffer)
 
 
 async def read(session: AgentSession, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
@@ -94,16 +92,16 @@ async def read(session: AgentSession, path: str) -> AsyncGenerator[GuestFile | b
         raise malformed_reply_error(session.name, "guest-exec")
     size, mode = int(match[1]), int(match[2], 8) & 0o7777
     yield GuestFile(size_bytes=size, mode=mode)
-    hashed, left = hashlib.sha256(), size
+    hasher, remaining = hashlib.sha256(), size
     async with _open_guest_file(session, path, "rb") as handle:
-        while left:
-            data = await read_file(session, handle, min(left, READ_BYTES))
+        while remaining:
+            data = await read_file(session, handle, min(remaining, READ_BYTES))
             if not data:
                 raise _file_changed_error(session, path)
-            left -= len(data)
-            hashed.update(data)
+            remaining -= len(data)
+            hasher.update(data)
             yield data
-    sha256 = hashed.hexdigest()
+    sha256 = hasher.hexdigest()
     result = await shell.run(session, HASH, path, str(size), timeout_seconds=HASH_SECONDS)
     _check_result(session, path, result)
     if result.first_word and not _SHA256.fullmatch(result.first_word):

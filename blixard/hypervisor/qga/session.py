@@ -45,9 +45,9 @@ class AgentSession(Protocol):
     async def execute(self, command: str, arguments: Mapping[str, Any], reply_type: type[T]) -> T:
         """Send a command and return the reply, validated as type `reply_type`.
 
-        Raises Refused if the agent returns an error, FAILED_PRECONDITION if the agent is
+        Raises AgentRefusedError if the agent returns an error, FAILED_PRECONDITION if the agent is
         unreachable or the reply is malformed, and UNAVAILABLE on a timeout. After one timeout, all
-        further commands on the link fail immediately in the same way.
+        further commands in the session fail immediately in the same way.
         """
         ...
 
@@ -74,12 +74,12 @@ class AgentRefusedError(BlixardError):
 async def retry_while_frozen(call: Callable[[], Awaitable[T]]) -> T:
     """Call `call`, retrying while the guest is frozen, because a frozen agent rejects commands."""
     now = asyncio.get_running_loop().time
-    until = now() + THAW_SECONDS
+    deadline = now() + THAW_SECONDS
     while True:
         try:
             return await call()
         except AgentRefusedError as refused:
-            if _FROZEN_TEXT not in refused.reason or now() >= until:
+            if _FROZEN_TEXT not in refused.reason or now() >= deadline:
                 raise
         await asyncio.sleep(0.1)  # the agent sends no event on thaw
 
@@ -135,7 +135,7 @@ def parse_reply(name: str, command: str, text: str, reply_type: type[T]) -> T:
 
 def sanitize(text: str) -> str:
     """Sanitize text from a guest for a message: printable, on one line, and truncated."""
-    cleaned = "".join(letter if letter.isprintable() else " " for letter in text[:2000])
+    cleaned = "".join(character if character.isprintable() else " " for character in text[:2000])
     return " ".join(cleaned.split())[:REASON_CHARACTERS_MAX]
 
 
@@ -170,8 +170,9 @@ class FileWriteReply(msgspec.Struct, frozen=True):
 
 
 def decode_base64(session: AgentSession, command: str, text: str, limit: int) -> bytes:
-    """Decode base64 from the agent. Raises `malformed_reply_error` if invalid or longer than
-    `limit` bytes.
+    """Decode base64 from the agent.
+
+    Raises FAILED_PRECONDITION if the text is invalid or decodes to more than `limit` bytes.
     """
     try:
         data = base64.b64decode(text, validate=True)

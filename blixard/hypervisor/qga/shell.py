@@ -80,13 +80,13 @@ async def run(
 ) -> ScriptResult:
     """Run a script to completion. Raises UNAVAILABLE if it takes longer than `timeout_seconds`."""
     loop = asyncio.get_running_loop()
-    until = loop.time() + timeout_seconds
+    deadline = loop.time() + timeout_seconds
     pid = await start(session, script, arguments)
     for delay in poll_delays():
         status = await poll(session, pid)
         if status.exited:
             return decode_result(session, status)
-        if loop.time() > until:
+        if loop.time() > deadline:
             raise timeout_error(session.name, "guest-exec")
         await asyncio.sleep(delay)
     raise AssertionError("the sequence of poll delays never ends")

@@ -1,3 +1,4 @@
-"""Checkpoints, dirty bitmaps and NBD exports for backups, replicas and clones. Start with
-`sessions`.
+"""Checkpoints, dirty bitmaps and NBD exports for backups, replicas and clones.
+
+Start with `sessions`.
 """

@@ -3,9 +3,10 @@
 Functions that take a ``virConnect`` block and may raise libvirtError.
 
 QEMU starts the job for all disks in one transaction, and then copies each block before the guest
-overwrites it. The guest's file systems are frozen only for that start. Before any change, a note in
-the live domain's metadata records what must be undone after a crash. The note disappears when QEMU
-exits, together with the freeze and the job.
+overwrites it. The guest's file systems are frozen only while the job starts.
+
+Before any change, a *cleanup note* in the live domain's metadata records what must be undone if
+blixardd crashes. The note disappears when QEMU exits, together with the freeze and the job.
 
 Source: https://libvirt.org/formatbackup.html
 """
@@ -54,7 +55,7 @@ from blixard.model.errors import BlixardError, Code
 
 NAMESPACE = "https://blixard.dev/xmlns/copy/1"
 FREEZE_SECONDS = 60
-"""A guest flushes all cached writes before it confirms the freeze."""
+"""The timeout of a freeze. It is long because the guest first flushes all cached writes."""
 TIMEOUT_SECONDS = 300.0
 """Timeout for a call that waits for the guest agent several times."""
 
@@ -95,12 +96,13 @@ class FreezeResult(NamedTuple):
 def inspect_source(connect: Any, /, *, clone_source: CloneSource, owner: str) -> SourceState:
     """Inspect a clone source.
 
-    Raises FAILED_PRECONDITION if the domain or snapshot is missing, or the domain is saved.
+    Raises FAILED_PRECONDITION if the domain or snapshot is missing, or the domain has a managed
+    save.
     """
     domain = _managed_domain(connect, clone_source.uuid, owner)
     if domain is None:
         raise cannot_copy_error(clone_source.uuid, "does not exist")
-    on = domain.isActive()
+    active = domain.isActive()
     if clone_source.snapshot:
         try:
             snapshot = _parse_xml(domain.snapshotLookupByName(clone_source.snapshot).getXMLDesc())
@@ -108,15 +110,15 @@ def inspect_source(connect: Any, /, *, clone_source: CloneSource, owner: str) ->
             if is_no_snapshot(error):
                 raise missing_snapshot_error(clone_source) from error
             raise
-        written = _writable_disks(snapshot, "domain/")
-    elif not on and is_saved(domain):
+        writable_disks = _writable_disks(snapshot, "domain/")
+    elif not active and is_saved(domain):
         raise cannot_copy_error(clone_source.uuid, PROBLEM_SAVED)
     else:
-        written = _writable_disks(_parse_xml(domain.XMLDesc()))
+        writable_disks = _writable_disks(_parse_xml(domain.XMLDesc()))
     return SourceState(
         root=read_persistent_definition(domain).disk_path,
-        domain_id=domain.ID() if on else None,
-        writable_disks=written,
+        domain_id=domain.ID() if active else None,
+        writable_disks=writable_disks,
         snapshots=frozenset(domain.snapshotListNames()),
     )
 
@@ -151,15 +153,16 @@ def take_checkpoint(
     incremental: Collection[str],
     quiesce: bool,
 ) -> FreezeResult:
-    """Take a checkpoint and export the disks with
-    `blixard.hypervisor.libvirt.checkpoints.pull_job`, like `begin`.
+    """Take a checkpoint of a running guest, and export its disks over NBD.
+
+    The guest is thawed and errors are raised as in `begin`.
     """
     domain = _require_running(connect, paths.uuid, owner, paths.domain_id)
     actions = pull_job.transaction_actions(domain_disks, name, since, incremental)
     try:
         _write_cleanup_flags(domain, ran=domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING)
         pull_job.prepare(domain, domain_disks, paths)
-        began = _while_frozen(
+        freeze_result = _while_frozen(
             domain, lambda: qmp_command(domain, "transaction", actions=actions), quiesce=quiesce
         )
         pull_job.export_disks(domain, domain_disks, incremental)
@@ -167,7 +170,7 @@ def take_checkpoint(
         if domain.isActive():
             raise
         raise power_changed_error(paths.uuid) from error
-    return began
+    return freeze_result
 
 
 def _while_frozen(
@@ -195,7 +198,8 @@ def _while_frozen(
         problem = FREEZE_FAILED
     elif not thawed:
         problem = THAW_FAILED
-    # Windows releases writes after 10 s, and reports that only as a failure of the thaw.
+    # A Windows guest ends the freeze automatically after 10 s, and reports that only as a failure
+    # of the thaw. A failed thaw therefore means that the disks may not have been quiesced.
     return FreezeResult(quiesced and thawed, thawed, problem)
 
 
@@ -223,18 +227,17 @@ def progress(connect: Any, /, *, uuid: str, owner: str, domain_id: int) -> tuple
             return job.get("disk_processed", 0), job.get("disk_total", 0)
         job = domain.jobStats(libvirt.VIR_DOMAIN_JOB_STATS_COMPLETED)
     except libvirt.libvirtError:
-        _require_running(
-            connect, uuid, owner, domain_id
-        )  # prefer the clearer error for a stopped guest
+        # Prefer the clearer error for a stopped guest.
+        _require_running(connect, uuid, owner, domain_id)
         raise
     is_backup = job.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP
     if is_backup and job["type"] == libvirt.VIR_DOMAIN_JOB_COMPLETED:
         return None
     _require_running(connect, uuid, owner, domain_id)
     if is_backup and job["type"] == libvirt.VIR_DOMAIN_JOB_FAILED:
-        why = job.get("errmsg", "no reason given")
+        reason = job.get("errmsg", "no reason given")
         raise BlixardError(
-            Code.FAILED_PRECONDITION, f"QEMU could not copy the disks of domain {uuid}: {why}"
+            Code.FAILED_PRECONDITION, f"QEMU could not copy the disks of domain {uuid}: {reason}"
         )
     raise BlixardError(
         Code.CONFLICT, f"the job that copies the disks of domain {uuid} was aborted externally"
@@ -246,7 +249,7 @@ def domains_needing_cleanup(connect: Any, /, *, owner: str, directory: Path) -> 
 
     :param directory: the path of ``/var/lib/libvirt`` in this process.
     """
-    found = []
+    uuids = []
     for domain in connect.listAllDomains():
         try:
             mark = query_mark(domain)
@@ -256,23 +259,23 @@ def domains_needing_cleanup(connect: Any, /, *, owner: str, directory: Path) -> 
             if _read_cleanup_flag(domain) is not None or any(
                 pull_job.scratch_files(directory, uuid)
             ):
-                found.append(uuid)
+                uuids.append(uuid)
         except libvirt.libvirtError as error:
             if not is_no_domain(error):
                 raise
-    return found
+    return uuids
 
 
 def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directory: Path) -> bool:
-    """Thaw a guest that Blixard froze, and with `abort_job` stop the job. Return whether it is
-    thawed.
+    """Thaw a guest that Blixard froze, and return whether the guest is thawed.
 
-    Raises UNAVAILABLE if the job does not stop.
+    With `abort_job`, also stop the job and remove its scratch files. Raises UNAVAILABLE if the job
+    does not stop.
     """
     domain = _managed_domain(connect, uuid, owner)
     if domain is None:
         return True
-    frozen = noted = _read_cleanup_flag(domain)
+    frozen = frozen_flag = _read_cleanup_flag(domain)
     try:
         if frozen:
             _thaw(domain)
@@ -280,13 +283,13 @@ def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directo
     except libvirt.libvirtError as error:
         _log.warning("failed to thaw the file systems of domain %s: %s", uuid, error)
     try:
-        if abort_job and noted is not None:
+        if abort_job and frozen_flag is not None:
             _abort_job(domain)
             pull_job.tear_down(
                 domain, pull_job.JobPaths(uuid, domain.ID(), domain.name(), directory)
             )
-            # A full scratch file may have paused the guest. If the guest's own disk is full
-            # instead, the guest pauses again.
+            # A full scratch file may have paused the guest, so resume a guest that was running
+            # before the job. If the guest's own disk is full instead, the guest pauses again.
             if _read_cleanup_flag(domain, "ran") and domain.state() == _PAUSED_BY_IO_ERROR:
                 domain.resume()
             if not frozen:
@@ -303,8 +306,8 @@ def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directo
 
 
 def _managed_domain(connect: Any, uuid: str, owner: str) -> Any:
-    found = look_up(connect, uuid, owner)
-    return None if found is None or found.mark is None else found.domain
+    lookup = look_up(connect, uuid, owner)
+    return None if lookup is None or lookup.mark is None else lookup.domain
 
 
 def _require_running(connect: Any, uuid: str, owner: str, domain_id: int) -> Any:
@@ -317,12 +320,12 @@ def _require_running(connect: Any, uuid: str, owner: str, domain_id: int) -> Any
 
 
 def _writable_disks(root: Element, path_prefix: str = "") -> dict[str, str]:
-    found = {}
+    targets = {}
     for disk in root.iterfind(f"{path_prefix}devices/disk"):
         source = disk.find("source")
         if source is not None and disk.find("readonly") is None:
-            found[source.get("file", "")] = target(disk)
-    return found
+            targets[source.get("file", "")] = target(disk)
+    return targets
 
 
 def _parse_xml(xml: str) -> Element:
@@ -340,16 +343,20 @@ def _read_cleanup_flags(domain: Any) -> dict[str, str] | None:
 
 
 def _read_cleanup_flag(domain: Any, flag_name: str = "frozen") -> bool | None:
-    """Return a flag of the note ("frozen" or "ran"); None if there is no note."""
-    notes = _read_cleanup_flags(domain)
-    return None if notes is None else notes.get(flag_name) == "yes"
+    """Return a flag of the cleanup note; None if there is no note.
+
+    "frozen" means that Blixard froze the guest. "ran" means that the guest was running when the
+    checkpoint was taken.
+    """
+    flags = _read_cleanup_flags(domain)
+    return None if flags is None else flags.get(flag_name) == "yes"
 
 
 def _write_cleanup_flags(domain: Any, **news: bool) -> None:
-    notes = (_read_cleanup_flags(domain) or {}) | {
+    flags = (_read_cleanup_flags(domain) or {}) | {
         flag: "yes" if value else "no" for flag, value in news.items()
     }
-    text = tostring(Element("copy", notes), encoding="unicode")
+    text = tostring(Element("copy", flags), encoding="unicode")
     domain.setMetadata(_ELEMENT, text, "blixard-copy", NAMESPACE, _LIVE)
 
 
@@ -359,10 +366,14 @@ def _agent_command(domain: Any, command: str, seconds: int) -> str:
 
 
 def _is_thawed(domain: Any) -> bool:
-    """Return whether the agent reports "thawed". Another client's freeze is left to that client."""
+    """Return whether the guest agent reports that the file systems are thawed.
+
+    If another client has frozen them, Blixard neither freezes nor thaws them.
+    """
     if domain.state()[0] != libvirt.VIR_DOMAIN_RUNNING:
         return False
-    if agent_state(domain.XMLDesc()) != "connected":  # libvirtd would log an error each time
+    # A command to a disconnected agent would make libvirtd log an error.
+    if agent_state(domain.XMLDesc()) != "connected":
         return False
     try:
         return '"thawed"' in _agent_command(domain, "guest-fsfreeze-status", REPLY_TIMEOUT_SECONDS)
@@ -418,10 +429,10 @@ def _abort_job(domain: Any) -> None:
             domain.name(),
             error,
         )
-    until = time.monotonic() + _ABORT_TIMEOUT_SECONDS
+    deadline = time.monotonic() + _ABORT_TIMEOUT_SECONDS
     while _has_blixard_job(domain):
-        if time.monotonic() > until:
+        if time.monotonic() > deadline:
             raise BlixardError(
                 Code.UNAVAILABLE, f"timed out waiting for the backup job of {domain.name()} to stop"
             )
-        time.sleep(_POLL_SECONDS)  # this dedicated connection receives no events
+        time.sleep(_POLL_SECONDS)  # poll, because this connection receives no events

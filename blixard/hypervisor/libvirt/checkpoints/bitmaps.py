@@ -71,22 +71,22 @@ def inspect_disks(connect: Any, /, *, uuid: str, owner: str) -> DomainDisks:
     Raises NOT_FOUND, UNAVAILABLE if QEMU hangs, and CONFLICT if the domain starts or stops.
     """
     domain = require_managed(connect, uuid, owner)
-    boot = domain.ID() if domain.isActive() else None
+    domain_id = domain.ID() if domain.isActive() else None
     root = parse_xml(definition_xml(domain, live=True))
-    if root.get("id") != (None if boot is None else str(boot)):
+    if root.get("id") != (None if domain_id is None else str(domain_id)):
         raise power_changed_error(uuid)
     nodes = {}
-    if boot is not None:
+    if domain_id is not None:
         try:
-            listed = qmp_command(domain, "query-named-block-nodes", flat=True)
+            block_nodes = qmp_command(domain, "query-named-block-nodes", flat=True)
         except libvirt.libvirtError as error:
             if domain.isActive():
                 raise
             raise power_changed_error(uuid) from error
-        nodes = {node["node-name"]: node for node in listed}
+        nodes = {node["node-name"]: node for node in block_nodes}
     disks = []
     for name, path, node, read_only in _disks(root):
-        if boot is None:
+        if domain_id is None:
             size, bitmaps = 0, {} if read_only else list_bitmaps(Path(path))
         else:
             size = nodes[node]["image"]["virtual-size"]
@@ -97,23 +97,23 @@ def inspect_disks(connect: Any, /, *, uuid: str, owner: str) -> DomainDisks:
         disks.append(ObservedDisk(name, path, node, read_only, size, bitmaps))
     return DomainDisks(
         name=domain.name(),
-        domain_id=boot,
-        saved=boot is None and is_saved(domain),
+        domain_id=domain_id,
+        saved=domain_id is None and is_saved(domain),
         nvram_path=root.findtext("os/nvram", ""),
         disks=tuple(sorted(disks, key=lambda disk: disk.name != ROOT_DISK)),
     )
 
 
 def drop_live(connect: Any, /, *, uuid: str, owner: str, selector: BitmapSelector) -> DomainDisks:
-    """Remove the selected bitmaps of a running guest. Return the survey from before."""
-    found = inspect_disks(connect, uuid=uuid, owner=owner)
-    if found.domain_id is not None:
+    """Remove the selected bitmaps of a running guest. Return the disks as they were before."""
+    domain_disks = inspect_disks(connect, uuid=uuid, owner=owner)
+    if domain_disks.domain_id is not None:
         domain = require_managed(connect, uuid, owner)
-        for disk in found.disks:
+        for disk in domain_disks.disks:
             for name, consistent in disk.bitmaps.items():
                 if selector(name, consistent):
                     qmp_command(domain, "block-dirty-bitmap-remove", node=disk.node, name=name)
-    return found
+    return domain_disks
 
 
 def files_in_snapshot(connect: Any, /, *, uuid: str, owner: str, snapshot: str) -> list[str] | None:
@@ -125,19 +125,23 @@ def files_in_snapshot(connect: Any, /, *, uuid: str, owner: str, snapshot: str) 
             return None
         raise
     domain = parse_xml(xml).find("domain")
-    return [] if domain is None else [path for _, path, _, read in _disks(domain) if not read]
+    return (
+        []
+        if domain is None
+        else [path for _, path, _, read_only in _disks(domain) if not read_only]
+    )
 
 
 def qmp_command(domain: Any, command: str, **arguments: object) -> Any:
     """Run a QMP command and return its result. Raises FAILED_PRECONDITION if QEMU rejects it."""
-    named = {name.replace("_", "-"): value for name, value in arguments.items()}
-    request = json.dumps({"execute": command, "arguments": named})
-    answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, request, 0))
-    if "error" in answer:
-        reason = answer["error"].get("desc", "no reason given")
+    qmp_arguments = {name.replace("_", "-"): value for name, value in arguments.items()}
+    request = json.dumps({"execute": command, "arguments": qmp_arguments})
+    reply = json.loads(libvirt_qemu.qemuMonitorCommand(domain, request, 0))
+    if "error" in reply:
+        reason = reply["error"].get("desc", "no reason given")
         message = f"the QEMU process of {domain.name()} rejected {command}: {reason}"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
-    return answer["return"]
+    return reply["return"]
 
 
 def block_node_name(source: Element) -> str:
@@ -157,10 +161,10 @@ def _is_consistent(bitmap: Mapping[str, object]) -> bool:
 
 
 def _disks(root: Element) -> list[tuple[str, str, str, bool]]:
-    found = []
+    disks = []
     for disk in root.iterfind("devices/disk"):
         source = disk.find("source")
         if source is not None and (is_volume(disk) or target(disk) == ROOT_DISK):
             read_only = disk.find("readonly") is not None
-            found.append((target(disk), source.get("file", ""), block_node_name(source), read_only))
-    return found
+            disks.append((target(disk), source.get("file", ""), block_node_name(source), read_only))
+    return disks

@@ -25,13 +25,20 @@ from blixard.model.errors import BlixardError, Code
 
 POLL_SECONDS = 0.25
 FREE_BYTES_MIN = 256 << 20
-"""Abort a job below this much free space: guest writes wait until the old block is copied."""
+"""A backup job is aborted if less space than this is free.
+
+Each guest write waits until the job has copied the old block, so a full file system would stall the
+guest.
+"""
 
 _SCRATCH = "copy.qcow2"
 
 
 class DiskCloner:
-    """Copies disks for clones, serialized per source domain and with checkpoint readers.
+    """Copies disks for clones.
+
+    The copies of one source domain run one at a time, and never together with a checkpoint export
+    of that domain.
 
     :param serial: the per-domain locks. A stopped source stays locked during the copy, so a start
         waits. A running source is locked only while it is frozen, and can be stopped afterwards.
@@ -63,22 +70,21 @@ class DiskCloner:
         await self._serial.run(
             clone_source.uuid, self._jobs.clean_up(clone_source.uuid), cancellable=True
         )
-        found = await self._inspect_source(clone_source)
-        root = Path(found.root)
+        source_state = await self._inspect_source(clone_source)
+        root = Path(source_state.root)
         await asyncio.to_thread(disk_clone.check_files, root, domain, clone_source, inspect_overlay)
-        at_rest = clone_source.snapshot or found.domain_id is None
+        at_rest = clone_source.snapshot or source_state.domain_id is None
         copy_disks = partial(
             self._copy_from_files if at_rest else self._copy_running,
             domain,
             clone_source,
-            found,
+            source_state,
             on_progress,
         )
         if not at_rest:
             return await disk_clone.create_atomically(domain, clone_source, copy_disks)
-        async with self._jobs.reader_lock.acquire(
-            clone_source.uuid
-        ):  # a checkpoint writes to the files
+        # Exclude checkpoints, because taking one writes bitmaps to the files.
+        async with self._jobs.reader_lock.acquire(clone_source.uuid):
             work = disk_clone.create_atomically(domain, clone_source, copy_disks)
             return await (
                 work if clone_source.snapshot else self._serial.run(clone_source.uuid, work)
@@ -97,13 +103,16 @@ class DiskCloner:
         source_state: SourceState,
         on_progress: ProgressCallback,
     ) -> bool:
-        """Copy the disks of a stopped domain, or an immutable snapshot from files still in use."""
+        """Copy from the disk files, for a stopped domain or for a snapshot.
+
+        A snapshot never changes, so it can be copied while the guest is using the files.
+        """
         scratch = Path(domain.directory, _SCRATCH)
 
         async def check_unchanged() -> None:
-            now = await self._inspect_source(clone_source)
-            if now.snapshots != source_state.snapshots or not (
-                clone_source.snapshot or now.domain_id is None
+            current = await self._inspect_source(clone_source)
+            if current.snapshots != source_state.snapshots or not (
+                clone_source.snapshot or current.domain_id is None
             ):
                 message = f"domain {clone_source.uuid} changed while its disks were being copied"
                 raise BlixardError(Code.CONFLICT, message)
@@ -122,20 +131,20 @@ class DiskCloner:
             lambda: {path: allocated_bytes(Path(path)) for path in files}
         )
         steps: list[tuple[int, CloneStep]] = []
-        twice = 0
+        scratch_bytes = 0
         for path, copy in files.items():
             size = sizes[path]
             if source_state.snapshots and path in source_state.writable_disks:
-                on = domain.overlay if path == source_state.root else None
-                quiet = not clone_source.snapshot
+                overlay = domain.overlay if path == source_state.root else None
+                is_stopped = not clone_source.snapshot
                 steps.append(
-                    (size, partial(copy_file, Path(path), scratch, expect_unchanged=quiet))
+                    (size, partial(copy_file, Path(path), scratch, expect_unchanged=is_stopped))
                 )
-                steps.append((size, partial(extract, Path(copy), on)))
-                twice = max(twice, size)
+                steps.append((size, partial(extract, Path(copy), overlay)))
+                scratch_bytes = max(scratch_bytes, size)
             else:
                 steps.append((size, partial(_copy_without_bitmaps, Path(path), Path(copy))))
-        needed = sum(sizes.values()) + twice
+        needed = sum(sizes.values()) + scratch_bytes
         await asyncio.to_thread(check_free_space, scratch.parent, needed, clone_source.spare_bytes)
         return await disk_clone.run_steps(steps, on_progress)
 
@@ -146,7 +155,11 @@ class DiskCloner:
         source_state: SourceState,
         on_progress: ProgressCallback,
     ) -> bool:
-        """Copy with a backup job. The job flattens the root disk, so it is rebased afterwards."""
+        """Copy the disks of a running guest with a libvirt backup job.
+
+        The job merges the base image into its copy of the root disk, so that copy is turned back
+        into an overlay afterwards.
+        """
         scratch = Path(domain.directory, _SCRATCH)
         paths = (source_state.root, domain.overlay.base_path, *clone_source.volumes)
         sizes = await asyncio.to_thread(
@@ -161,17 +174,19 @@ class DiskCloner:
             )
             raise BlixardError(Code.FAILED_PRECONDITION, message)
         files = {source_state.writable_disks[source_state.root]: scratch}
-        others: list[tuple[int, CloneStep]] = []
+        read_only_steps: list[tuple[int, CloneStep]] = []
         for path, copy in clone_source.volumes.items():
             if path in source_state.writable_disks:
                 files[source_state.writable_disks[path]] = Path(copy)
             else:
-                others.append((sizes[path], partial(_copy_without_bitmaps, Path(path), Path(copy))))
+                read_only_steps.append(
+                    (sizes[path], partial(_copy_without_bitmaps, Path(path), Path(copy)))
+                )
         assert source_state.domain_id is not None
         job = partial(self._run_backup_job, clone_source.uuid, source_state.domain_id, files)
         steps: list[tuple[int, CloneStep]] = [
-            (sum(sizes.values()) - sum(size for size, _ in others), job),
-            *others,
+            (sum(sizes.values()) - sum(size for size, _ in read_only_steps), job),
+            *read_only_steps,
             (
                 sizes[source_state.root],
                 partial(rewrite.create_thin_overlay, scratch, domain.overlay),
@@ -192,24 +207,24 @@ class DiskCloner:
         async def start_locked(hold: ReaderHold) -> None:
             try:
                 await self._jobs.prepare(uuid, hold)
-                began = await self._guest_pool.call(
+                freeze_result = await self._guest_pool.call(
                     operation, begin, timeout_seconds=backup_job.TIMEOUT_SECONDS
                 )
             finally:
                 self._jobs.reader_lock.begin(uuid, hold, preemptible=False)
-            if not began.thawed:
+            if not freeze_result.thawed:
                 self._jobs.schedule_cleanup()
 
-        async with self._jobs.reader_lock.acquire(uuid) as turn:
-            await self._serial.run(uuid, start_locked(turn))
+        async with self._jobs.reader_lock.acquire(uuid) as reader_hold:
+            await self._serial.run(uuid, start_locked(reader_hold))
             while job_progress := await self._guest_pool.call(operation, progress):
-                turn.check()
+                reader_hold.check()
                 if not await on_progress(*job_progress):
                     return False
                 for directory in {path.parent for path in files.values()}:
                     await asyncio.to_thread(check_free_space, directory, 0, FREE_BYTES_MIN)
                 await asyncio.sleep(POLL_SECONDS)  # libvirt has no progress events
-            turn.check()  # otherwise the finished job could be another reader's
+            reader_hold.check()  # otherwise the finished job could be another reader's
         for path in files.values():
             await in_thread(partial(_commit_copy, path))
         return True

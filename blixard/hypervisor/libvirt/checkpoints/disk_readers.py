@@ -33,7 +33,7 @@ class NbdReader:
     """An implementation of blixard.hypervisor.contract.checkpoints.DiskReader.
 
     :param connection: the NBD connection for data and allocation status.
-    :param status_connection: the NBD connection for the bitmap or allocation depth, if `naming`
+    :param status_connection: the NBD connection for the bitmap or allocation depth, if `selection`
         needs one.
     """
 
@@ -57,17 +57,19 @@ class NbdReader:
         size = self.size_bytes
         if self._selection is ExtentSelection.DATA:
             entire_disk = [Extent(0, size)]
-            named = extents.subtract(entire_disk, await self._zero_extents(entire_disk))
+            selected = extents.subtract(entire_disk, await self._zero_extents(entire_disk))
         elif self._status_connection is not None:
             runs = await self._status_connection.block_status(0, size)
             await self._status_connection.close()
             # The value 1 is both a bitmap's dirty flag and the allocation depth of the top file.
-            marked = extents.merge(Extent(at, count) for at, count, flags in runs if flags == 1)
-            long = (extent for extent in marked if extent.length >= _ZERO_CHECK_BYTES_MIN)
-            named = extents.union(marked, await self._zero_extents(long))
+            marked = extents.merge(
+                Extent(offset, count) for offset, count, flags in runs if flags == 1
+            )
+            long_extents = (extent for extent in marked if extent.length >= _ZERO_CHECK_BYTES_MIN)
+            selected = extents.union(marked, await self._zero_extents(long_extents))
         else:
-            named = []
-        self.extents = extents.align_to_blocks(named, size)
+            selected = []
+        self.extents = extents.align_to_blocks(selected, size)
 
     async def read(self, offset: int, length: int) -> bytes:
         """Implement DiskReader.read."""
@@ -82,9 +84,10 @@ class NbdReader:
     async def _zero_extents(self, parts: Iterable[Extent]) -> list[Extent]:
         """Return the ranges within `parts` that read as zeros.
 
-        The status is queried twice. QEMU checks the scratch file and then the disk, so a block that
-        the guest discards in between appears to have been zero. By the second query, that block is
-        in the scratch file.
+        The status is queried twice because of a race. QEMU first checks the scratch file, which
+        preserves the blocks that the guest has overwritten since the checkpoint, and then checks
+        the disk. A block that the guest discards between the two checks wrongly appears to have
+        been zero. By the second query, that block is in the scratch file and is reported correctly.
         """
         for _ in range(2):
             parts = extents.merge(
@@ -101,23 +104,26 @@ class NbdReader:
 def find_unchanged_files(
     directory: Path, paths: Sequence[str], since: str, checkpoint: str
 ) -> set[str]:
-    """Return the files that are unchanged since `since`, and record their state. Blocks.
+    """Return the files that are unchanged since the checkpoint `since`. Blocks.
 
-    This is for read-only volumes, which cannot store a bitmap.
+    This is for read-only volumes, which cannot store a bitmap. Their inode, size and modification
+    time are compared instead, and are recorded for the new `checkpoint`.
     """
     file = directory / _STAMP_FILE
     with file_errors(f"writing to {directory}"):
         if not paths:
             file.unlink(missing_ok=True)
             return set()
-        known = json.loads(file.read_bytes()) if file.exists() else {}
-        found = {path: Path(path).stat() for path in paths}
-        now = {path: [stat.st_ino, stat.st_size, stat.st_mtime_ns] for path, stat in found.items()}
+        recorded = json.loads(file.read_bytes()) if file.exists() else {}
+        stats = {path: Path(path).stat() for path in paths}
+        current_stamps = {
+            path: [stat.st_ino, stat.st_size, stat.st_mtime_ns] for path, stat in stats.items()
+        }
         chain = chain_of(checkpoint)
         kept = {
             name: stamps
-            for name, stamps in known.items()
+            for name, stamps in recorded.items()
             if chain_of(name) != chain or name == since
         }
-        write_private(file, json.dumps(kept | {checkpoint: now}).encode())
-    return {path for path in paths if known.get(since, {}).get(path) == now[path]}
+        write_private(file, json.dumps(kept | {checkpoint: current_stamps}).encode())
+    return {path for path in paths if recorded.get(since, {}).get(path) == current_stamps[path]}

@@ -24,7 +24,8 @@ _log = structlog.get_logger(__name__)
 class BackupJobs:
     """Allows one backup job per domain, and ensures that no guest stays frozen.
 
-    `directory` is the path of libvirtd's ``/var/lib/libvirt`` in this process.
+    `serial` has one lock per domain. `directory` is the path of libvirtd's ``/var/lib/libvirt`` in
+    this process.
     """
 
     def __init__(
@@ -48,24 +49,30 @@ class BackupJobs:
         self._closed = False
 
     def open(self) -> None:
-        """Start cleaning up after a previous daemon."""
+        """Start cleaning up the freezes and jobs that a previous blixardd left."""
         self._closed = False
         self.schedule_cleanup()
 
     async def close(self) -> None:
-        """End all read sessions, and leave any remaining cleanup to the next daemon."""
+        """End all read sessions, and leave any remaining cleanup to the next blixardd."""
         self._closed = True
         await cancel_and_wait(self._cleanup_task)
         await self.reader_lock.end_all("the daemon is shutting down")
 
     async def prepare(self, uuid: str, hold: ReaderHold) -> None:
-        """Prepare for a job and register its cleanup on `hold`. Needs the domain's serial lock."""
+        """Prepare for a job, and register the job's cleanup on `hold`.
+
+        The caller must hold the domain's lock in `serial`.
+        """
         await self.clean_up(uuid)
         self._active_uuids.add(uuid)
         hold.cleanup.push_async_callback(self._release, uuid)
 
     async def interrupt(self, uuid: str, reason: str) -> None:
-        """End the domain's read session and job. Needs its serial lock, so that none starts."""
+        """End the domain's read session and job.
+
+        The caller must hold the domain's lock in `serial`, so that no new session starts.
+        """
         await self.reader_lock.end(uuid, reason)
         await self.clean_up(uuid)
 
@@ -74,7 +81,7 @@ class BackupJobs:
         return await self._cleanup_queue.run(uuid, self._clean_up(uuid), cancellable=True)
 
     def schedule_cleanup(self) -> None:
-        """Start cleaning up the freezes and jobs left by a daemon or libvirtd that exited."""
+        """Start cleaning up the freezes and jobs left by a blixardd or libvirtd that exited."""
         self._cleanup_requested = True
         if not self._closed and (self._cleanup_task is None or self._cleanup_task.done()):
             self._cleanup_task = spawn(
@@ -82,7 +89,7 @@ class BackupJobs:
             )
 
     async def _clean_up(self, uuid: str) -> bool:
-        settle = partial(
+        clean_up = partial(
             backup_job.clean_up,
             uuid=uuid,
             owner=self._owner,
@@ -90,7 +97,7 @@ class BackupJobs:
             directory=self.directory,
         )
         return await self._guest_pool.call(
-            f"thaw domain {uuid}", settle, timeout_seconds=backup_job.TIMEOUT_SECONDS
+            f"thaw domain {uuid}", clean_up, timeout_seconds=backup_job.TIMEOUT_SECONDS
         )
 
     async def _release(self, uuid: str) -> None:
@@ -110,10 +117,10 @@ class BackupJobs:
                 if error.code is not Code.UNAVAILABLE:
                     _log.warning("failed to list the frozen guests: %s", error)
                 continue  # this runs again after libvirtd reconnects
-            in_turn = (
+            cleanups = (
                 self._serial.run(uuid, self._try_clean_up(uuid), cancellable=True) for uuid in uuids
             )
-            if not all(await asyncio.gather(*in_turn)):
+            if not all(await asyncio.gather(*cleanups)):
                 self._cleanup_requested = True
                 await asyncio.sleep(CLEANUP_RETRY_SECONDS)
 

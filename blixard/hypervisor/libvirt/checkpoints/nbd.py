@@ -25,7 +25,7 @@ from blixard.model.errors import BlixardError, Code
 
 ALLOCATION, DEPTH = "base:allocation", "qemu:allocation-depth"
 READS_AS_ZERO = 2
-"""A flag of ALLOCATION."""
+"""The flag in the ALLOCATION metadata context that marks a range of zeros."""
 HANDSHAKE_SECONDS = 60.0
 
 _GREETING = struct.Struct(">8s8sH")
@@ -86,8 +86,8 @@ class NbdClient:
     async def open(self, export: str, context: str = "") -> None:
         """Perform the handshake. `context` is the metadata context that `block_status` reports."""
         try:
-            shake = partial(_handshake, self._socket, export, context)
-            self.size_bytes = await asyncio.wrap_future(self._receiver.submit(shake))
+            handshake = partial(_handshake, self._socket, export, context)
+            self.size_bytes = await asyncio.wrap_future(self._receiver.submit(handshake))
         except (OSError, EOFError) as error:
             raise self._disconnected_error(str(error)) from error
         self._receiver.submit(self._receive)
@@ -140,12 +140,12 @@ class NbdClient:
         runs, end = [], offset + length
         while offset < end:
             payload = await self._request(_BLOCK_STATUS, offset, min(end - offset, _SPAN_BYTES_MAX))
-            before = offset
+            start = offset
             for count, flags in _STATUS.iter_unpack(payload[4:]):
                 if offset < end:
                     runs.append(BlockStatus(offset, min(count, end - offset), flags))
                     offset += count
-            if offset == before:
+            if offset == start:
                 raise self._disconnected_error("the server returned no block status")
         return runs
 
@@ -155,11 +155,11 @@ class NbdClient:
         if self.lost.is_set():
             raise self._disconnected_error("the connection was closed")
         handle = next(self._handles)
-        answer: asyncio.Future[bytes] = self._loop.create_future()
-        self._pending[handle] = answer
+        reply: asyncio.Future[bytes] = self._loop.create_future()
+        self._pending[handle] = reply
         head = _REQUEST.pack(_REQUEST_MAGIC, flags, kind, handle, offset, length)
         self._sender.submit(partial(self._send, head, data))
-        return await answer
+        return await reply
 
     def _send(self, head: bytes, data: bytes | memoryview) -> None:
         try:
@@ -174,9 +174,9 @@ class NbdClient:
         try:
             while True:
                 handle, done, outcome = _read_reply(self._socket)
-                before = unfinished.pop(handle, b"")
-                if isinstance(before, OSError) or not outcome:
-                    outcome = before
+                earlier = unfinished.pop(handle, b"")
+                if isinstance(earlier, OSError) or not outcome:
+                    outcome = earlier
                 if done:
                     self._call_on_loop(self._complete_request, handle, outcome)
                 else:
@@ -189,24 +189,24 @@ class NbdClient:
             self._loop.call_soon_threadsafe(function, *arguments)
 
     def _complete_request(self, handle: int, outcome: bytes | OSError) -> None:
-        answer = self._pending.pop(handle, None)
-        if answer is None or answer.done():
+        reply = self._pending.pop(handle, None)
+        if reply is None or reply.done():
             return
         if not isinstance(outcome, OSError):
-            answer.set_result(outcome)
+            reply.set_result(outcome)
         elif outcome.errno == errno.ESHUTDOWN:
-            answer.set_exception(self._disconnected_error("the server is shutting down"))
+            reply.set_exception(self._disconnected_error("the server is shutting down"))
         else:
             code = Code.RESOURCE_EXHAUSTED if outcome.errno == errno.ENOSPC else None
             message = f"{self._description}: {outcome.strerror}"
-            answer.set_exception(BlixardError(code or Code.FAILED_PRECONDITION, message))
+            reply.set_exception(BlixardError(code or Code.FAILED_PRECONDITION, message))
 
     def _fail_connection(self, reason: str) -> None:
         self.lost.set()
         waiting, self._pending = self._pending, {}
-        for answer in waiting.values():
-            if not answer.done():
-                answer.set_exception(self._disconnected_error(reason))
+        for reply in waiting.values():
+            if not reply.done():
+                reply.set_exception(self._disconnected_error(reason))
 
     def _disconnected_error(self, reason: str) -> BlixardError:
         return BlixardError(
@@ -221,7 +221,8 @@ def connect_unix(path: Path) -> socket.socket:
     try:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
         connection.settimeout(HANDSHAKE_SECONDS)
-        # Follows no symlink and avoids the path limit.
+        # Connecting through the descriptor follows no symlink, and avoids the length limit of
+        # socket paths.
         connection.connect(f"/proc/self/fd/{path_fd}")
     except OSError:
         connection.close()
@@ -293,10 +294,10 @@ def _receive_exactly(sock: socket.socket, count: int) -> bytes:
         raise EOFError(f"the server announced an invalid length of {count} bytes")
     data = b""
     while len(data) < count:
-        more = sock.recv(count - len(data), socket.MSG_WAITALL)
-        if not more:
+        chunk = sock.recv(count - len(data), socket.MSG_WAITALL)
+        if not chunk:
             raise EOFError("the server closed the connection")
-        data += more
+        data += chunk
     return data
 
 

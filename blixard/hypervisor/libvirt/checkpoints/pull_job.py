@@ -32,10 +32,11 @@ from blixard.model.errors import BlixardError, Code
 CHANGES_BITMAP = "changes"
 """The name of the bitmap on an incremental disk's export."""
 OVERLAY_EXPORT = "overlay"
-"""The export that reports the root overlay's allocated blocks for a non-incremental read.
+"""The name of the export that reports which blocks the root disk's overlay has allocated.
 
-It shows the disk's current state and not the checkpoint's. It may report too many blocks but never
-too few, because an overlay never returns a block to its base, even after a discard.
+A non-incremental read uses this export. The export shows the disk's current state and not its state
+at the checkpoint. It may therefore report too many blocks. It never reports too few, because an
+allocated block stays allocated in the overlay, even after a discard.
 """
 
 _NAME_PREFIX = "blixard-"
@@ -90,7 +91,8 @@ def prepare(domain: Any, domain_disks: DomainDisks, paths: JobPaths) -> None:
             Code.CONFLICT, f"another libvirt job is running on domain {domain_disks.name}"
         )
     for disk in domain_disks.writable:
-        # AppArmor allows no locks there, and the file need not survive QEMU's exit.
+        # Locking is off because AppArmor allows no locks in this directory. Flushing is off because
+        # the file need not survive QEMU's exit.
         file = {"driver": "file", "filename": str(paths.scratch(disk.name)), "locking": "off"}
         qmp_command(
             domain,
@@ -116,21 +118,21 @@ def transaction_actions(
     steps: list[tuple[str, dict[str, object]]] = []
     for disk in domain_disks.writable:
         scratch = _scratch_node_name(disk)
-        new = {"node": disk.node, "name": checkpoint, "granularity": BLOCK_BYTES}
-        steps.append(("block-dirty-bitmap-add", {**new, "persistent": True}))
+        new_bitmap = {"node": disk.node, "name": checkpoint, "granularity": BLOCK_BYTES}
+        steps.append(("block-dirty-bitmap-add", {**new_bitmap, "persistent": True}))
         if disk.name in incremental:
-            copy = {
+            changes_bitmap = {
                 "node": scratch,
                 "name": CHANGES_BITMAP,
                 "granularity": BLOCK_BYTES,
                 "disabled": True,
             }
-            old = [{"node": disk.node, "name": since}]
-            steps.append(("block-dirty-bitmap-add", copy))
+            previous_bitmaps = [{"node": disk.node, "name": since}]
+            steps.append(("block-dirty-bitmap-add", changes_bitmap))
             steps.append(
                 (
                     "block-dirty-bitmap-merge",
-                    {"node": scratch, "target": CHANGES_BITMAP, "bitmaps": old},
+                    {"node": scratch, "target": CHANGES_BITMAP, "bitmaps": previous_bitmaps},
                 )
             )
         job = {"job-id": f"{scratch}-{checkpoint}", "device": disk.node, "target": scratch}
@@ -141,7 +143,7 @@ def transaction_actions(
 def export_disks(domain: Any, domain_disks: DomainDisks, incremental: Collection[str]) -> None:
     """Export each disk under its name, after the checkpoint."""
 
-    def export(name: str, node: str, **more: object) -> None:
+    def export(name: str, node: str, **options: object) -> None:
         qmp_command(
             domain,
             "block-export-add",
@@ -149,7 +151,7 @@ def export_disks(domain: Any, domain_disks: DomainDisks, incremental: Collection
             id=_NAME_PREFIX + name,
             name=name,
             node_name=node,
-            **more,
+            **options,
         )
 
     for disk in domain_disks.disks:
@@ -170,24 +172,26 @@ def tear_down(domain: Any, paths: JobPaths) -> None:
     job_ids = {
         job["id"] for job in qmp_command(domain, "query-jobs") if job["id"].startswith(_NAME_PREFIX)
     }
-    if paths.local_path(paths.socket).is_socket():  # any other server belongs to another client
+    # A server without this socket belongs to another client.
+    if paths.local_path(paths.socket).is_socket():
         _qmp_ignoring_errors(domain, "nbd-server-stop")
-    until = time.monotonic() + _ABORT_TIMEOUT_SECONDS
+    deadline = time.monotonic() + _ABORT_TIMEOUT_SECONDS
     while job_ids:
-        if time.monotonic() > until:
+        if time.monotonic() > deadline:
             raise BlixardError(
                 Code.UNAVAILABLE,
                 f"timed out waiting for the checkpoint export of {domain.name()} to stop",
             )
         for job in job_ids:
             _qmp_ignoring_errors(domain, "job-cancel", id=job)
-        time.sleep(_POLL_SECONDS)  # this dedicated connection receives no events
+        time.sleep(_POLL_SECONDS)  # poll, because this connection receives no events
         job_ids &= {job["id"] for job in qmp_command(domain, "query-jobs")}
     nodes = qmp_command(domain, "query-named-block-nodes", flat=True)
     for node in nodes:
         if node["node-name"].startswith(_NAME_PREFIX):
             qmp_command(domain, "blockdev-del", node_name=node["node-name"])
     # If a volume is detached during a read, libvirt fails to close its nodes and forgets them.
+    # Close those block nodes here.
     attached = {block_node_name(source) for source in parse_xml(domain.XMLDesc()).iter("source")}
     for node in nodes:
         name, bitmaps = node["node-name"], node.get("dirty-bitmaps", ())

@@ -54,7 +54,8 @@ async def serve_disk(
 ) -> AsyncIterator[tuple[NbdClient, ...]]:
     """Serve a qcow2 file with its base image, and yield one connection per metadata context.
 
-    Raises as blixard.hypervisor.disks.qemu_img.run_on_file.
+    Raises FAILED_PRECONDITION if qemu-nbd fails or is not installed, RESOURCE_EXHAUSTED if the disk
+    is full, and UNAVAILABLE on a timeout or if another process uses the file.
     """
     header = await _require_header(path)
     program = shutil.which(QEMU_NBD)
@@ -65,40 +66,40 @@ async def serve_disk(
         with file_errors(f"opening {path}"):
             listener, connections = _listen_and_connect(len(contexts))
             stack.callback(listener.close)
-            links = tuple(NbdClient(connection, str(path)) for connection in connections)
-            for link in links:
-                stack.push_async_callback(link.close)
+            clients = tuple(NbdClient(connection, str(path)) for connection in connections)
+            for client in clients:
+                stack.push_async_callback(client.close)
             base = _open_base(stack, header)
         # The sandbox user owns the file only until qemu-nbd has opened it.
-        async with lend_to_sandbox(path, image_sandbox()) as low:
-            fd = _duplicate_fd(stack, low)
+        async with lend_to_sandbox(path, image_sandbox()) as lent_fd:
+            fd = _duplicate_fd(stack, lent_fd)
             arguments = (
-                f"--shared={len(links)}",
+                f"--shared={len(clients)}",
                 *options,
                 _json_filename(fd, base, header.backing_format),
             )
             server = _start(program, arguments, listener, [fd, *base], header.size_bytes)
-            stack.push_async_callback(lambda: run_uninterrupted(_stop_server(server, links)))
+            stack.push_async_callback(lambda: run_uninterrupted(_stop_server(server, clients)))
             try:
-                for link, context in zip(links, contexts, strict=True):
-                    await link.open("", context)
+                for client, context in zip(clients, contexts, strict=True):
+                    await client.open("", context)
             except BlixardError:
-                await _stop_and_check(server, links, fd, path)
+                await _stop_and_check(server, clients, fd, path)
                 raise
-        yield links
-        await _stop_and_check(server, links, fd, path)
+        yield clients
+        await _stop_and_check(server, clients, fd, path)
 
 
 @asynccontextmanager
 async def open_writer(
     path: Path, size_bytes: int, base: Overlay | None
 ) -> AsyncIterator[DiskWriter]:
-    """Implement Checkpoints.write_disk. Bitmaps in the file record the writes."""
+    """Implement CheckpointBackend.write_disk. Bitmaps in the file record the writes."""
     try:
         await run_uninterrupted(_create_disk(path, size_bytes, base))
-        async with serve_disk(path, ("",), "--discard=unmap") as (link,):
-            yield _Writer(link)
-            await link.flush()
+        async with serve_disk(path, ("",), "--discard=unmap") as (client,):
+            yield _Writer(client)
+            await client.flush()
         await in_thread(lambda: fsync_path(path))
     except BlixardError as error:
         if error.code is Code.CONFLICT and str(path) in error.message:
@@ -124,14 +125,16 @@ class _Writer:
 async def _create_disk(path: Path, size_bytes: int, base: Overlay | None) -> None:
     if base is None:
         await volume_files.create_volume(path, size_bytes)
-        had = await asyncio.to_thread(volume_files.require_size, path)
+        current_bytes = await asyncio.to_thread(volume_files.require_size, path)
     else:
         with file_errors(f"creating {path}"):
             await asyncio.to_thread(make_directory, path.parent)
             header = await asyncio.to_thread(read_header, path)
-            had = size_bytes if header is None else header.size_bytes
-            await ensure_overlay(replace(base, path=str(path), size_bytes=max(had, size_bytes)))
-    if had < size_bytes:
+            current_bytes = size_bytes if header is None else header.size_bytes
+            await ensure_overlay(
+                replace(base, path=str(path), size_bytes=max(current_bytes, size_bytes))
+            )
+    if current_bytes < size_bytes:
         await bitmap_files.drop(path, bitmap_files.is_inconsistent)
         await grow_overlay(path, size_bytes)
 
@@ -163,10 +166,10 @@ def _listen_and_connect(count: int) -> tuple[socket.socket, list[socket.socket]]
 
 
 def _duplicate_fd(stack: AsyncExitStack, fd: int) -> int:
-    """Duplicate `fd` for the stack's lifetime, at a number clear of the activation socket's."""
-    high = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _FIRST_FREE_FD)
-    stack.callback(os.close, high)
-    return high
+    """Duplicate `fd` until `stack` closes, at a number above the activation socket's (3)."""
+    duplicate = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _FIRST_FREE_FD)
+    stack.callback(os.close, duplicate)
+    return duplicate
 
 
 def _open_base(stack: AsyncExitStack, header: Qcow2Header) -> list[int]:
@@ -186,8 +189,8 @@ def _json_filename(fd: int, base: Sequence[int], base_format: str) -> str:
         file = {"driver": format_, "file": {"driver": "file", "filename": fd_path(fd)}}
         return {**file, "backing": backing} if format_ == "qcow2" else {**file}
 
-    below = node(base[0], base_format, None) if base else None
-    return f"json:{json.dumps(node(fd, 'qcow2', below))}"
+    backing_node = node(base[0], base_format, None) if base else None
+    return f"json:{json.dumps(node(fd, 'qcow2', backing_node))}"
 
 
 def _start(
@@ -205,14 +208,15 @@ def _start(
     run = image_sandbox().run("sh", arguments, fds=fds, limits=limits, stdin=listener.fileno())
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
     server = asyncio.get_running_loop().create_task(run)
-    server.add_done_callback(lambda _: listener.close())  # else a handshake would hang
+    # Otherwise the client's handshake would hang after qemu-nbd has exited.
+    server.add_done_callback(lambda _: listener.close())
     return server
 
 
 async def _stop_server(server: asyncio.Task[RunResult], connections: Sequence[NbdClient]) -> None:
     """Disconnect and wait for qemu-nbd, which then closes the file and stores its bitmaps."""
-    for link in connections:
-        await link.close()
+    for client in connections:
+        await client.close()
     await asyncio.wait({server}, timeout=_EXIT_TIMEOUT_SECONDS)
     await cancel_and_wait(server)
 
@@ -226,6 +230,6 @@ async def _stop_and_check(
         raise BlixardError(Code.UNAVAILABLE, f"{QEMU_NBD} did not release {path} in time")
     if isinstance(error := server.exception(), OSError):
         raise translate_os_error(error, f"starting {QEMU_NBD}") from error
-    if (ended := server.result()).status:
-        stderr = ended.stderr.decode("utf-8", "replace").replace(fd_path(fd), str(path))
-        raise exit_error(QEMU_NBD, ended.status, stderr)
+    if (result := server.result()).status:
+        stderr = result.stderr.decode("utf-8", "replace").replace(fd_path(fd), str(path))
+        raise exit_error(QEMU_NBD, result.status, stderr)

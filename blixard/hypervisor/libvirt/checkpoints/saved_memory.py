@@ -1,4 +1,8 @@
-"""Erases saved memory in a disk of a running guest; see blixard.hypervisor.disks.saved_memory."""
+"""Erases the guest memory that a snapshot left in a disk of a running guest.
+
+An internal snapshot stores the memory past the end of the virtual disk, where the guest could read
+it once the disk has grown. See `blixard.hypervisor.disks.saved_memory`.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +23,9 @@ async def erase(guest_pool: DedicatedPool, uuid: str, owner: str, path: str = ""
     Each command is a call of its own, because gigabytes would exceed the time limit of one call.
     """
     operation = f"erase saved memory in a disk of domain {uuid}"
-    found = await guest_pool.call(operation, partial(inspect_disks, uuid=uuid, owner=owner))
-    disk = next((disk for disk in found.disks if disk.path == path or not path), None)
-    if found.domain_id is None or disk is None or disk.read_only:
+    domain_disks = await guest_pool.call(operation, partial(inspect_disks, uuid=uuid, owner=owner))
+    disk = next((disk for disk in domain_disks.disks if disk.path == path or not path), None)
+    if domain_disks.domain_id is None or disk is None or disk.read_only:
         return
     commands = await asyncio.to_thread(saved_memory.erase_commands, Path(disk.path))
     if not commands:
@@ -33,9 +37,9 @@ async def erase(guest_pool: DedicatedPool, uuid: str, owner: str, path: str = ""
 
 
 def _qemu_io(connect: Any, /, *, uuid: str, owner: str, node: str, command: str) -> None:
-    """Run a qemu-io command through the guest's device, which alone has write permission."""
+    """Run a qemu-io command through the guest's device, because only that device may write."""
     domain = require_managed(connect, uuid, owner)
     for block in qmp_command(domain, "query-block"):
         if block.get("inserted", {}).get("node-name") == node:
-            line = f'qemu-io -d {block["qdev"]} "{command}"'
-            qmp_command(domain, "human-monitor-command", command_line=line)
+            command_line = f'qemu-io -d {block["qdev"]} "{command}"'
+            qmp_command(domain, "human-monitor-command", command_line=command_line)

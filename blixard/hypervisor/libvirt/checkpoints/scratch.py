@@ -1,6 +1,8 @@
 """Creates and monitors the scratch files that preserve blocks overwritten during a read.
 
-A guest's write fails if the old block cannot be preserved, so a session ends before space runs out.
+While a checkpoint is being read, QEMU copies each block to a scratch file before the guest
+overwrites the block. The guest's write fails if that copy fails, so the read session is ended
+before space runs out.
 """
 
 from __future__ import annotations
@@ -18,9 +20,10 @@ from blixard.hypervisor.libvirt.checkpoints.pull_job import JobPaths
 from blixard.model.errors import BlixardError, Code
 
 FREE_BYTES_MIN = 1 << 30
-"""The space that scratch files leave free, or a quarter of a small file system.
+"""The space that must stay free. On a small file system, a quarter of its size is enough.
 
-This is usually the root file system, which the journal and the Raft log need too.
+The scratch files are usually on the root file system, which the system journal and the Raft log
+need too.
 """
 POLL_SECONDS = 0.1
 _LOOKAHEAD_POLLS = 10
@@ -52,14 +55,18 @@ async def wait_until_full(directory: Path, stop: asyncio.Event) -> bool:
             spare.append(await asyncio.to_thread(_spare_bytes, directory))
         except FileNotFoundError:
             break
-        if spare[-1] < max(0, spare[0] - spare[-1]):  # at this rate, full within one more window
+        # At the recent rate, the space runs out within `_LOOKAHEAD_POLLS` polls.
+        if spare[-1] < max(0, spare[0] - spare[-1]):
             return True
         await asyncio.sleep(POLL_SECONDS)  # file systems have no free-space events
     return False
 
 
 async def _create_file(path: Path, size_bytes: int) -> None:
-    """Create a file through its descriptor only, since QEMU could plant links in the directory."""
+    """Create a scratch file, and access it only through its descriptor.
+
+    QEMU can write to the directory, so a compromised QEMU could replace the path with a link.
+    """
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     fd = await in_thread(lambda: os.open(path, flags, PRIVATE_MODE), undo=os.close)
     try:

@@ -1,5 +1,8 @@
-"""Implements checkpoint read sessions for libvirt. See
-docs/development/decisions/062-checkpoints.md.
+"""Implements checkpoint read sessions for libvirt.
+
+A checkpoint is a dirty bitmap in each of a domain's disks. A *chain* is the series of checkpoints
+of one consumer (backup or replication). A read session exports the disks over NBD as they were at a
+checkpoint. See docs/development/decisions/062-checkpoints.md.
 """
 
 from __future__ import annotations
@@ -68,32 +71,32 @@ class CheckpointExports:
     async def checkpoint(
         self, uuid: str, chain: str, since: str, quiesce: bool
     ) -> AsyncIterator[CheckpointExport]:
-        """Implement Checkpoints.checkpoint."""
+        """Implement CheckpointBackend.checkpoint."""
         since = since if chain_of(since) == chain else ""
-        async with self._jobs.reader_lock.acquire(uuid) as turn:
-            taken, readers = await self._serial.run(
-                uuid, self._take_checkpoint(uuid, chain, since, quiesce, turn)
+        async with self._jobs.reader_lock.acquire(uuid) as hold:
+            export, readers = await self._serial.run(
+                uuid, self._take_checkpoint(uuid, chain, since, quiesce, hold)
             )
             try:
                 for reader in readers:
                     await reader.find_extents()
             except BlixardError:
-                turn.check()
+                hold.check()
                 raise
-            yield taken
+            yield export
 
     async def chains(self, uuid: str) -> frozenset[str]:
-        """Implement Checkpoints.chains."""
+        """Implement CheckpointBackend.chains."""
         query = partial(bitmaps.inspect_disks, uuid=uuid, owner=self._owner)
-        found = await self._serial.run(
+        observed = await self._serial.run(
             uuid,
             self._guest_pool.call(f"inspect the disks of domain {uuid}", query),
             cancellable=True,
         )
-        return frozenset(chain_of(name) for disk in found.disks for name in disk.bitmaps) - {""}
+        return frozenset(chain_of(name) for disk in observed.disks for name in disk.bitmaps) - {""}
 
     async def delete_chain(self, uuid: str, chain: str) -> None:
-        """Implement Checkpoints.end_chain."""
+        """Implement CheckpointBackend.delete_chain."""
 
         async def end() -> None:
             await self._jobs.clean_up(uuid)
@@ -104,7 +107,7 @@ class CheckpointExports:
                 await self._serial.run(uuid, end())
 
     async def check_disk(self, uuid: str, path: Path, base_path: str) -> str:
-        """Implement Checkpoints.check_disk for a disk of this domain."""
+        """Implement CheckpointBackend.check_disk for a disk of this domain."""
 
         async def check() -> str:
             query = partial(backup_job.is_active, uuid=uuid, owner=self._owner)
@@ -116,7 +119,8 @@ class CheckpointExports:
     async def before_disk_change(self, uuid: str, reason: str) -> None:
         """End readers and drop inconsistent bitmaps before disks are migrated or grown.
 
-        The caller holds the domain's serial lock, as for the next three methods.
+        The caller must hold the domain's lock in `serial`. So must the callers of `before_revert`,
+        `release_files` and `before_volume_change`.
         """
         await self._jobs.interrupt(uuid, reason)
         await self._drop_bitmaps(uuid, bitmap_files.is_inconsistent)
@@ -124,38 +128,41 @@ class CheckpointExports:
     async def before_revert(self, uuid: str, snapshot: str) -> None:
         """Drop all checkpoint bitmaps, because they do not record a revert's changes.
 
-        The root disk's bitmaps are dropped first. Without them, the volumes' bitmaps are ignored.
+        The root disk's bitmaps are dropped first, because a volume's bitmap is used only if the
+        root disk has the same one. An interruption therefore leaves no stale bitmap in use.
         """
         query = partial(bitmaps.files_in_snapshot, uuid=uuid, owner=self._owner, snapshot=snapshot)
-        written = await self._guest_pool.call(
+        reverted_paths = await self._guest_pool.call(
             f"inspect snapshot {snapshot!r} of domain {uuid}", query
         )
-        if written is None:
+        if reverted_paths is None:
             return
         await self._jobs.interrupt(uuid, "the domain is being reverted to a snapshot")
-        found = await self._drop_bitmaps(uuid, bitmap_files.is_checkpoint_bitmap)
-        for path in set(written) - {disk.path for disk in found.disks}:
+        domain_disks = await self._drop_bitmaps(uuid, bitmap_files.is_checkpoint_bitmap)
+        for path in set(reverted_paths) - {disk.path for disk in domain_disks.disks}:
             await bitmap_files.drop(Path(path), bitmap_files.is_checkpoint_bitmap)
 
     async def release_files(self, uuid: str, reason: str) -> None:
         """End the read session of a stopped domain, because qemu-nbd blocks other writers."""
-        if (found := self._exported_disks.get(uuid)) is not None and found.domain_id is None:
+        if (exported := self._exported_disks.get(uuid)) is not None and exported.domain_id is None:
             await self._jobs.reader_lock.end(uuid, reason)
 
     async def before_volume_change(self, domain: Domain, *, running: bool) -> None:
-        """End the session if the volumes of a running (`running`) or stopped domain are
-        changing.
+        """End the domain's read session if `domain` has different volumes than the session.
+
+        :param running: True to end only a session of a running guest, False to end only a session
+            of a stopped domain.
         """
-        found = self._exported_disks.get(domain.uuid)
-        if found is None or running != (found.domain_id is not None):
+        exported = self._exported_disks.get(domain.uuid)
+        if exported is None or running != (exported.domain_id is not None):
             return
-        if {disk.path for disk in found.disks[1:]} != {disk.path for disk in domain.disks}:
+        if {disk.path for disk in exported.disks[1:]} != {disk.path for disk in domain.disks}:
             await self._jobs.interrupt(domain.uuid, "a volume is being attached or detached")
 
     async def before_writing(self, path: str) -> None:
         """End any session of a stopped domain that reads this file, before the file changes."""
-        for uuid, found in tuple(self._exported_disks.items()):
-            if found.domain_id is None and any(disk.path == path for disk in found.disks):
+        for uuid, exported in tuple(self._exported_disks.items()):
+            if exported.domain_id is None and any(disk.path == path for disk in exported.disks):
                 await self._jobs.reader_lock.end(uuid, "one of the disks is being modified")
 
     async def _drop_bitmaps(
@@ -165,13 +172,13 @@ class CheckpointExports:
         check: Callable[[DomainDisks], Awaitable[None]] | None = None,
     ) -> DomainDisks:
         drop = partial(bitmaps.drop_live, uuid=uuid, owner=self._owner, selector=selector)
-        found = await self._guest_pool.call(f"drop bitmaps of domain {uuid}", drop)
-        if found.domain_id is None and check is not None:
-            await check(found)
-        for disk in found.disks if found.domain_id is None else ():
+        domain_disks = await self._guest_pool.call(f"drop bitmaps of domain {uuid}", drop)
+        if domain_disks.domain_id is None and check is not None:
+            await check(domain_disks)
+        for disk in domain_disks.disks if domain_disks.domain_id is None else ():
             if any(selector(*bitmap) for bitmap in disk.bitmaps.items()):
                 await bitmap_files.drop(Path(disk.path), selector)
-        return found
+        return domain_disks
 
     async def _take_checkpoint(
         self, uuid: str, chain: str, since: str, quiesce: bool, hold: ReaderHold
@@ -181,59 +188,59 @@ class CheckpointExports:
         def is_outdated(bitmap: str, consistent: bool) -> bool:
             return chain_of(bitmap) == chain and bitmap not in {since, name}
 
-        hold.cleanup.callback(
-            self._exported_disks.pop, uuid, None
-        )  # runs last, once the files are released
+        # Registered first so that it runs last, after the files are released.
+        hold.cleanup.callback(self._exported_disks.pop, uuid, None)
         try:
             await self._jobs.prepare(uuid, hold)
-            found = await self._drop_bitmaps(
+            domain_disks = await self._drop_bitmaps(
                 uuid, bitmap_files.is_inconsistent, partial(_check_stopped_disks, since)
             )
-            if found.saved:
+            if domain_disks.saved:
                 raise cannot_copy_error(uuid, PROBLEM_SAVED)
-            namings = await asyncio.to_thread(_choose_selections, found, since, name)
-            if found.domain_id is None:
-                for disk in found.writable:
+            selections = await asyncio.to_thread(_choose_selections, domain_disks, since, name)
+            if domain_disks.domain_id is None:
+                for disk in domain_disks.writable:
                     await bitmap_files.drop(Path(disk.path), is_outdated)
-                began = backup_job.FreezeResult(quiesced=True, thawed=True)
-                readers = await _export_stopped(found, name, since, namings, hold)
+                freeze_result = backup_job.FreezeResult(quiesced=True, thawed=True)
+                readers = await _export_stopped(domain_disks, name, since, selections, hold)
             else:
-                began, readers = await self._export_running(
-                    uuid, found, name, since, namings, hold, quiesce=quiesce
+                freeze_result, readers = await self._export_running(
+                    uuid, domain_disks, name, since, selections, hold, quiesce=quiesce
                 )
-                await self._drop_bitmaps(
-                    uuid, is_outdated
-                )  # only now, so that a failure preserves the chain
-            state = await asyncio.to_thread(self._read_boot_state, uuid, found)
+                # Drop the old bitmaps only now, so that a failed export leaves the chain intact.
+                await self._drop_bitmaps(uuid, is_outdated)
+            state = await asyncio.to_thread(self._read_boot_state, uuid, domain_disks)
         except BaseException:
-            await hold.end(
-                "the checkpoint export failed to start"
-            )  # clean up before releasing the domain's lock
+            # Clean up before releasing the domain's lock.
+            await hold.end("the checkpoint export failed to start")
             raise
-        self._exported_disks[uuid] = found
+        self._exported_disks[uuid] = domain_disks
         self._jobs.reader_lock.begin(uuid, hold)
         scratch = None
-        if found.domain_id is not None:
-            place = pull_job.JobPaths(uuid, found.domain_id, found.name, self._jobs.directory)
-            scratch = place.local_path(place.directory)
+        if domain_disks.domain_id is not None:
+            paths = pull_job.JobPaths(
+                uuid, domain_disks.domain_id, domain_disks.name, self._jobs.directory
+            )
+            scratch = paths.local_path(paths.directory)
         watch = spawn(
             _watch_export(hold, readers[0].connection, scratch),
             name="reading",
             on_failure=_log_unexpected_error,
         )
         hold.cleanup.callback(watch.cancel)
-        taken = OpenCheckpoint(
+        export = OpenCheckpoint(
             checkpoint=name,
-            quiesced=began.quiesced,
-            freeze_problem=began.problem,
+            quiesced=freeze_result.quiesced,
+            freeze_problem=freeze_result.problem,
             root=readers[0],
             volumes={
-                disk.path: reader for disk, reader in zip(found.disks[1:], readers[1:], strict=True)
+                disk.path: reader
+                for disk, reader in zip(domain_disks.disks[1:], readers[1:], strict=True)
             },
             boot_state=state,
             stop_requested=hold.stop_requested,
         )
-        return taken, readers
+        return export, readers
 
     async def _export_running(
         self,
@@ -247,41 +254,47 @@ class CheckpointExports:
         quiesce: bool,
     ) -> tuple[backup_job.FreezeResult, list[NbdReader]]:
         assert domain_disks.domain_id is not None
-        place = pull_job.JobPaths(
+        paths = pull_job.JobPaths(
             uuid, domain_disks.domain_id, domain_disks.name, self._jobs.directory
         )
-        await make_scratch_files(domain_disks, place)
+        await make_scratch_files(domain_disks, paths)
         chain = chain_of(name)
-        paused = (
+        suspension_reason = (
             self._freeze_backoff.suspension_reason(uuid, chain, time.monotonic()) if quiesce else ""
         )
         begin = partial(
             backup_job.take_checkpoint,
             owner=self._owner,
             domain_disks=domain_disks,
-            paths=place,
+            paths=paths,
             name=name,
             since=since,
             incremental={
-                disk for disk, naming in selections.items() if naming is ExtentSelection.CHANGED
+                disk
+                for disk, selection in selections.items()
+                if selection is ExtentSelection.CHANGED
             },
-            quiesce=quiesce and not paused,
+            quiesce=quiesce and not suspension_reason,
         )
-        began = await self._guest_pool.call(
+        freeze_result = await self._guest_pool.call(
             f"take a checkpoint of domain {uuid}", begin, timeout_seconds=backup_job.TIMEOUT_SECONDS
         )
-        if paused:
-            began = began._replace(problem=began.problem or paused)
-        elif quiesce and (began.quiesced or began.problem):
-            problem = self._freeze_backoff.record(uuid, chain, began.problem, time.monotonic())
-            began = began._replace(problem=problem)
-        if not began.thawed:
+        if suspension_reason:
+            freeze_result = freeze_result._replace(
+                problem=freeze_result.problem or suspension_reason
+            )
+        elif quiesce and (freeze_result.quiesced or freeze_result.problem):
+            problem = self._freeze_backoff.record(
+                uuid, chain, freeze_result.problem, time.monotonic()
+            )
+            freeze_result = freeze_result._replace(problem=problem)
+        if not freeze_result.thawed:
             self._jobs.schedule_cleanup()
 
         async def connect_export(disk: ObservedDisk, export: str, context: str) -> NbdClient:
             try:
                 connection = NbdClient(
-                    await asyncio.to_thread(nbd.connect_unix, place.local_path(place.socket)),
+                    await asyncio.to_thread(nbd.connect_unix, paths.local_path(paths.socket)),
                     disk.path,
                 )
             except OSError as error:
@@ -292,16 +305,16 @@ class CheckpointExports:
 
         readers = []
         for disk in domain_disks.disks:
-            naming, marks = selections[disk.name], None
-            if naming is ExtentSelection.CHANGED:
-                marks = await connect_export(
+            selection, status_connection = selections[disk.name], None
+            if selection is ExtentSelection.CHANGED:
+                status_connection = await connect_export(
                     disk, disk.name, nbd.dirty_bitmap_context(pull_job.CHANGES_BITMAP)
                 )
-            elif naming is ExtentSelection.OWN:
-                marks = await connect_export(disk, pull_job.OVERLAY_EXPORT, nbd.DEPTH)
+            elif selection is ExtentSelection.OWN:
+                status_connection = await connect_export(disk, pull_job.OVERLAY_EXPORT, nbd.DEPTH)
             data = await connect_export(disk, disk.name, nbd.ALLOCATION)
-            readers.append(NbdReader(data, marks, naming, hold))
-        return began, readers
+            readers.append(NbdReader(data, status_connection, selection, hold))
+        return freeze_result, readers
 
     def _read_boot_state(self, uuid: str, domain_disks: DomainDisks) -> BootState:
         variables = nvram_tpm.read(
@@ -311,10 +324,15 @@ class CheckpointExports:
 
 
 async def _check_stopped_disks(since: str, domain_disks: DomainDisks) -> None:
-    """Check the disks before any bitmap write, which can extend and so mask a truncated file."""
+    """Check the disks of a stopped domain for damage.
+
+    This must come before any bitmap is written, because the write can extend a truncated file and
+    so hide the damage.
+    """
     for disk in domain_disks.disks:
         path = Path(disk.path)
-        # An intact bitmap shows that QEMU closed the file cleanly, and only changes are read.
+        # Skip the slow check of a large file that has an intact bitmap. The bitmap shows that QEMU
+        # closed the file cleanly, and only the changed blocks will be read.
         if disk.bitmaps.get(since) and await asyncio.to_thread(_exceeds_quick_check, path):
             continue
         if problem := await find_damage(path):
@@ -335,16 +353,18 @@ def _choose_selections(
     root, *volumes = domain_disks.disks
     incremental = root.bitmaps.get(since, False)
     read_only = [disk.path for disk in volumes if disk.read_only]
-    same = find_unchanged_files(domain_disks.directory, read_only, since, checkpoint)
-    namings = {root.name: ExtentSelection.CHANGED if incremental else ExtentSelection.OWN}
+    unchanged = find_unchanged_files(domain_disks.directory, read_only, since, checkpoint)
+    selections = {root.name: ExtentSelection.CHANGED if incremental else ExtentSelection.OWN}
     for disk in volumes:
         if incremental and disk.bitmaps.get(since, False):
-            namings[disk.name] = ExtentSelection.CHANGED
+            selections[disk.name] = ExtentSelection.CHANGED
         else:
-            namings[disk.name] = (
-                ExtentSelection.NONE if incremental and disk.path in same else ExtentSelection.DATA
+            selections[disk.name] = (
+                ExtentSelection.NONE
+                if incremental and disk.path in unchanged
+                else ExtentSelection.DATA
             )
-    return namings
+    return selections
 
 
 async def _export_stopped(
@@ -358,20 +378,22 @@ async def _export_stopped(
     hold.cleanup.push_async_callback(_stop_servers, servers)
     readers = []
     for disk in domain_disks.disks:
-        path, naming = Path(disk.path), selections[disk.name]
+        path, selection = Path(disk.path), selections[disk.name]
         if not disk.read_only:
             await bitmap_files.add(path, name)
         contexts, options = [nbd.ALLOCATION], ["--read-only"]
-        if naming is ExtentSelection.CHANGED:
+        if selection is ExtentSelection.CHANGED:
             contexts.append(nbd.dirty_bitmap_context(since))
             options.append(f"--bitmap={since}")
-        elif naming is ExtentSelection.OWN:
+        elif selection is ExtentSelection.OWN:
             contexts.append(nbd.DEPTH)
             options.append("--allocation-depth")
-        data, *marks = await servers.enter_async_context(
+        data, *status_connections = await servers.enter_async_context(
             qemu_nbd.serve_disk(path, contexts, *options)
         )
-        readers.append(NbdReader(data, marks[0] if marks else None, naming, hold))
+        readers.append(
+            NbdReader(data, status_connections[0] if status_connections else None, selection, hold)
+        )
     return readers
 
 
@@ -379,9 +401,8 @@ async def _stop_servers(servers: AsyncExitStack) -> None:
     try:
         await servers.aclose()
     except BlixardError as error:
-        _log.warning(
-            "failed to close a checkpoint export: %s", error
-        )  # the data already read is still valid
+        # Only a warning, because the data that was already read is still valid.
+        _log.warning("failed to close a checkpoint export: %s", error)
 
 
 async def _watch_export(hold: ReaderHold, connection: NbdClient, scratch: Path | None) -> None:

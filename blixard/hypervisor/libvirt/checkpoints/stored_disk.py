@@ -18,10 +18,10 @@ _TOP_LAYER_DEPTH = 1
 
 @asynccontextmanager
 async def open_disk(path: Path) -> AsyncIterator[StoredDisk]:
-    """Implement Checkpoints.read_disk."""
+    """Implement CheckpointBackend.read_disk."""
     contexts = (nbd.ALLOCATION, nbd.DEPTH)
-    async with qemu_nbd.serve_disk(path, contexts, "--read-only", "--allocation-depth") as links:
-        yield _Disk(*links)
+    async with qemu_nbd.serve_disk(path, contexts, "--read-only", "--allocation-depth") as clients:
+        yield _Disk(*clients)
 
 
 class _Disk:
@@ -32,12 +32,16 @@ class _Disk:
 
     async def allocated_extents(self, offset: int, length: int) -> Sequence[Extent]:
         runs = await self._depth.block_status(offset, length)
-        own = [Extent(run.offset, run.length) for run in runs if run.flags == _TOP_LAYER_DEPTH]
-        if not own:
+        allocated = [
+            Extent(run.offset, run.length) for run in runs if run.flags == _TOP_LAYER_DEPTH
+        ]
+        if not allocated:
             return []
         runs = await self._data.block_status(offset, length)
-        kinds = (Extent(at, count, bool(flags & nbd.READS_AS_ZERO)) for at, count, flags in runs)
-        return extents.align_to_blocks(extents.intersect(kinds, own), self.size_bytes)
+        classified = (
+            Extent(start, count, bool(flags & nbd.READS_AS_ZERO)) for start, count, flags in runs
+        )
+        return extents.align_to_blocks(extents.intersect(classified, allocated), self.size_bytes)
 
     async def read(self, offset: int, length: int) -> bytes:
         check_range(offset, length, self.size_bytes)

@@ -12,7 +12,7 @@ _NAMES = ("virtqemud-sock", "libvirt-sock")
 
 def socket_path(uri: str) -> str:
     """Return the path of the Unix socket for `uri`."""
-    if named := parse_qs(urlsplit(uri).query).get("socket"):
-        return named[0]
+    if explicit := parse_qs(urlsplit(uri).query).get("socket"):
+        return explicit[0]
     paths = [f"{_DIRECTORY}/{name}" for name in _NAMES]
     return next((path for path in paths if Path(path).exists()), paths[-1])

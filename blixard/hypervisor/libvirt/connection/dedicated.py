@@ -1,8 +1,9 @@
 """Runs each call that may wait for a guest on a dedicated connection.
 
 libvirtd executes at most five calls per connection at a time. At that limit it stops reading from
-the connection, including keepalive replies, and closes it after 30 s. A call that may wait
-therefore shares its connection with no other call.
+the connection, including keepalive replies, and closes the connection after 30 s. A few calls that
+wait for hung guests could block all other calls in this way. A call that may wait therefore shares
+its connection with no other call.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ class DedicatedPool:
     """A thread pool that runs each call on a dedicated connection. Excess calls are queued.
 
     :param name: the name prefix of the threads.
-    :param count: the maximum concurrent calls. libvirtd has 20 workers for all of its clients.
+    :param count: the maximum concurrent calls. libvirtd has 20 workers for all of its clients, so
+        keep this number well below that.
     :param timeout_seconds: the default timeout of a call.
     """
 

@@ -51,8 +51,9 @@ _GENERAL_CODES = {
 }
 
 _EXHAUSTION_ERRORS = (errno.ENOMEM, errno.ENOSPC, errno.EDQUOT, errno.EMFILE)
-# QEMU reports why it could not start only as text, which is English because of how libvirt starts
-# QEMU. libvirt's own errors are localized, but carry the errno.
+# QEMU reports why it could not start only as text, so these texts are matched. They are always in
+# English, because libvirt starts QEMU in the C locale. libvirt's own errors are localized, but
+# carry the errno.
 _EXHAUSTION_TEXTS = tuple(os.strerror(number) for number in _EXHAUSTION_ERRORS)
 
 

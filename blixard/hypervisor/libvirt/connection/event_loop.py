@@ -1,9 +1,9 @@
 """Runs libvirt's event loop on a dedicated thread for the life of the process.
 
 libvirt allows one event loop implementation per process, which cannot be changed. The default
-implementation is used instead of libvirtaio for two reasons: libvirt updates its watches from the
-threads that make blocking calls, which asyncio's add_reader does not allow; and keepalive must
-continue while the asyncio loop is busy.
+implementation is used instead of libvirtaio for two reasons. First, libvirt updates its watches
+from the threads that make blocking calls, which asyncio's add_reader does not allow. Second,
+keepalive must continue while the asyncio loop is busy.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _thread: threading.Thread | None = None
 
 
 def ensure_event_loop() -> None:
-    """Start the loop unless it runs. Must come before the first connection is opened."""
+    """Start the loop unless it is running. Call this before opening the first connection."""
     global _thread  # noqa: PLW0603
     with _lock:
         if _thread is None:

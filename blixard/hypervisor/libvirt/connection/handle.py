@@ -58,16 +58,16 @@ class ConnectionHandle:
         finally:
             with self._lock:
                 self._running_calls -= 1
-                last = self._can_close()
-            if last:
+                should_close = self._can_close()
+            if should_close:
                 self._close()
 
     def close(self) -> None:
         """Reject new calls, and close the connection when the running calls have finished."""
         with self._lock:
-            first, self._closing = not self._closing, True
-            last = first and self._can_close()
-        if last:
+            is_first_call, self._closing = not self._closing, True
+            should_close = is_first_call and self._can_close()
+        if should_close:
             self._close()
 
     def _can_close(self) -> bool:

@@ -22,12 +22,17 @@ T = TypeVar("T")
 RunCallback = Callable[[str, bool], None]
 
 CALL_THREADS = 4
-"""libvirtd runs five calls per connection at a time, and stops reading at that limit."""
+"""The number of concurrent calls on the connection.
+
+libvirtd runs at most five calls per connection at a time, and stops reading from the connection at
+that limit. Staying one below the limit keeps the connection responsive.
+"""
 
 CALL_TIMEOUT_SECONDS = 30.0
-# Keepalive is disabled. A hung local libvirtd is detected by call timeouts and continues those
-# calls when it recovers, and a libvirtd that exits closes its socket. Also, libvirt 9.0 can crash
-# its client when keepalive closes a connection that several threads are waiting on.
+# Keepalive is disabled because it is not needed for a local libvirtd. Call timeouts detect a
+# libvirtd that hangs, and the pending calls continue when it recovers. A libvirtd that exits closes
+# its socket. Also, libvirt 9.0 can crash its client when keepalive closes a connection that several
+# threads are waiting on.
 KEEPALIVE_SECONDS = 0
 KEEPALIVE_COUNT = 3
 # Start events of a guest that resumes from saved memory.
@@ -87,7 +92,7 @@ class Connection:
         self._connect_thread = CallThreads("libvirt-dial", 1)
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                line = await self._connect()
+                handle = await self._connect()
         except TimeoutError as error:
             self._connect_thread.stop()
             raise self._unavailable_error("did not accept a connection in time") from error
@@ -97,31 +102,31 @@ class Connection:
                 raise translate(error, f"open {self._uri}") from error
             raise
         self._replace_threads()
-        self._handle = line
+        self._handle = handle
         # No failure is lost: close() awaits the task, and call() raises its exception.
         self._reconnect_task = self._loop.create_task(self._keep_connected())
 
     async def close(self) -> None:
         """Disconnect. Idempotent."""
-        keeper, self._reconnect_task = self._reconnect_task, None
+        reconnect_task, self._reconnect_task = self._reconnect_task, None
         threads = (self._threads, self._connect_thread)
-        if keeper is None or self._threads is None:
+        if reconnect_task is None or self._threads is None:
             return
-        keeper.cancel()
-        (ended,) = await asyncio.gather(keeper, return_exceptions=True)
-        line, self._handle = self._handle, None
+        reconnect_task.cancel()
+        (outcome,) = await asyncio.gather(reconnect_task, return_exceptions=True)
+        handle, self._handle = self._handle, None
         try:
-            if line is not None:
+            if handle is not None:
                 async with asyncio.timeout(self._timeout_seconds):
-                    await asyncio.wrap_future(self._threads.submit(line.close))
+                    await asyncio.wrap_future(self._threads.submit(handle.close))
         except TimeoutError:
             _log.warning("timed out disconnecting from libvirtd at %s", self._uri)
         finally:
             for pool in threads:
                 if pool is not None:
                     pool.stop()
-        if isinstance(ended, Exception):
-            raise ended
+        if isinstance(outcome, Exception):
+            raise outcome
 
     async def call(self, operation: str, function: Callable[[Any], T]) -> T:
         """Run ``function(virConnect)`` in a thread and return its result.
@@ -136,11 +141,11 @@ class Connection:
         """
         if self._reconnect_task is not None and self._reconnect_task.done():
             self._reconnect_task.result()
-        line, threads = self._handle, self._threads
-        if line is None or threads is None:
+        handle, threads = self._handle, self._threads
+        if handle is None or threads is None:
             raise self._unavailable_error("is not connected")
         return await await_call(
-            threads.submit(partial(line.call, function)),
+            threads.submit(partial(handle.call, function)),
             uri=self._uri,
             operation=operation,
             timeout_seconds=self._timeout_seconds,
@@ -149,11 +154,11 @@ class Connection:
     async def _keep_connected(self) -> None:
         while True:
             await self._lost.wait()
-            dead, self._handle = self._handle, None
+            dead_handle, self._handle = self._handle, None
             _log.warning("lost the connection to libvirt at %s", self._uri)
             self._replace_threads()
-            if dead is not None and self._connect_thread is not None:
-                self._connect_thread.submit(dead.close)
+            if dead_handle is not None and self._connect_thread is not None:
+                self._connect_thread.submit(dead_handle.close)
             self._handle = await self._reconnect()
             _log.info("reconnected to libvirt at %s", self._uri)
             self._on_connect()
@@ -225,11 +230,13 @@ def _open_connection(
         callback_ids = tuple(
             connect.domainEventRegisterAny(None, event, callback, (loop, handler))
             for event, callback, handler in (
-                # Lifecycle and metadata events. Device and memory events are not used, because they
-                # do not report changes to only the persistent definition.
+                # Changes are detected through lifecycle and metadata events. Device and memory
+                # events are not used, because libvirt does not send them when a change affects the
+                # persistent definition but not the running guest.
                 (libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE, _on_lifecycle_event, (on_change, on_run)),
                 (libvirt.VIR_DOMAIN_EVENT_ID_METADATA_CHANGE, _on_domain_event, on_change),
-                # Agent events pass a state and a reason, like a lifecycle event and detail.
+                # A guest agent event has two extra arguments, a state and a reason, which
+                # `_on_domain_event` ignores.
                 (libvirt.VIR_DOMAIN_EVENT_ID_AGENT_LIFECYCLE, _on_domain_event, on_agent),
                 (libvirt.VIR_DOMAIN_EVENT_ID_BALLOON_CHANGE, _on_balloon_change, on_change),
             )

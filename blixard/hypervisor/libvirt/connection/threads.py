@@ -1,7 +1,7 @@
 """Runs blocking calls in daemon threads, which can be abandoned if a call never returns.
 
 The standard executor joins its threads at interpreter exit, so one call into a hung libvirtd would
-keep the daemon from exiting.
+keep blixardd from exiting.
 """
 
 from __future__ import annotations

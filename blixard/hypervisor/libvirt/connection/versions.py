@@ -17,13 +17,13 @@ def query_versions(uri: str) -> tuple[str, str]:
     try:
         connect = libvirt.openReadOnly(uri)
         try:
-            daemon, hypervisor = connect.getLibVersion(), connect.getVersion()
+            libvirtd, hypervisor = connect.getLibVersion(), connect.getVersion()
             kind: str = connect.getType()
         finally:
             connect.close()
     except libvirt.libvirtError as error:
         raise translate(error, "be reached") from error
-    return format_version(daemon), f"{kind} {format_version(hypervisor)}"
+    return format_version(libvirtd), f"{kind} {format_version(hypervisor)}"
 
 
 def format_version(number: int) -> str:

@@ -1,7 +1,7 @@
 """Hot-plugs volumes and changes CD-ROM media in a running guest.
 
-Every function blocks and may raise libvirtError. ``running``, and an untyped ``domain``, is a
-virDomain.
+Every function blocks and may raise libvirtError. The parameter ``running`` is a virDomain, and so
+is ``domain`` where its type is ``Any``.
 """
 
 from __future__ import annotations
@@ -30,22 +30,24 @@ def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
     """Detach and attach volumes and change media until the running guest matches `domain`.
 
     Raises UNAVAILABLE, naming the devices, if the guest has not yet released a volume or disc.
-    Raises FAILED_PRECONDITION if the guest has no free port for another disk.
+    Raises FAILED_PRECONDITION if the guest has no free PCI port for another disk.
     """
     root = _live_xml(running)
-    wanted = {disk.path: disk for disk in domain.disks}
+    desired = {disk.path: disk for disk in domain.disks}
     attached = dict(disks_xml.volumes(root))
-    held = _detach(running, {path: attached[path] for path in attached.keys() - wanted.keys()})
+    unreleased = _detach(
+        running, {path: attached[path] for path in attached.keys() - desired.keys()}
+    )
     for disk in domain.disks:
         if disk.path not in attached:
             _attach(running, disk, cache)
-    held += _change_disc(running, domain.cdrom)
+    unreleased += _change_disc(running, domain.cdrom)
     if disks_xml.has_drive(root, disks_xml.DRIVERS):  # otherwise it is added at the next start
-        held += _change_disc(running, domain.drivers, disks_xml.DRIVERS)
-    if held:
+        unreleased += _change_disc(running, domain.drivers, disks_xml.DRIVERS)
+    if unreleased:
         raise BlixardError(
             Code.UNAVAILABLE,
-            f"the guest of {domain.name} has not released {', '.join(held)} yet: unmount the "
+            f"the guest of {domain.name} has not released {', '.join(unreleased)} yet: unmount the "
             "affected file systems in the guest, or restart the guest",
             retry_after=RETRY_AFTER_SECONDS,
         )
@@ -82,9 +84,9 @@ def resize_live(domain: Any, path: str, size_bytes: int) -> bool:
 
 def _detach(running: Any, to_detach: dict[str, Element]) -> list[str]:
     """Detach the volumes, and return descriptions of those that the guest still holds."""
-    until = time.monotonic() + _DETACH_TIMEOUT_SECONDS
+    deadline = time.monotonic() + _DETACH_TIMEOUT_SECONDS
     for path in sorted(to_detach):
-        if time.monotonic() > until:
+        if time.monotonic() > deadline:
             break
         try:
             running.detachDeviceFlags(_to_xml(to_detach[path]), _LIVE)
@@ -94,9 +96,9 @@ def _detach(running: Any, to_detach: dict[str, Element]) -> list[str]:
                 return []
     if not to_detach:
         return []
-    left = dict(disks_xml.volumes(_live_xml(running)))
-    still = sorted(to_detach.keys() & left.keys())
-    return [f"volume {disks_xml.volume_name(left[path])}" for path in still]
+    attached = dict(disks_xml.volumes(_live_xml(running)))
+    unreleased = sorted(to_detach.keys() & attached.keys())
+    return [f"volume {disks_xml.volume_name(attached[path])}" for path in unreleased]
 
 
 def _attach(running: Any, disk: Disk, cache: CacheMode) -> None:
@@ -113,7 +115,8 @@ def _attach(running: Any, disk: Disk, cache: CacheMode) -> None:
     try:
         running.attachDeviceFlags(_to_xml(element), _LIVE)
     except libvirt.libvirtError as error:
-        if "PCI" not in str(error):  # present in every translation of the message
+        # Every translation of libvirt's "no free slot" error contains "PCI".
+        if "PCI" not in str(error):
             raise
         raise BlixardError(
             Code.FAILED_PRECONDITION,

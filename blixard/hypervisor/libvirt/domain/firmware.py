@@ -1,6 +1,7 @@
 """Translates libvirt's error for missing UEFI firmware.
 
-libvirt 9.0 selects the firmware when a guest starts; later versions when it is defined.
+libvirt 9.0 selects the firmware when a guest starts. Later versions select it when the domain is
+defined.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ import libvirt
 from blixard.model.errors import BlixardError, Code
 
 # Matches "Unable to find any firmware to satisfy 'efi'" (9.0), "Unable to find 'efi' firmware that
-# is compatible with the current configuration" (11.3), and their translations. The error code is
-# shared with many other errors.
+# is compatible with the current configuration" (11.3), and their translations. The text has to be
+# matched, because many other errors have the same error code.
 _NOT_FOUND = re.compile(r"[^\w./-]efi[^\w./-]")
 
 

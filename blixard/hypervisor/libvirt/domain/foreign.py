@@ -1,5 +1,8 @@
 """Inspects foreign domains and checks whether their disks can be adopted.
 
+A foreign domain is a domain that this backend does not manage. An orphaned domain, which Blixard
+defined for a VM that no longer exists, counts as foreign.
+
 Only `discard` changes a domain. Functions that take a ``virConnect`` block and may raise
 libvirtError. XML reference: https://libvirt.org/formatdomain.html
 """
@@ -44,9 +47,9 @@ def list_foreign(
     connect: Any, /, *, owner: str, is_orphaned: OrphanPredicate = never_orphaned
 ) -> tuple[ForeignDomain, ...]:
     """Return all unmanaged and orphaned domains, sorted by name."""
-    found = (_inspect_domain(domain, owner, is_orphaned) for domain in connect.listAllDomains())
+    domains = (_inspect_domain(domain, owner, is_orphaned) for domain in connect.listAllDomains())
     return tuple(
-        sorted((entry for entry in found if entry is not None), key=lambda entry: entry.name)
+        sorted((entry for entry in domains if entry is not None), key=lambda entry: entry.name)
     )
 
 
@@ -70,7 +73,10 @@ def discard(connect: Any, /, *, name: str, owner: str, is_orphaned: OrphanPredic
 def describe(
     connect: Any, /, *, name: str, owner: str, is_orphaned: OrphanPredicate = never_orphaned
 ) -> tuple[ForeignDomain, Machine]:
-    """Describe a domain that can be adopted now. Raises as `require_adoptable` does."""
+    """Describe a domain that can be adopted now.
+
+    Raises NOT_FOUND for an unknown name, and FAILED_PRECONDITION if the domain cannot be adopted.
+    """
     domain = require_adoptable(list_foreign(connect, owner=owner, is_orphaned=is_orphaned), name)
     machine = libvirt_domain.read(_parse(connect.lookupByName(name), orphaned=domain.left_over))
     return domain, replace(machine, disks=tuple(map(_with_size, machine.disks)))
@@ -85,20 +91,20 @@ def _with_size(disk: MachineFile) -> MachineFile:
 def _inspect_domain(domain: Any, owner: str, is_orphaned: OrphanPredicate) -> ForeignDomain | None:
     try:
         mark = query_mark(domain)
-        left_over = mark is not None and is_orphaned(domain.UUIDString(), mark.directory)
-        if mark is not None and mark.owner == owner and not left_over:
+        orphaned = mark is not None and is_orphaned(domain.UUIDString(), mark.directory)
+        if mark is not None and mark.owner == owner and not orphaned:
             return None
         if is_qemu_busy(domain):
-            return _describe_unresponsive(domain, orphaned=left_over)
-        root = _parse(domain, orphaned=left_over)
-        state = _state_problem(domain)
+            return _describe_unresponsive(domain, orphaned=orphaned)
+        root = _parse(domain, orphaned=orphaned)
+        state_problem = _state_problem(domain)
     except libvirt.libvirtError as error:
         if is_no_domain(error):
             return None
         raise
     disks = libvirt_domain.hard_disks(root)
     paths = tuple(map(_disk_path, disks))
-    marked = "" if mark is None or left_over else "it belongs to another Blixard node"
+    owner_problem = "" if mark is None or orphaned else "it belongs to another Blixard node"
     return ForeignDomain(
         name=domain.name(),
         uuid=domain.UUIDString(),
@@ -107,8 +113,8 @@ def _inspect_domain(domain: Any, owner: str, is_orphaned: OrphanPredicate) -> Fo
         macs=tuple(mac.get("address", "") for mac in root.iterfind("devices/interface/mac")),
         disk_path=paths[0] if paths else "",
         disk_paths=paths,
-        problem=marked or platform_problem(root) or _disks_problem(disks) or state,
-        left_over=left_over,
+        problem=owner_problem or platform_problem(root) or _disks_problem(disks) or state_problem,
+        left_over=orphaned,
     )
 
 
@@ -131,7 +137,7 @@ def _parse(domain: Any, *, orphaned: bool) -> Element:
     """Parse the persistent definition, resolving storage pool volumes to their files.
 
     :param orphaned: keep only the root disk. An orphaned domain's volumes are reported separately,
-        and its seed is not adopted.
+        and its cloud-init seed is not adopted.
     """
     root = parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     for devices in root.iterfind("devices"):
@@ -167,8 +173,8 @@ def platform_problem(root: Element) -> str:
 
 
 def _disk_path(disk: Element) -> str:
-    found = disk.find("source")
-    return "" if found is None else found.get("file", "")
+    source = disk.find("source")
+    return "" if source is None else source.get("file", "")
 
 
 def _disk_format(disk: Element) -> str:
@@ -205,8 +211,9 @@ def _disk_problem(disk: Element) -> str:
 def _chain_problem(path: Path, format_: str) -> str:
     """Return why a disk and its backing chain are unsafe to read; or ''.
 
-    A backing file without an explicit format would be probed, and a raw file that a guest could
-    write can pose as any format.
+    QEMU would probe the format of a backing file that has no explicit format. That is unsafe,
+    because a guest can write a qcow2 header into its raw disk, and the header can name any host
+    file as its backing file.
     """
     for _ in range(CHAIN_MAX):
         if not path.is_file():
@@ -224,8 +231,8 @@ def _chain_problem(path: Path, format_: str) -> str:
 
 def check_unchanged(path: Path, before: os.stat_result) -> None:
     """Raise CONFLICT if the file was written or replaced since `before`."""
-    now = path.stat()
-    if (now.st_ino, now.st_size, now.st_mtime_ns) != (
+    after = path.stat()
+    if (after.st_ino, after.st_size, after.st_mtime_ns) != (
         before.st_ino,
         before.st_size,
         before.st_mtime_ns,

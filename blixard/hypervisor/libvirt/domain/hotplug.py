@@ -24,7 +24,7 @@ from blixard.model.errors import BlixardError, Code
 def update(
     connect: Any, /, *, domain: Domain, owner: str, networks: NetworkTable, cache: CacheMode
 ) -> None:
-    """Apply all hot-pluggable changes, then record the new revision in the live mark.
+    """Apply all hot-pluggable changes, then record the revision in the running guest's metadata.
 
     A device that the guest does not release does not block the other changes. The revision is
     recorded last, so that after a crash all changes are checked again.
@@ -64,18 +64,18 @@ def run_all(*steps: Callable[[], None]) -> None:
     :raises BlixardError: the error of a single failed step. For several, an error with all their
         messages, and the code UNAVAILABLE if any step had that code.
     """
-    failed: list[BlixardError] = []
+    errors: list[BlixardError] = []
     for step in steps:
         try:
             step()
         except BlixardError as error:
-            failed.append(error)
-    if not failed:
+            errors.append(error)
+    if not errors:
         return
-    first = next((error for error in failed if error.code is Code.UNAVAILABLE), failed[0])
-    if len(failed) == 1:
+    first = next((error for error in errors if error.code is Code.UNAVAILABLE), errors[0])
+    if len(errors) == 1:
         raise first
-    message = "; ".join(error.message for error in failed)
+    message = "; ".join(error.message for error in errors)
     raise BlixardError(first.code, message, retry_after=first.retry_after) from first
 
 

@@ -1,6 +1,7 @@
 """Defines, starts, stops and removes domains over an open connection.
 
-Every function blocks, may raise libvirtError, and is idempotent.
+Every function blocks, may raise libvirtError, and is idempotent. A domain is *managed* if its
+*mark*, the metadata element that Blixard adds, names the given ``owner``.
 """
 
 from __future__ import annotations
@@ -67,14 +68,16 @@ def define(
 
     Raises FAILED_PRECONDITION if the host does not have the firmware.
     """
-    found = look_up(connect, domain.uuid, owner)
-    had = {} if found is None or found.mark is None else found.mark.addresses
+    existing = look_up(connect, domain.uuid, owner)
+    old_reservations = {} if existing is None or existing.mark is None else existing.mark.addresses
     with translate_firmware_errors():
         connect.defineXMLFlags(
             with_current_addresses(connect, xml, source_xml), libvirt.VIR_DOMAIN_DEFINE_VALIDATE
         )
-    kept = dhcp_reservations(domain.nics)
-    update_reservations(connect, network, owner, kept, had.keys() - kept.keys())
+    reservations = dhcp_reservations(domain.nics)
+    update_reservations(
+        connect, network, owner, reservations, old_reservations.keys() - reservations.keys()
+    )
 
 
 def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> None:
@@ -95,8 +98,8 @@ def shutdown(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Press the ACPI power button. The guest agent is not used, because it could block.
 
     libvirt can signal only a running guest, so a paused guest is resumed first. A guest that pauses
-    again immediately, because of a full disk, is treated as ignoring the button. So is a guest
-    whose QEMU hangs, because every further press would block as well.
+    again immediately, because of a full disk, is treated as ignoring the button. If QEMU hangs, the
+    button is not pressed, because the call would block.
     """
     domain = require_managed(connect, uuid, owner)
     if is_qemu_busy(domain):
@@ -137,7 +140,10 @@ def reset(connect: Any, /, *, uuid: str, owner: str) -> None:
 
 
 def is_disk_smaller(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> bool:
-    """Return whether the root disk is below `size_bytes`; FAILED_PRECONDITION if unreadable."""
+    """Return whether the root disk is smaller than `size_bytes`.
+
+    Raises FAILED_PRECONDITION if the disk cannot be read.
+    """
     definition = read_persistent_definition(require_managed(connect, uuid, owner))
     size = disk_size(definition)
     if size is None:
@@ -166,13 +172,13 @@ def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str
 
 def grow_volume(connect: Any, /, *, uuid: str, owner: str, path: str, size_bytes: int) -> bool:
     """Grow a volume through the running guest. Return False if the guest is not using it."""
-    found = look_up(connect, uuid, owner)
-    if found is None or found.mark is None:
+    existing = look_up(connect, uuid, owner)
+    if existing is None or existing.mark is None:
         return False
     try:
-        return resize_live(found.domain, path, size_bytes)
+        return resize_live(existing.domain, path, size_bytes)
     except libvirt.libvirtError as error:
-        if is_wrong_state(error) and not found.domain.isActive():
+        if is_wrong_state(error) and not existing.domain.isActive():
             return False
         raise
 
@@ -194,14 +200,14 @@ def undefine(
 
     Raises FAILED_PRECONDITION if the domain is not managed or uses another directory.
     """
-    found = look_up(connect, uuid, owner)
-    if found is None:
+    existing = look_up(connect, uuid, owner)
+    if existing is None:
         update_reservations(connect, network, owner, {}, macs)
         return
-    domain, mark = found
+    domain, mark = existing
     if mark is not None:
         check_directory(uuid, mark, directory)
-    elif not ((unmarked := found.unmarked_disk) and str(Path(unmarked).parent) == directory):
+    elif not ((unmarked := existing.unmarked_disk) and str(Path(unmarked).parent) == directory):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"domain {uuid} is not managed by this node, so it was left unchanged",
@@ -219,10 +225,11 @@ def undefine(
 
 
 def delete_volume_snapshots(domain: Any) -> None:
-    """Delete the snapshots of a stopped domain that has volumes, because volumes outlive it.
+    """Delete the snapshots of a stopped domain that has volumes.
 
-    QEMU identifies the snapshots in a file by name. If another domain later took a snapshot with
-    the same name, a revert would restore the older snapshot.
+    Volumes outlive the domain, and would keep its snapshots. QEMU identifies the snapshots in a
+    file by name. If another domain later attached the volume and took a snapshot with the same
+    name, a revert would restore the older snapshot.
     """
     if not has_volumes(domain):
         return
@@ -244,8 +251,8 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no console"
         )
-    safe = libvirt.VIR_DOMAIN_CONSOLE_FORCE if force else libvirt.VIR_DOMAIN_CONSOLE_SAFE
-    domain.openConsole(None, stream, safe)
+    flags = libvirt.VIR_DOMAIN_CONSOLE_FORCE if force else libvirt.VIR_DOMAIN_CONSOLE_SAFE
+    domain.openConsole(None, stream, flags)
 
 
 def _resume_if_paused(domain: Any) -> None:
@@ -258,9 +265,7 @@ def _is_in_state(domain: Any, state: DomainState) -> bool:
 
 
 def _call_idempotently(action: Any, is_done: Any) -> None:
-    """Call `action`, ignoring a wrong-state error if `is_done()` shows that the goal was
-    reached.
-    """
+    """Call `action`. Ignore a wrong-state error if `is_done()` shows that the goal is reached."""
     try:
         action()
     except libvirt.libvirtError as error:

@@ -1,4 +1,7 @@
-"""Finds domains and identifies the managed ones, whose mark has the given ``owner``.
+"""Finds domains, and checks whether this backend manages them.
+
+Blixard adds a metadata element, the *mark*, to each domain that it defines. A domain is *managed*
+if its mark names the given ``owner``.
 
 Every function blocks and may raise libvirtError; ``connect`` is a ``virConnect``. Functions do not
 wait for a guest unless their docstring says so.
@@ -61,22 +64,22 @@ def list_uuids(connect: Any, /) -> tuple[str, ...]:
 
 def is_managed(connect: Any, /, *, uuid: str, owner: str) -> bool:
     """Return whether a managed domain has this uuid."""
-    found = look_up(connect, uuid, owner)
-    return found is not None and found.mark is not None
+    existing = look_up(connect, uuid, owner)
+    return existing is not None and existing.mark is not None
 
 
 def is_qemu_busy(connect: Any, /, *, uuid: str, owner: str) -> bool:
     """Return whether libvirt is waiting for the domain's QEMU; False if the domain is gone."""
-    found = look_up(connect, uuid, owner)
-    return found is not None and definitions.is_qemu_busy(found.domain)
+    existing = look_up(connect, uuid, owner)
+    return existing is not None and definitions.is_qemu_busy(existing.domain)
 
 
 def require_managed(connect: Any, uuid: str, owner: str) -> Any:
     """Return the virDomain with this uuid. Raises NOT_FOUND unless it is managed."""
-    found = look_up(connect, uuid, owner)
-    if found is None or found.mark is None:
+    existing = look_up(connect, uuid, owner)
+    if existing is None or existing.mark is None:
         raise _not_found_error(uuid)
-    return found.domain
+    return existing.domain
 
 
 def read_persistent_definition(domain: Any) -> Definition:
@@ -99,30 +102,31 @@ def check_identity(connect: Any, /, *, domain: Domain, owner: str) -> str:
     Raises ALREADY_EXISTS if another domain has its name or uuid, and FAILED_PRECONDITION if its
     directory would change.
     """
-    present = look_up(connect, domain.uuid, owner)
-    if present is None:
+    existing = look_up(connect, domain.uuid, owner)
+    if existing is None:
         check_name_free(connect, domain.uuid, domain.name)
         return domain.name
-    # An unmarked domain that uses this root disk lost its mark externally, and is marked again.
-    if present.mark is None and present.unmarked_disk != domain.overlay.path:
+    # A domain without a mark that uses this root disk is Blixard's: the mark was removed outside
+    # Blixard. Accept the domain, so that the new definition restores the mark.
+    if existing.mark is None and existing.unmarked_disk != domain.overlay.path:
         raise BlixardError(
             Code.ALREADY_EXISTS,
             f"domain {domain.uuid} is not managed by this node, so it was left unchanged",
             field="uuid",
         )
-    if present.mark is not None:
-        check_directory(domain.uuid, present.mark, domain.directory)
-    name: str = present.domain.name()
+    if existing.mark is not None:
+        check_directory(domain.uuid, existing.mark, domain.directory)
+    name: str = existing.domain.name()
     return name
 
 
 def check_name_free(connect: Any, uuid: str, name: str) -> None:
     """Raise ALREADY_EXISTS if any domain with another uuid has the name."""
-    namesake = _find(connect.lookupByName, name)
-    if namesake is not None and namesake.UUIDString() != uuid:
+    other = _find(connect.lookupByName, name)
+    if other is not None and other.UUIDString() != uuid:
         raise BlixardError(
             Code.ALREADY_EXISTS,
-            f"the name {name!r} is already used by domain {namesake.UUIDString()}",
+            f"the name {name!r} is already used by domain {other.UUIDString()}",
             field="name",
         )
 

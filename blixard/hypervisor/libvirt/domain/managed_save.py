@@ -17,7 +17,7 @@ def save_path(name: str, saves: Path = SAVE_DIRECTORY) -> Path:
 def is_saved(domain: Any) -> bool:
     """Return whether a stopped domain has a managed save. Blocks; may raise libvirtError.
 
-    The file is checked too: libvirt resumes from a file that came from another host, but reports it
-    only after libvirtd has restarted.
+    The file is checked too: libvirt resumes from a file that came from another host, but reports
+    such a file only after libvirtd has restarted.
     """
     return bool(domain.hasManagedSaveImage()) or save_path(domain.name(), SAVE_DIRECTORY).exists()

@@ -35,12 +35,15 @@ def rename(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
 
 
 def disk_to_copy(connect: Any, /, *, uuid: str, owner: str) -> str:
-    """Return the root disk's path. Raises FAILED_PRECONDITION unless off and not saved."""
-    found = look_up(connect, uuid, owner)
-    if found is None or found.mark is None:
+    """Return the root disk's path.
+
+    Raises FAILED_PRECONDITION if the domain is missing, is active or has a managed save.
+    """
+    existing = look_up(connect, uuid, owner)
+    if existing is None or existing.mark is None:
         raise cannot_copy_error(uuid, "does not exist")
-    if found.domain.isActive():
+    if existing.domain.isActive():
         raise cannot_copy_error(uuid, PROBLEM_RUNNING)
-    if is_saved(found.domain):
+    if is_saved(existing.domain):
         raise cannot_copy_error(uuid, PROBLEM_SAVED)
-    return read_persistent_definition(found.domain).disk_path
+    return read_persistent_definition(existing.domain).disk_path

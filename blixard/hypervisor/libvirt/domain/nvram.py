@@ -26,16 +26,18 @@ def write_variables(domain: Any) -> None:
     if not (code and variables):
         return
     size = Path(variables).stat().st_size
-    begin = _FIRMWARE_END_ADDRESS - Path(code).stat().st_size - size
-    held = bytearray()
-    while len(held) < size:
-        count = min(size - len(held), _PEEK_BYTES)
-        held += domain.memoryPeek(begin + len(held), count, libvirt.VIR_MEMORY_PHYSICAL)
-    if Path(variables).read_bytes() != held:
+    start_address = _FIRMWARE_END_ADDRESS - Path(code).stat().st_size - size
+    content = bytearray()
+    while len(content) < size:
+        count = min(size - len(content), _PEEK_BYTES)
+        content += domain.memoryPeek(
+            start_address + len(content), count, libvirt.VIR_MEMORY_PHYSICAL
+        )
+    if Path(variables).read_bytes() != content:
         # Write in place: QEMU has the file open, and continues with the same content.
         fd = os.open(variables, os.O_WRONLY | os.O_CLOEXEC)
         try:
-            os.pwrite(fd, held, 0)
+            os.pwrite(fd, content, 0)
             os.fsync(fd)
         finally:
             os.close(fd)

@@ -66,11 +66,11 @@ def observe(
     Never waits for the guest. Details that cannot be read are omitted, and the state is still
     returned.
     """
-    found = look_up(connect, uuid, owner)
-    if found is None or found.mark is None:
+    existing = look_up(connect, uuid, owner)
+    if existing is None or existing.mark is None:
         return None
     try:
-        return _observe(found.domain, definitions)
+        return _observe(existing.domain, definitions)
     except libvirt.libvirtError as error:
         if is_no_domain(error):
             return None
@@ -89,28 +89,28 @@ def is_agent_connected(connect: Any, /, *, uuid: str, owner: str) -> bool:
 
 def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
     state, reason = domain_state(*domain.state())
-    on = state in ACTIVE_STATES
+    active = state in ACTIVE_STATES
     definition = definitions.read(domain, live=False)
     if definition is None:
         return None
     # The live definition has the NICs of the current boot, which a later define does not change.
-    live = definitions.read(domain, live=True) if on else None
+    live = definitions.read(domain, live=True) if active else None
     # A guest that was undefined while running has no persistent definition: report revision 0.
     revision = definition.revision if domain.isPersistent() else 0
-    saved = not on and is_saved(domain)
+    saved = not active and is_saved(domain)
     keeps_name = saved or (
-        not on
+        not active
         and _query_optional(
             domain, "snapshots", lambda: _has_snapshots_or_checkpoints(domain), True
         )
     )
-    pid = qemu_pid(definition) if on else None
-    halted = pid is not None and is_stopped_by_signal(pid)
-    if state is DomainState.RUNNING and halted:
+    pid = qemu_pid(definition) if active else None
+    is_sigstopped = pid is not None and is_stopped_by_signal(pid)
+    if state is DomainState.RUNNING and is_sigstopped:
         state, reason = DomainState.PAUSED, "its process is stopped (SIGSTOP)"
-    elif state is DomainState.PAUSED and not halted:
+    elif state is DomainState.PAUSED and not is_sigstopped:
         reason = _query_optional(domain, "disk errors", lambda: _disk_errors(domain), "") or reason
-    known = (
+    addresses = (
         Addresses()
         if live is None
         else _query_optional(
@@ -123,7 +123,7 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
         state=state,
         reason=reason,
         revision=revision,
-        addresses=known.all,
+        addresses=addresses.all,
         pid=pid,
         disk_bytes=disk_size(definition),
         running_revision=None if live is None else live.revision,
@@ -138,7 +138,7 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
         keeps_name=keeps_name,
         machine="" if live is None else live.machine,
         platform=0 if live is None else live.platform,
-        leased=known.leased,
+        leased=addresses.leased,
         other_accelerator=definitions.has_other_accelerator(definition),
     )
 
@@ -149,8 +149,8 @@ def _has_snapshots_or_checkpoints(domain: Any) -> bool:
 
 
 def _macs(*definitions: Definition | None) -> tuple[str, ...]:
-    known = (definition for definition in definitions if definition is not None)
-    return tuple(sorted({card.mac for definition in known for card in definition.cards}))
+    present = (definition for definition in definitions if definition is not None)
+    return tuple(sorted({nic.mac for definition in present for nic in definition.cards}))
 
 
 def disk_size(definition: Definition) -> int | None:

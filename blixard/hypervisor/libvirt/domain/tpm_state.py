@@ -40,20 +40,21 @@ def prepare(domain: Domain, state_directory: Path) -> None:
             "this host cannot emulate a TPM: install the packages swtpm and swtpm-tools",
             field="tpm",
         )
-    brought, place = (
+    source, destination = (
         VmFiles(Path(domain.directory)).tpm_state,
         state_path(domain.uuid, state_directory),
     )
     with file_errors("installing the TPM state"):
-        if not brought.exists():
+        if not source.exists():
             return
-        for directory in (state_directory, *reversed(place.parents[:2])):
+        for directory in (state_directory, *reversed(destination.parents[:2])):
             make_directory(directory)
-        place.parent.chmod(0o700)
-        write_private(place, brought.read_bytes())
-        brought.unlink()
-        # Else a crash could bring the file back, to overwrite newer state.
-        sync_directory(brought.parent)
+        destination.parent.chmod(0o700)
+        write_private(destination, source.read_bytes())
+        source.unlink()
+        # Otherwise a crash could bring the removed file back, and the next call would overwrite
+        # newer TPM state with it.
+        sync_directory(source.parent)
 
 
 def remove(uuid: str, state_directory: Path) -> None:

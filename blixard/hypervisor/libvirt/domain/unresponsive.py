@@ -18,8 +18,11 @@ from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 MONITOR_SECONDS = 10.0
 """QEMU counts as hung once libvirt has been busy with it for this long."""
 CONFIRM_SECONDS = 2.0
-"""During a migration libvirt reports the age of the migration, not of the pending command. So the
-domain must also stay busy while it is watched for this long."""
+"""How long the domain must also stay busy, while it is polled, before QEMU counts as hung.
+
+`MONITOR_SECONDS` is not enough during a migration, because libvirt then reports the age of the
+migration and not that of the pending command.
+"""
 _POLL_SECONDS = 0.02
 
 
@@ -28,9 +31,9 @@ def unresponsive_reason(domain: Any) -> str:
     pid = qemu_pid_by_name(domain.name(), domain.UUIDString())
     if pid is not None and is_stopped_by_signal(pid):
         return "its QEMU process is stopped (SIGSTOP)"
-    until = time.monotonic() + CONFIRM_SECONDS
+    deadline = time.monotonic() + CONFIRM_SECONDS
     while _busy_seconds(domain) >= MONITOR_SECONDS:
-        if time.monotonic() >= until:
+        if time.monotonic() >= deadline:
             return "its QEMU process does not respond"
         time.sleep(_POLL_SECONDS)
     return ""
@@ -38,8 +41,8 @@ def unresponsive_reason(domain: Any) -> str:
 
 def check(connect: Any, /, *, uuid: str, owner: str) -> str:
     """Return `unresponsive_reason` for a managed domain by its UUID; '' if there is none."""
-    found = look_up(connect, uuid, owner)
-    return "" if found is None or found.mark is None else unresponsive_reason(found.domain)
+    existing = look_up(connect, uuid, owner)
+    return "" if existing is None or existing.mark is None else unresponsive_reason(existing.domain)
 
 
 def _busy_seconds(domain: Any) -> float:

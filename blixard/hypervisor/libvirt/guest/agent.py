@@ -54,7 +54,7 @@ CONCURRENT_CALLS_MAX = 6
 SESSIONS_MAX = 32
 SESSIONS_PER_GUEST_MAX = 8
 
-# virterror.h of libvirt 11; 9.0 has neither the codes nor their names.
+# Error codes from virterror.h of libvirt 11. They are defined here because libvirt 9.0 lacks them.
 AGENT_COMMAND_TIMEOUT = 112
 AGENT_COMMAND_FAILED = 113
 
@@ -72,8 +72,8 @@ def encode_command(command: str, arguments: Mapping[str, Any]) -> str:
     """Encode an agent command as JSON. No I/O. Raises INVALID_ARGUMENT if it is too long.
 
     Non-ASCII characters are escaped, because libvirt 11.3 rejects them otherwise. Escaping can
-    triple their size, so a message that only fits unescaped is sent unescaped, which older versions
-    accept.
+    triple their size. A message that is too long when escaped is sent unescaped, which works with
+    older versions of libvirt.
     """
     request = {"execute": command} | ({"arguments": dict(arguments)} if arguments else {})
     text = json.dumps(request)
@@ -98,9 +98,9 @@ def rejection_message(error: libvirt.libvirtError, command: str) -> str | None:
     if error.get_error_code() not in {libvirt.VIR_ERR_INTERNAL_ERROR, AGENT_COMMAND_FAILED}:
         return None
     text = str(error)
-    found = re.search(rf"\W{re.escape(command)}\W[^:\uff1a]*[:\uff1a] ?(.*)", text, re.DOTALL)
-    if found is not None:
-        return found[1]
+    match = re.search(rf"\W{re.escape(command)}\W[^:\uff1a]*[:\uff1a] ?(.*)", text, re.DOTALL)
+    if match is not None:
+        return match[1]
     return text if error.get_error_code() == AGENT_COMMAND_FAILED else None
 
 
@@ -146,8 +146,7 @@ class AgentLimiter:
 
 
 class LibvirtAgentSession:
-    """A blixard.hypervisor.qga.session.AgentSession to one domain's agent. Call `close` even if
-    `open` failed.
+    """An `AgentSession` with one domain's guest agent. Call `close` even if `open` failed.
 
     :param timeout_seconds: the timeout for calls to libvirtd itself.
     """
@@ -162,7 +161,7 @@ class LibvirtAgentSession:
         self._thread = CallThreads("libvirt-agent", 1)
         self._lost_error: BlixardError | None = None
         self._has_replied = False
-        # Accessed only from the link's thread.
+        # Accessed only from the session's thread.
         self._connect: Any = None
         self._domain: Any = None
         self.name = uuid
@@ -172,7 +171,7 @@ class LibvirtAgentSession:
         self.name = await self._call("reach the guest agent", partial(self._open, owner), 0)
 
     async def execute(self, command: str, arguments: Mapping[str, Any], reply_type: type[T]) -> T:
-        """Implement Link.ask."""
+        """Implement AgentSession.execute."""
         if self._lost_error is not None:
             raise self._lost_error
         text = encode_command(command, arguments)
@@ -206,7 +205,7 @@ class LibvirtAgentSession:
             self._thread.stop()
 
     async def _call(self, operation: str, function: Callable[[], T], seconds: float) -> T:
-        """Run `function` in the link's thread. `seconds` is the extra time for the guest."""
+        """Run `function` in the session's thread, allowing `seconds` more for the guest's reply."""
         return await await_call(
             self._thread.submit(function),
             uri=self._uri,
@@ -240,9 +239,9 @@ class LibvirtAgentSession:
             definition = read_definition(self._domain.XMLDesc())
         except libvirt.libvirtError as error:
             raise self._translate_error(error, INTERFACES_COMMAND) from error
-        macs = {card.mac for card in definition.cards} if definition else set()
-        found = parse_reply(self.name, INTERFACES_COMMAND, reply, list[Interface])
-        return valid_addresses(nic_addresses(found, macs))
+        macs = {nic.mac for nic in definition.cards} if definition else set()
+        interfaces = parse_reply(self.name, INTERFACES_COMMAND, reply, list[Interface])
+        return valid_addresses(nic_addresses(interfaces, macs))
 
     def _translate_error(self, error: libvirt.libvirtError, command: str) -> BlixardError:
         code = error.get_error_code()

@@ -20,7 +20,7 @@ POLL_SECONDS_MIN = 1.0
 """The minimum interval between two polls.
 
 The interval doubles with each change until a minute passes without activity. This keeps a flapping
-agent from causing a stream of changes, each of which would be replicated.
+agent from causing a stream of changes, each of which would be written to the Raft log.
 """
 
 INITIAL_POLL_SECONDS = (2.0, 4.0, 8.0, 15.0, 30.0)
@@ -98,24 +98,28 @@ class AgentWatch:
 
     async def _watch(self, uuid: str, watcher: _Watcher) -> None:
         loop = asyncio.get_running_loop()
-        eager, settle = 0, POLL_SECONDS_MIN
+        polls_without_address, min_interval = 0, POLL_SECONDS_MIN
         while True:
             watcher.wakeup.clear()
-            known = await self._poll(uuid, watcher.state)
-            if known != watcher.state:
-                watcher.state = known
+            state = await self._poll(uuid, watcher.state)
+            if state != watcher.state:
+                watcher.state = state
                 self._on_change(uuid)
-                settle = min(2 * settle, REFRESH_SECONDS)
+                min_interval = min(2 * min_interval, REFRESH_SECONDS)
             poll_seconds: float | None = None
-            if known.connected:
-                waiting = not known.addresses and eager < len(INITIAL_POLL_SECONDS)
-                poll_seconds = INITIAL_POLL_SECONDS[eager] if waiting else REFRESH_SECONDS
-            eager = eager + 1 if known.connected and not known.addresses else 0
-            await asyncio.sleep(settle)
-            began = loop.time()
+            if state.connected:
+                waiting = not state.addresses and polls_without_address < len(INITIAL_POLL_SECONDS)
+                poll_seconds = (
+                    INITIAL_POLL_SECONDS[polls_without_address] if waiting else REFRESH_SECONDS
+                )
+            polls_without_address = (
+                polls_without_address + 1 if state.connected and not state.addresses else 0
+            )
+            await asyncio.sleep(min_interval)
+            wait_started_at = loop.time()
             await _wait_for_wakeup(watcher.wakeup, poll_seconds)
-            if loop.time() - began >= REFRESH_SECONDS:
-                settle = POLL_SECONDS_MIN
+            if loop.time() - wait_started_at >= REFRESH_SECONDS:
+                min_interval = POLL_SECONDS_MIN
 
     async def _poll(self, uuid: str, before: AgentState) -> AgentState:
         try:

@@ -36,62 +36,68 @@ class LibvirtAgents:
         """Run a command."""
         async with (
             self._limiter.session_slot(check_uuid(uuid)),
-            self._open_session(uuid) as link,
-            aclosing(run_command(link, command, _new_token())) as outputs,
+            self._open_session(uuid) as session,
+            aclosing(run_command(session, command, _new_token())) as outputs,
         ):
             async for output in outputs:
                 yield output
 
     async def write(self, uuid: str, path: str, mode: int, body: AsyncIterator[bytes]) -> GuestFile:
         """Write a file in a guest."""
-        async with self._limiter.session_slot(check_uuid(uuid)), self._open_session(uuid) as link:
-            return await file_copy.write(link, path, mode, body, _new_token())
+        async with (
+            self._limiter.session_slot(check_uuid(uuid)),
+            self._open_session(uuid) as session,
+        ):
+            return await file_copy.write(session, path, mode, body, _new_token())
 
     async def read(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         """Read a file from a guest."""
         async with (
             self._limiter.session_slot(check_uuid(uuid)),
-            self._open_session(uuid) as link,
-            aclosing(file_copy.read(link, path)) as parts,
+            self._open_session(uuid) as session,
+            aclosing(file_copy.read(session, path)) as parts,
         ):
             async for part in parts:
                 yield part
 
     async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
         """Unpack an archive in a guest."""
-        async with self._limiter.session_slot(check_uuid(uuid)), self._open_session(uuid) as link:
-            return await directories.write(link, path, body, _new_token())
+        async with (
+            self._limiter.session_slot(check_uuid(uuid)),
+            self._open_session(uuid) as session,
+        ):
+            return await directories.write(session, path, body, _new_token())
 
     async def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         """Read a guest's directory as an archive."""
         async with (
             self._limiter.session_slot(check_uuid(uuid)),
-            self._open_session(uuid) as link,
-            aclosing(directories.read(link, path, _new_token())) as parts,
+            self._open_session(uuid) as session,
+            aclosing(directories.read(session, path, _new_token())) as parts,
         ):
             async for part in parts:
                 yield part
 
     async def addresses(self, uuid: str) -> tuple[str, ...]:
         """Return the guest's IP addresses. Does not count toward the session limit."""
-        async with self._background_slots, self._open_session(uuid) as link:
-            return await link.addresses()
+        async with self._background_slots, self._open_session(uuid) as session:
+            return await session.addresses()
 
     async def sync_clock(self, uuid: str) -> float:
         """Correct the clock of a resumed guest. Does not count toward the session limit."""
-        async with self._background_slots, self._open_session(uuid) as link:
-            return await clock.sync_clock(link)
+        async with self._background_slots, self._open_session(uuid) as session:
+            return await clock.sync_clock(session)
 
     @asynccontextmanager
     async def _open_session(self, uuid: str) -> AsyncIterator[LibvirtAgentSession]:
-        link = LibvirtAgentSession(
+        session = LibvirtAgentSession(
             self._uri, uuid, self._limiter, timeout_seconds=self._timeout_seconds
         )
         try:
-            await link.open(self._owner)
-            yield link
+            await session.open(self._owner)
+            yield session
         finally:
-            await run_uninterrupted(link.close())
+            await run_uninterrupted(session.close())
 
 
 def _new_token() -> str:

@@ -89,8 +89,8 @@ class LibvirtConsole:
             self._writable.set()
             # A cancelled caller must not cancel the disconnect, or the console would stay in use.
             self._disconnected.set_running_or_notify_cancel()
-            hanging_up = self._thread.submit(self._disconnect)
-            hanging_up.add_done_callback(lambda _: self._disconnected.set_result(None))
+            disconnect = self._thread.submit(self._disconnect)
+            disconnect.add_done_callback(lambda _: self._disconnected.set_result(None))
             self._thread.stop()
         try:
             await self._await_call("close the console", self._disconnected)

@@ -47,8 +47,9 @@ class GuestClockSync:
     def on_running(self, uuid: str, *, restored: bool) -> None:
         """Start a correction if the guest now runs after a pause or a restore.
 
-        :param restored: the guest was restored from saved memory. libvirt also reports a boot as a
-            resume, but a booting guest reads the time from its hardware clock.
+        :param restored: the guest was restored from saved memory. A guest that was neither restored
+            nor paused has just booted, which libvirt also reports as a resume. That guest needs no
+            correction, because it reads the time from its hardware clock.
         """
         if not (restored or uuid in self._paused_uuids):
             return
@@ -63,8 +64,8 @@ class GuestClockSync:
 
     def wake(self, uuid: str) -> None:
         """Wake a pending correction because the agent connected or disconnected."""
-        if (bell := self._wakeups.get(uuid)) is not None:
-            bell.set()
+        if (wakeup := self._wakeups.get(uuid)) is not None:
+            wakeup.set()
 
     async def close(self) -> None:
         """Cancel all pending corrections."""
@@ -93,13 +94,15 @@ class GuestClockSync:
             )
             return True
         try:
-            behind = await self._sync_clock(uuid)
+            lag_seconds = await self._sync_clock(uuid)
         except BlixardError as error:
             _log.info("failed to set the clock of domain %s: %s", uuid, error)
             # Retry for an agent that is not yet connected or is unresponsive.
             return isinstance(error, AgentRefusedError) or error.code is Code.NOT_FOUND
-        if behind:
-            _log.info("corrected the clock of domain %s, which was %.0f s behind", uuid, behind)
+        if lag_seconds:
+            _log.info(
+                "corrected the clock of domain %s, which was %.0f s behind", uuid, lag_seconds
+            )
         return not self._wakeups[uuid].is_set()
 
 

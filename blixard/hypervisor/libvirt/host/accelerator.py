@@ -47,9 +47,10 @@ def cpu_flags() -> frozenset[str]:
 async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS) -> Accelerator:
     """Return KVM if a test guest runs on it, and otherwise TCG.
 
-    On some virtual hosts KVM is fifty times slower than TCG. A virtual host therefore runs both
-    concurrently and rejects KVM if it is much slower. A physical host skips the comparison, which
-    KVM could lose there only by chance, such as under load during boot.
+    On some hosts that are themselves VMs, KVM is fifty times slower than TCG. Such a host therefore
+    runs a test guest on each accelerator concurrently, and rejects KVM if it is much slower. A
+    physical host skips the comparison, because KVM would lose there only by chance, for example
+    under load while the host boots.
 
     :param timeout_seconds: the time limit for each guest on a virtual host.
 
@@ -66,10 +67,10 @@ async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS
     run = partial(can_run_guest, program=program, timeout_seconds=timeout_seconds)
     async with asyncio.TaskGroup() as group:
         kvm = group.create_task(run(Accelerator.KVM))
-        emulated = await run(Accelerator.TCG)
+        tcg_works = await run(Accelerator.TCG)
         now = time.monotonic()
         # If TCG failed, there is no baseline, so accept any KVM guest that finishes.
-        kvm_timeout = SLOWER_THAN_TCG * (now - started) + SLACK_SECONDS if emulated else None
+        kvm_timeout = SLOWER_THAN_TCG * (now - started) + SLACK_SECONDS if tcg_works else None
         await asyncio.wait({kvm}, timeout=kvm_timeout)
         kvm.cancel()
     return Accelerator.KVM if not kvm.cancelled() and kvm.result() else Accelerator.TCG

@@ -31,13 +31,17 @@ def query_offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | Non
 
 
 def _query_cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> HostCpu | None:
-    """Describe the host's CPU. A baseline of this single host yields the full feature list."""
+    """Describe the host's CPU.
+
+    libvirt lists all features only when it computes a baseline, so the function requests the
+    baseline of this single host.
+    """
     selector = (None, ARCHITECTURE, cpu_xml.MACHINE, _TYPE[accelerator])
     try:
         host = cpu_xml.host_model(connect.getDomainCapabilities(*selector))
         if not host:
             return None
-        short, expanded = (
+        compact, expanded = (
             connect.baselineHypervisorCPU(*selector, [host], flags)
             for flags in (_MIGRATABLE, _ALL_FEATURES)
         )
@@ -47,7 +51,7 @@ def _query_cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> Hos
             raise
         _log.warning("failed to query libvirt for the guest CPU that this host supports: %s", error)
         return None
-    found = cpu_xml.read_cpu(short, expanded, models)
+    cpu = cpu_xml.read_cpu(compact, expanded, models)
     if accelerator is Accelerator.KVM:
-        return cpu_xml.with_processor_details(found, capabilities)
-    return found
+        return cpu_xml.with_processor_details(cpu, capabilities)
+    return cpu

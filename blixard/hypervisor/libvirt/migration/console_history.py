@@ -31,46 +31,45 @@ def files_to_send(log: Path) -> dict[str, Path]:
     """Return a log's files, newest first, under names that `target_path` accepts. Blocks."""
     newest = [log] if log.is_file() else []
     files = {f"log/{number}": path for number, path in enumerate([*newest, *_rotated_logs(log)])}
-    known = {path.stat().st_ino for path in files.values()}
-    marks = log.parent.glob(
-        f"{log.name}{_BOOT_MARKER}*"
-    )  # see blixard.hypervisor.host.console_boot
+    inodes = {path.stat().st_ino for path in files.values()}
+    # Hard links that record where a boot began; see blixard.hypervisor.host.console_boot.
+    boot_markers = log.parent.glob(f"{log.name}{_BOOT_MARKER}*")
     files |= {
         f"log{path.name.removeprefix(log.name)}": path
-        for path in marks
-        if path.stat().st_ino in known
+        for path in boot_markers
+        if path.stat().st_ino in inodes
     }
     return files
 
 
 def target_path(name: str, log: Path) -> Path:
     """Return the path for a received log file. Raises INVALID_ARGUMENT for any other name."""
-    found = _NAME.fullmatch(name)
-    if found is None:
+    match = _NAME.fullmatch(name)
+    if match is None:
         raise BlixardError(Code.INVALID_ARGUMENT, f"unexpected file {name!r} in the migration")
-    number, mark = found.groups()
-    return log.with_name(f"{log.name}{mark}" if mark else f"{log.name}.{int(number)}")
+    number, boot_marker = match.groups()
+    return log.with_name(f"{log.name}{boot_marker}" if boot_marker else f"{log.name}.{int(number)}")
 
 
 def compact(log: Path) -> None:
     """Merge small rotated logs and delete the oldest, so migrations do not add files. Blocks.
 
-    A file in which a boot began is never appended to another file, because its boot marker holds an
-    offset into that file.
+    A file in which a boot began is never appended to another file. Its boot marker, a hard link
+    whose name holds the offset of the boot, would otherwise point to the wrong place.
     """
-    marked = {path.stat().st_ino for path in log.parent.glob(f"{log.name}{_BOOT_MARKER}*")}
+    boot_inodes = {path.stat().st_ino for path in log.parent.glob(f"{log.name}{_BOOT_MARKER}*")}
     kept = list[Path]()
     for path in reversed(_rotated_logs(log)):
-        found = path.stat()
-        before = kept[-1] if kept else None
+        stat = path.stat()
+        previous = kept[-1] if kept else None
         if (
-            before is None
-            or found.st_ino in marked
-            or before.stat().st_size + found.st_size > FILE_BYTES_MAX
+            previous is None
+            or stat.st_ino in boot_inodes
+            or previous.stat().st_size + stat.st_size > FILE_BYTES_MAX
         ):
             kept.append(path)
             continue
-        with before.open("ab") as file:
+        with previous.open("ab") as file:
             file.write(path.read_bytes())
         path.unlink()
     for number, path in enumerate(reversed(kept)):

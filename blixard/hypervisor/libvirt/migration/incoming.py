@@ -70,9 +70,7 @@ class IncomingMigrations:
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
         check_uuid(uuid)
         query = partial(migration.has_arrived, uuid=uuid, owner=self.client.owner, persist=persist)
-        if (
-            reception := self.listeners.offline.get(uuid)
-        ) is not None and not reception.is_complete:
+        if (receiver := self.listeners.offline.get(uuid)) is not None and not receiver.is_complete:
             return False
         return await self.client.guests.call(f"look up domain {uuid}", query)
 
@@ -85,8 +83,10 @@ class IncomingMigrations:
         live: bool,
     ) -> TargetLayout:
         await self.listeners.close(domain.uuid)
-        free = partial(migration.check_not_running, uuid=domain.uuid, owner=self.client.owner)
-        await self.client.connection.call(f"look up domain {domain.uuid}", free)
+        check_not_running = partial(
+            migration.check_not_running, uuid=domain.uuid, owner=self.client.owner
+        )
+        await self.client.connection.call(f"look up domain {domain.uuid}", check_not_running)
         remove = partial(
             domains.undefine,
             uuid=domain.uuid,
@@ -98,24 +98,24 @@ class IncomingMigrations:
         await remove_storage(domain.directory)
         await asyncio.to_thread(tpm_state.remove, domain.uuid, self.client.tpm_state_directory)
         await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
-        cards = {nic.mac: resolve_nic(nic, self.networks) for nic in domain.nics}
-        make_ready = partial(
+        nics = {nic.mac: resolve_nic(nic, self.networks) for nic in domain.nics}
+        prepare_networks = partial(
             prepare,
-            nics=cards.values(),
+            nics=nics.values(),
             table=self.networks,
             owner=self.client.owner,
             addresses=dhcp_reservations(domain.nics),
         )
-        await self.client.guests.call("prepare the networks", make_ready)
-        self.monitor.set_macs(domain.uuid, cards)
-        berth = TargetLayout(
+        await self.client.guests.call("prepare the networks", prepare_networks)
+        self.monitor.set_macs(domain.uuid, nics)
+        layout = TargetLayout(
             name=domain.name,
             directory=domain.directory,
             base_path=domain.overlay.base_path,
             cdrom_path="" if domain.cdrom is None else domain.cdrom.path,
             drivers_path="" if domain.drivers is None else domain.drivers.path,
             volumes={disk.name: disk.path for disk in domain.disks},
-            cards={mac: (nic_card.kind, nic_card.source) for mac, nic_card in cards.items()},
+            cards={mac: (definition.kind, definition.source) for mac, definition in nics.items()},
             owner=self.client.owner,
             direct_io=await asyncio.to_thread(_can_use_direct_io, domain),
             live=live,
@@ -127,8 +127,8 @@ class IncomingMigrations:
             await self._create_empty_disks(domain, volume_bytes)
             self._listen_for_live_files(domain, sockets)
         else:
-            await self._listen_for_files(domain, berth, sockets)
-        return berth
+            await self._listen_for_files(domain, layout, sockets)
+        return layout
 
     async def _create_empty_disks(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
         """Create empty disks for the migration to fill."""
@@ -152,12 +152,12 @@ class IncomingMigrations:
             for disk in domain.disks:
                 await asyncio.to_thread(remove_volume, Path(disk.path))
                 await asyncio.to_thread(make_directory, Path(disk.path).parent)
-            place = partial(offline_files.target_path, domain=domain)
-            take_in = partial(self._accept_domain, domain, layout)
+            path_for = partial(offline_files.target_path, domain=domain)
+            accept = partial(self._accept_domain, domain, layout)
             self.listeners.offline[domain.uuid] = OfflineReceiver(
                 sockets.files,
-                place,
-                take_in,
+                path_for,
+                accept,
                 on_connect=partial(migration_sockets.remove, sockets),
             )
 
@@ -177,9 +177,13 @@ class IncomingMigrations:
         def expects_more(manifest: TransferManifest) -> bool:
             return any(file.name.startswith(offline_files.VOLUME_PREFIX) for file in manifest.files)
 
-        met = partial(socket_path.unlink, missing_ok=True)
+        remove_socket = partial(socket_path.unlink, missing_ok=True)
         self.listeners.live[domain.uuid] = OfflineReceiver(
-            sockets.files, path_for, compact_log, on_connect=met, expects_more=expects_more
+            sockets.files,
+            path_for,
+            compact_log,
+            on_connect=remove_socket,
+            expects_more=expects_more,
         )
 
     async def _accept_domain(
@@ -187,20 +191,20 @@ class IncomingMigrations:
     ) -> None:
         """Define the domain for the received files, and undefine it if that fails partway."""
         try:
-            notes = msgspec.msgpack.decode(manifest.notes, type=offline_files.DomainMetadata)
+            metadata = msgspec.msgpack.decode(manifest.notes, type=offline_files.DomainMetadata)
         except msgspec.MsgspecError as error:
             raise BlixardError(
                 Code.INVALID_ARGUMENT, f"the received domain metadata is invalid: {error}"
             ) from error
         await _rebase_root_disk(domain.overlay)
         try:
-            await self._restore_snapshots_and_memory(domain, layout, notes)
+            await self._restore_snapshots_and_memory(domain, layout, metadata)
         except BlixardError:
-            forget = partial(
+            undefine = partial(
                 offline_files.undefine_keeping_files, uuid=domain.uuid, owner=self.client.owner
             )
             with suppress(BlixardError):  # the domain may not be defined yet
-                await self.client.guests.call(f"undefine domain {domain.uuid}", forget)
+                await self.client.guests.call(f"undefine domain {domain.uuid}", undefine)
             raise
 
     async def _restore_snapshots_and_memory(
@@ -217,9 +221,9 @@ class IncomingMigrations:
             await asyncio.to_thread(
                 shutil.move, memory, save_path(domain.name, self.client.save_directory)
             )
-            settle = partial(offline_files.relocate_saved_memory, name=domain.name, layout=layout)
+            relocate = partial(offline_files.relocate_saved_memory, name=domain.name, layout=layout)
             await self.client.guests.call(
-                f"update the saved memory of domain {uuid} for this host", settle
+                f"update the saved memory of domain {uuid} for this host", relocate
             )
 
 
@@ -244,10 +248,13 @@ async def _rebase_root_disk(overlay: Overlay) -> None:
 
 def _can_use_direct_io(domain: Domain) -> bool:
     """Return whether O_DIRECT works for the base image and the future disks' directories."""
-    places = {Path(domain.directory).parent, *(Path(disk.path).parent for disk in domain.disks)}
+    directories = {
+        Path(domain.directory).parent,
+        *(Path(disk.path).parent for disk in domain.disks),
+    }
     with ExitStack() as probes:
         files = [Path(domain.overlay.base_path)]
-        for place in places:
-            make_directory(place)
-            files.append(Path(probes.enter_context(NamedTemporaryFile(dir=place)).name))
+        for directory in directories:
+            make_directory(directory)
+            files.append(Path(probes.enter_context(NamedTemporaryFile(dir=directory)).name))
         return supports_direct_io(*files)

@@ -27,14 +27,15 @@ _ASSUMED_RATE = "avail-switchover-bandwidth"
 
 def inspect_workload(connect: Any, /, *, uuid: str, owner: str) -> Workload:
     """Inspect a guest before its live migration."""
-    found = inspect_disks(connect, uuid=uuid, owner=owner)
-    if found.domain_id is None:
+    domain_disks = inspect_disks(connect, uuid=uuid, owner=owner)
+    if domain_disks.domain_id is None:
         return Workload()  # libvirt refuses the migration, with its own error
     parameters = qmp_command(require_managed(connect, uuid, owner), "query-migrate-parameters")
     return Workload(
-        disks=max(1, len(found.writable)),
+        disks=max(1, len(domain_disks.writable)),
         bitmap_bytes=sum(
-            len(disk.bitmaps) * -(-disk.size_bytes // BITMAP_GRANULARITY) for disk in found.writable
+            len(disk.bitmaps) * -(-disk.size_bytes // BITMAP_GRANULARITY)
+            for disk in domain_disks.writable
         ),
         accepts_rate=_ASSUMED_RATE in parameters,
     )
@@ -43,7 +44,9 @@ def inspect_workload(connect: Any, /, *, uuid: str, owner: str) -> Workload:
 def apply(domain: Any, limits: QemuLimits) -> None:
     """Set the limits. A rate that is set before the migration starts also applies to each disk."""
     if limits.assumed_bps is not None:
-        # QEMU multiplies the two values. An old value times a new one could be far too high.
+        # QEMU multiplies the downtime limit by the assumed rate to decide on the switchover. The
+        # old limit times the new rate could be far too high and start the switchover early, so
+        # lower the limit first.
         domain.migrateSetMaxDowntime(NO_SWITCHOVER.downtime_ms, 0)
         qmp_command(domain, "migrate-set-parameters", **{_ASSUMED_RATE: limits.assumed_bps})
     domain.migrateSetMaxDowntime(limits.downtime_ms, 0)

@@ -43,7 +43,8 @@ FLAGS = (
     | libvirt.VIR_MIGRATE_NON_SHARED_INC  # copy only the overlay; the target has the base image
     # Guest writes go to both hosts, so no disk backlog is left to send during the downtime.
     | libvirt.VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES
-    | libvirt.VIR_MIGRATE_PAUSED  # the target resumes the guest only once it has the run permit
+    # The target resumes the guest only after the cluster has given it the right to run the VM.
+    | libvirt.VIR_MIGRATE_PAUSED
     | libvirt.VIR_MIGRATE_PERSIST_DEST
     | libvirt.VIR_MIGRATE_UNDEFINE_SOURCE
     | libvirt.VIR_MIGRATE_ABORT_ON_ERROR
@@ -139,17 +140,18 @@ def reclaim_guest(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
     libvirt normally resumes the guest after a failed migration. If libvirtd itself exited, the
     guest stays paused as if it were still migrating, and is resumed here.
     """
-    found = look_up(connect, uuid, owner)
-    if found is None or found.mark is None:
+    existing = look_up(connect, uuid, owner)
+    if existing is None or existing.mark is None:
         return False
-    domain = found.domain
+    domain = existing.domain
     try:
-        if why := unresponsive_reason(domain):
-            # libvirt gives up a guest only after the guest has paused and the target has confirmed,
-            # and the target is no longer reachable.
+        if hang_reason := unresponsive_reason(domain):
+            # libvirt removes a guest from the source only after the guest has paused and the target
+            # has confirmed the migration. The caller has closed the tunnel to the target, so a
+            # guest that is still running will stay here.
             if domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING:
                 return True
-            raise unresponsive_error(why)
+            raise unresponsive_error(hang_reason)
         if is_qemu_busy(domain):  # a job query would wait for the monitor
             return None
         if domain.isActive() and _has_outgoing_job(domain):
@@ -169,20 +171,22 @@ def reclaim_guest(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
 
 
 def has_arrived(connect: Any, /, *, uuid: str, owner: str, persist: bool) -> bool:
-    """Return whether an incoming guest is complete and not running. libvirt persists it last.
+    """Return whether an incoming guest is complete and not running.
 
-    With `persist`, also save everything that the guest needs to boot here if its process exits.
+    libvirt makes the domain persistent as the last step of a migration, so a persistent domain is
+    complete. With `persist`, also save everything that the guest needs to boot here if its process
+    exits.
     """
-    found = look_up(connect, uuid, owner)
-    if found is None or found.mark is None:
+    existing = look_up(connect, uuid, owner)
+    if existing is None or existing.mark is None:
         return False
-    state, reason = found.domain.state()
+    state, reason = existing.domain.state()
     incoming = state == libvirt.VIR_DOMAIN_PAUSED and reason in INCOMING_PAUSE_REASONS
     running = domain_state(state, reason)[0] is DomainState.RUNNING
-    if incoming or running or not found.domain.isPersistent():
+    if incoming or running or not existing.domain.isPersistent():
         return False
     if persist and state == libvirt.VIR_DOMAIN_PAUSED:
-        write_variables(found.domain)
+        write_variables(existing.domain)
     return True
 
 
@@ -198,8 +202,8 @@ def live_migration_blocker(connect: Any, /, *, uuid: str, owner: str) -> str:
 
 def check_not_running(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Raise FAILED_PRECONDITION if the guest is running on this host."""
-    found = look_up(connect, uuid, owner)
-    if found is not None and domain_state(*found.domain.state())[0] is DomainState.RUNNING:
+    existing = look_up(connect, uuid, owner)
+    if existing is not None and domain_state(*existing.domain.state())[0] is DomainState.RUNNING:
         raise already_running_error(uuid)
 
 
@@ -223,8 +227,8 @@ def process_owner(connect: Any, /) -> tuple[int, int]:
 def _has_outgoing_job(domain: Any) -> bool:
     """Return whether the domain has an outgoing migration job."""
     stats = domain.jobStats()
-    moving = libvirt.VIR_DOMAIN_JOB_OPERATION_MIGRATION_OUT
-    return bool(stats["type"] != libvirt.VIR_DOMAIN_JOB_NONE and stats.get("operation") == moving)
+    outgoing = libvirt.VIR_DOMAIN_JOB_OPERATION_MIGRATION_OUT
+    return bool(stats["type"] != libvirt.VIR_DOMAIN_JOB_NONE and stats.get("operation") == outgoing)
 
 
 def _is_in_switchover(domain: Any) -> bool:

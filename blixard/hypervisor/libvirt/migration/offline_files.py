@@ -58,7 +58,7 @@ def collect_domain(
         )
     xml = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
     snapshots = domain.listAllSnapshots(libvirt.VIR_DOMAIN_SNAPSHOT_LIST_TOPOLOGICAL)
-    described = tuple(
+    snapshot_xmls = tuple(
         relocate_snapshot(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE), layout)
         for snapshot in snapshots
     )
@@ -69,7 +69,7 @@ def collect_domain(
     memory = save_path(domain.name(), saves)
     if memory.exists():
         files[MEMORY_FILE] = memory
-    return DomainMetadata(definition=xml, snapshots=described, current=current), files
+    return DomainMetadata(definition=xml, snapshots=snapshot_xmls, current=current), files
 
 
 def tpm_files(uuid: str, states: Path) -> dict[str, Path]:
@@ -89,7 +89,10 @@ def read_only_volumes(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Pa
 
 
 def _domain_files(root: Element) -> Iterator[Path]:
-    """Yield the files in the domain's directory except the seed, which the target generates."""
+    """Yield the files in the domain's directory.
+
+    The cloud-init seed is omitted, because the target generates its own.
+    """
     disk = root_disk_path(root)
     seeds = {source.get("file") for source in root.iterfind("devices/disk/source")} - {disk}
     for path in sorted(Path(disk).parent.iterdir()):
@@ -109,13 +112,13 @@ def target_path(name: str, domain: Domain) -> Path:
         for disk in domain.disks:
             if disk.name == name.removeprefix(VOLUME_PREFIX):
                 return Path(disk.path)
-    own = name.removeprefix(_DOMAIN_FILE_PREFIX)
+    file_name = name.removeprefix(_DOMAIN_FILE_PREFIX)
     if (
         name.startswith(_DOMAIN_FILE_PREFIX)
-        and own == PurePosixPath(own).name
-        and own not in {"", ".", ".."}
+        and file_name == PurePosixPath(file_name).name
+        and file_name not in {"", ".", ".."}
     ):
-        return Path(domain.directory) / own
+        return Path(domain.directory) / file_name
     raise BlixardError(Code.INVALID_ARGUMENT, f"unexpected file {name!r} in the migration")
 
 

@@ -47,16 +47,16 @@ class OfflineSender:
             cannot be stopped after that.
         """
         loop = asyncio.get_running_loop()
-        begun = loop.time()
+        started_at = loop.time()
 
         def report_progress(done: int, total: int) -> bool:
-            sent = MigrationProgress(
+            progress = MigrationProgress(
                 stage=MigrationStage.DISKS,
                 bytes_done=done,
                 bytes_total=total,
-                bytes_per_second=int(done / max(loop.time() - begun, 0.001)),
+                bytes_per_second=int(done / max(loop.time() - started_at, 0.001)),
             )
-            loop.call_soon_threadsafe(self._on_progress, sent)
+            loop.call_soon_threadsafe(self._on_progress, progress)
             return not self._stopped
 
         speed = self._limits.mib_per_second << 20
@@ -138,8 +138,8 @@ class OfflineReceiver:
         with self._listener:
             connection, _ = await loop.sock_accept(self._listener)
             while self._expects_more is not None:
-                letter = await self._serve(connection)
-                if letter is not None and not self._expects_more(letter):
+                manifest = await self._serve(connection)
+                if manifest is not None and not self._expects_more(manifest):
                     self._on_connect()
                     return
                 connection, _ = await loop.sock_accept(self._listener)
@@ -150,22 +150,22 @@ class OfflineReceiver:
         """Receive one transfer and return its manifest; None if the transfer failed."""
         with sock:
             sock.setblocking(True)
-            letter, problem = None, None
+            manifest, problem = None, None
             try:
                 try:
-                    letter = await run_socket_work(
+                    manifest = await run_socket_work(
                         partial(offline_stream.receive, sock, self._path_for), sock
                     )
-                    await self._on_received(letter)
+                    await self._on_received(manifest)
                 except BlixardError as error:
-                    letter, problem = None, error
+                    manifest, problem = None, error
                 self.is_complete = problem is None
                 await run_socket_work(partial(offline_stream.send_reply, sock, problem), sock)
             except BlixardError as error:
                 problem = error
             if problem is not None:
                 _log.warning("failed to receive a migrating domain: %s", problem)
-        return letter
+        return manifest
 
 
 async def run_socket_work(work: Callable[[], T], sock: socket.socket) -> T:

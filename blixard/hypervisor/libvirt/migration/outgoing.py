@@ -57,19 +57,19 @@ class OutgoingMigrations:
             await self._exports.before_disk_change(uuid, "the domain is migrating to another host")
             if layout.live:
                 return await self._send_live(uuid, layout, sockets, limits, on_progress)
-            parting = OfflineSender(limits, on_progress)
-            files = self._send_files(uuid, layout, sockets, parting)
-            return await self._track_outgoing(uuid, parting, files)
+            offline_sender = OfflineSender(limits, on_progress)
+            files = self._send_files(uuid, layout, sockets, offline_sender)
+            return await self._track_outgoing(uuid, offline_sender, files)
 
         return await self._client.serial.run(uuid, send_locked(), cancellable=True)
 
     async def set_migration_limits(self, uuid: str, limits: MigrationLimits) -> None:
-        if (departure := self._outgoing.get(check_uuid(uuid))) is not None:
-            await departure.set_migration_limits(limits)
+        if (sender := self._outgoing.get(check_uuid(uuid))) is not None:
+            await sender.set_migration_limits(limits)
 
     async def abort_migration(self, uuid: str) -> bool:
-        departure = self._outgoing.get(check_uuid(uuid))
-        return departure is not None and await departure.stop()
+        sender = self._outgoing.get(check_uuid(uuid))
+        return sender is not None and await sender.stop()
 
     async def reclaim_guest(self, uuid: str) -> bool:
         check_uuid(uuid)
@@ -83,8 +83,8 @@ class OutgoingMigrations:
         return await self._client.guests.call(f"inspect domain {uuid}", query)
 
     async def _check_responsive(self, uuid: str) -> None:
-        if why := await self._unresponsive_reason(uuid):
-            raise unresponsive_error(why)
+        if reason := await self._unresponsive_reason(uuid):
+            raise unresponsive_error(reason)
 
     async def _unresponsive_reason(self, uuid: str) -> str:
         query = partial(hung.check, uuid=uuid, owner=self._client.owner)
@@ -98,19 +98,19 @@ class OutgoingMigrations:
         limits: MigrationLimits,
         on_progress: Callable[[MigrationProgress], None],
     ) -> bool:
-        find_read = partial(offline_files.read_only_volumes, uuid=uuid, owner=self._client.owner)
+        find_volumes = partial(offline_files.read_only_volumes, uuid=uuid, owner=self._client.owner)
         if volumes := await self._client.guests.call(
-            f"list the read-only volumes of domain {uuid}", find_read
+            f"list the read-only volumes of domain {uuid}", find_volumes
         ):
-            parting = OfflineSender(limits, on_progress)
-            files = parting.run(sockets.files, volumes, b"", _do_nothing)
-            if not await self._track_outgoing(uuid, parting, files):
+            offline_sender = OfflineSender(limits, on_progress)
+            files = offline_sender.run(sockets.files, volumes, b"", _do_nothing)
+            if not await self._track_outgoing(uuid, offline_sender, files):
                 return False
         find_log = partial(migration.console_log, uuid=uuid, owner=self._client.owner)
         log = await self._client.guests.call(f"find the console log of domain {uuid}", find_log)
         inspect = partial(migration_limits.inspect_workload, uuid=uuid, owner=self._client.owner)
         workload = await self._client.guests.call(f"inspect the disks of domain {uuid}", inspect)
-        departure = LiveSender(
+        sender = LiveSender(
             self._client.uri,
             uuid,
             partial(
@@ -127,33 +127,33 @@ class OutgoingMigrations:
             unresponsive_reason=partial(self._unresponsive_reason, uuid),
             timeout_seconds=self._client.timeout_seconds,
         )
-        return await self._track_outgoing(uuid, departure, departure.run())
+        return await self._track_outgoing(uuid, sender, sender.run())
 
     async def _send_files(
         self, uuid: str, layout: TargetLayout, sockets: MigrationSockets, sender: OfflineSender
     ) -> bool:
-        pack = partial(
+        collect = partial(
             offline_files.collect_domain,
             uuid=uuid,
             owner=self._client.owner,
             layout=layout,
             saves=self._client.save_directory,
         )
-        notes, files = await self._client.guests.call(
-            f"collect the definition and files of domain {uuid}", pack
+        metadata, files = await self._client.guests.call(
+            f"collect the definition and files of domain {uuid}", collect
         )
         files |= await asyncio.to_thread(
             offline_files.tpm_files, uuid, self._client.tpm_state_directory
         )
 
         async def undefine_source() -> None:
-            forget = partial(
+            undefine = partial(
                 offline_files.undefine_keeping_files, uuid=uuid, owner=self._client.owner
             )
-            await self._client.guests.call(f"undefine domain {uuid}", forget)
+            await self._client.guests.call(f"undefine domain {uuid}", undefine)
 
         return await sender.run(
-            sockets.files, files, msgspec.msgpack.encode(notes), undefine_source
+            sockets.files, files, msgspec.msgpack.encode(metadata), undefine_source
         )
 
     async def _track_outgoing(
@@ -166,15 +166,15 @@ class OutgoingMigrations:
             del self._outgoing[uuid]
 
     async def _reclaim_guest(self, uuid: str) -> bool:
-        recall = partial(migration.reclaim_guest, uuid=uuid, owner=self._client.owner)
+        reclaim = partial(migration.reclaim_guest, uuid=uuid, owner=self._client.owner)
         try:
             async with asyncio.timeout(RECLAIM_TIMEOUT_SECONDS):
                 while True:
-                    here = await self._client.guests.call(
-                        f"reclaim domain {uuid} after a migration attempt", recall
+                    is_here = await self._client.guests.call(
+                        f"reclaim domain {uuid} after a migration attempt", reclaim
                     )
-                    if here is not None:
-                        return here
+                    if is_here is not None:
+                        return is_here
                     await asyncio.sleep(_POLL_SECONDS)
         except TimeoutError as error:
             message = (

@@ -1,4 +1,8 @@
-"""Computes a live migration's progress and limits from libvirt's statistics. No I/O."""
+"""Computes a live migration's progress and limits from libvirt's statistics. No I/O.
+
+While a migration does not converge, the allowed downtime is doubled repeatedly, up to a ceiling.
+Each doubling is called a *step*.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,10 @@ STEP_MS = 2_000
 """Minimum time between steps. Iterations can be very short, and throttling needs time to act."""
 
 FINAL_ITERATIONS, FINAL_MS = 20, 60_000
-"""How long to continue at the maximum allowed downtime. By then QEMU throttles fully."""
+"""How long to continue at the maximum allowed downtime before giving up.
+
+By then, QEMU's auto-converge has throttled the guest as far as it can.
+"""
 
 QEMU_MAX_DOWNTIME_MS = 2_000_000
 """QEMU refuses a higher downtime limit."""
@@ -59,8 +66,9 @@ NO_SWITCHOVER = QemuLimits(1, 1)
 """Limits that prevent the switchover.
 
 QEMU switches over when the remaining data can be sent within the downtime limit, and stops looking
-for dirty pages once nothing remains. With 0 ms it would therefore switch after the first iteration.
-At this low rate, a single dirty page keeps the guest on the source.
+for dirty pages once nothing remains. A limit of 0 ms would therefore not help: QEMU would switch
+after the first iteration. With 1 ms at 1 MiB/s, even a single dirty page is too much to send, so
+the guest stays on the source.
 """
 
 
@@ -96,14 +104,16 @@ def compute_progress(
     :param in_switchover: whether the guest is paused for the switchover.
     """
     done = stats.disk_processed + stats.memory_processed
-    left = stats.disk_remaining + (stats.memory_remaining if stats.memory_total else memory_bytes)
+    remaining = stats.disk_remaining + (
+        stats.memory_remaining if stats.memory_total else memory_bytes
+    )
     elapsed_ms = stats.time_elapsed - previous.time_elapsed
-    new = done - previous.disk_processed - previous.memory_processed
+    new_bytes = done - previous.disk_processed - previous.memory_processed
     return MigrationProgress(
         stage=_stage(stats, in_switchover=in_switchover),
         bytes_done=done,
-        bytes_total=done + left,
-        bytes_per_second=max(0, new) * 1000 // elapsed_ms if elapsed_ms > 0 else 0,
+        bytes_total=done + remaining,
+        bytes_per_second=max(0, new_bytes) * 1000 // elapsed_ms if elapsed_ms > 0 else 0,
         downtime_ms=stats.downtime,
     )
 
@@ -129,8 +139,8 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def downtime_ms(self) -> int:
         """The currently allowed downtime."""
-        wanted = self.requested_limits.downtime_ms
-        return min(wanted << self.steps, max(wanted, self.requested_limits.longest_ms))
+        requested = self.requested_limits.downtime_ms
+        return min(requested << self.steps, max(requested, self.requested_limits.longest_ms))
 
     @property
     def is_at_maximum(self) -> bool:
@@ -160,8 +170,9 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
         """Return the rate, in bytes per second, that QEMU uses to decide on the switchover.
 
         The measured rate drops when little memory is left, and also while empty pages are sent. A
-        limit computed from a low rate would allow a long downtime as soon as the rate recovers.
-        So the low rate is used only when the remaining memory already fits the real limit.
+        limit computed from a low rate would allow a long downtime as soon as the rate recovers. So
+        the low rate is used only when the remaining memory can already be sent within the allowed
+        downtime.
         """
         converged = stats.memory_remaining * 1000 <= self.peak_bps * self.downtime_ms
         rate = stats.memory_bps if converged and not self.workload.accepts_rate else self.peak_bps
@@ -204,15 +215,15 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
                 f"all guest memory was sent {idle_ms // 1000} s ago, but QEMU has not started the "
                 "switchover. Migrate the VM with --offline"
             )
-        rounds, ms = (
+        iterations, step_ms = (
             stats.memory_iteration - self.step_iteration,
             stats.time_elapsed - self.step_started_ms,
         )
-        if not self.is_at_maximum or rounds < FINAL_ITERATIONS or ms < FINAL_MS:
+        if not self.is_at_maximum or iterations < FINAL_ITERATIONS or step_ms < FINAL_MS:
             return ""
-        written = stats.memory_dirty_rate * stats.memory_page_size
+        dirty_bps = stats.memory_dirty_rate * stats.memory_page_size
         return (
-            f"the guest dirties memory at {written / MIB:.1f} MiB/s and the transfer rate is "
+            f"the guest dirties memory at {dirty_bps / MIB:.1f} MiB/s and the transfer rate is "
             f"{stats.memory_bps / MIB:.1f} MiB/s: the switchover would need "
             f"{stats.downtime / 1000:.1f} s of downtime, but the limit is "
             f"{self.downtime_ms / 1000:.1f} s"

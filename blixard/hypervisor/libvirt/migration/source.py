@@ -41,7 +41,7 @@ POLL_SECONDS = 0.5
 ABORT_RETRY_SECONDS = 0.2
 
 SWITCHOVER_TASK_SECONDS = 2.0
-"""The most that the `at_switch` task may add to the downtime."""
+"""The most that the `on_switchover` task may add to the downtime."""
 
 T = TypeVar("T")
 
@@ -70,8 +70,8 @@ def is_aborted(error: libvirt.libvirtError) -> bool:
     An abort during the switchover has no dedicated error code: QEMU rejects migrate-continue.
     """
     code = error.get_error_code()
-    at_the_switch = code == libvirt.VIR_ERR_INTERNAL_ERROR and "migrate-continue" in str(error)
-    return code == libvirt.VIR_ERR_OPERATION_ABORTED or at_the_switch
+    during_switchover = code == libvirt.VIR_ERR_INTERNAL_ERROR and "migrate-continue" in str(error)
+    return code == libvirt.VIR_ERR_OPERATION_ABORTED or during_switchover
 
 
 class LiveSender:
@@ -123,31 +123,33 @@ class LiveSender:
 
         Raises FAILED_PRECONDITION if the migration does not converge.
         """
-        halted = partial(asyncio.get_running_loop().call_soon_threadsafe, self._report_switchover)
+        on_paused = partial(
+            asyncio.get_running_loop().call_soon_threadsafe, self._report_switchover
+        )
         try:
-            dial = partial(_open_connection, self._uri, self._uuid, halted)
+            open_connection = partial(_open_connection, self._uri, self._uuid, on_paused)
             self._handle = await self._call_in_thread(
-                f"open a connection to monitor domain {self._uuid}", dial
+                f"open a connection to monitor domain {self._uuid}", open_connection
             )
             if not self._downtime_policy.requested_limits.downtime_ms:
                 await self._can_start.wait()
             if self._stopped:
                 return False
             self._applied_limits = limits = self._downtime_policy.qemu_limits(self._last_stats)
-            move = partial(
+            migrate = partial(
                 call_on_new_connection, self._uri, lambda connect: self._migrate(connect, limits)
             )
-            self._migration = asyncio.wrap_future(self._threads.submit(move))
+            self._migration = asyncio.wrap_future(self._threads.submit(migrate))
             try:
                 await self._monitor(self._migration)
             except BaseException:
                 self._migration.add_done_callback(_discard_result)
                 await run_uninterrupted(self._abandon())
                 raise
-            gone = self._await_result(self._migration)
-            if gone:
+            migrated = self._await_result(self._migration)
+            if migrated:
                 await asyncio.wait({self._start_switchover_task()}, timeout=SWITCHOVER_TASK_SECONDS)
-            return gone
+            return migrated
         finally:
             if self._switchover_task is not None:
                 self._switchover_task.cancel()
@@ -159,16 +161,19 @@ class LiveSender:
         """Abort the migration and wait for the outcome. Return False if it was too late."""
         self._stopped = True
         self._can_start.set()
-        moving = self._migration
-        while moving is not None and not moving.done():
-            await self._call_for_domain(
-                "abort the migration of", live.abort
-            )  # the job may not have started yet
-            await asyncio.wait({moving}, timeout=ABORT_RETRY_SECONDS)
-        return moving is None or moving.exception() is not None
+        migration = self._migration
+        while migration is not None and not migration.done():
+            # Repeat the abort, because the job may not have started yet.
+            await self._call_for_domain("abort the migration of", live.abort)
+            await asyncio.wait({migration}, timeout=ABORT_RETRY_SECONDS)
+        return migration is None or migration.exception() is not None
 
     async def set_migration_limits(self, limits: MigrationLimits) -> None:
-        """Change the limits. A held migration starts once its allowed downtime is not zero."""
+        """Change the limits.
+
+        A migration that waits because its allowed downtime is zero starts once that limit is
+        raised.
+        """
         self._downtime_policy = self._downtime_policy.with_limits(limits, self._last_stats)
         if limits.downtime_ms:
             self._can_start.set()
@@ -182,21 +187,24 @@ class LiveSender:
                 await self._poll()
 
     async def _poll(self) -> None:
-        seen = await self._call_for_domain("query the migration progress of", live.query_job)
-        if seen is None or self._switchover_task is not None:
+        status = await self._call_for_domain("query the migration progress of", live.query_job)
+        if status is None or self._switchover_task is not None:
             return  # the guest has left or is switching over: nothing to report or adjust
-        now = seen.statistics
+        stats = status.statistics
         self._progress = compute_progress(
-            now, self._last_stats, memory_bytes=seen.memory_bytes, in_switchover=seen.in_switchover
+            stats,
+            self._last_stats,
+            memory_bytes=status.memory_bytes,
+            in_switchover=status.in_switchover,
         )
         self._on_progress(self._progress)
-        self._last_stats = now
-        if not seen.in_switchover:
-            self._downtime_policy = self._downtime_policy.after_poll(now)
+        self._last_stats = stats
+        if not status.in_switchover:
+            self._downtime_policy = self._downtime_policy.after_poll(stats)
             await self._apply_limits()
             await self._share_disk_rate()
-            if why := self._downtime_policy.convergence_error(now):
-                self._convergence_error = why
+            if reason := self._downtime_policy.convergence_error(stats):
+                self._convergence_error = reason
                 await self.stop()
 
     def _report_switchover(self) -> None:
@@ -227,7 +235,7 @@ class LiveSender:
             await self._call_for_domain("set the migration limits of", change)
 
     async def _share_disk_rate(self) -> None:
-        """Pass the part of the rate limit that finished disks no longer use to the others."""
+        """Redistribute the rate limit among the disks that are still being copied."""
         speed, disks = (
             self._downtime_policy.requested_limits.mib_per_second,
             self._downtime_policy.workload.disks,
@@ -263,14 +271,14 @@ class LiveSender:
         """
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                while not (why := await self._unresponsive_reason()):
+                while not (reason := await self._unresponsive_reason()):
                     with suppress(TimeoutError):
                         async with asyncio.timeout(POLL_SECONDS):
                             await self.stop()
                             return
         except (BlixardError, TimeoutError) as error:
-            why = str(error)
-        _log.warning("the migration of domain %s may still be running: %s", self._uuid, why)
+            reason = str(error)
+        _log.warning("the migration of domain %s may still be running: %s", self._uuid, reason)
 
     async def _call_for_domain(self, operation: str, function: Callable[..., T]) -> T:
         assert self._handle is not None, "a running migration has a connection"
@@ -287,7 +295,7 @@ class LiveSender:
 
 
 def _discard_result(migration: asyncio.Future[None]) -> None:
-    """Keeps asyncio from logging the error of an abandoned migration as unhandled."""
+    """Keep asyncio from logging the error of an abandoned migration as unhandled."""
     migration.exception()
 
 

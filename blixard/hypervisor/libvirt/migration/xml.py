@@ -63,26 +63,30 @@ def _relocate(root: Element, layout: TargetLayout, *, strict: bool = True) -> No
     mark = root.find(_MARK)
     if mark is None:
         raise _not_migratable_error("its definition has no Blixard metadata")
-    files = _PathMapper(mark.get("directory", ""), layout.directory)
+    mapper = _PathMapper(mark.get("directory", ""), layout.directory)
     mark.set("directory", layout.directory)
     mark.set("owner", layout.owner)
     # Each host generates its own labels, and refuses those of a security driver that it lacks.
     for label in root.findall("seclabel"):
         if label.get("type", "dynamic") == "dynamic" or label.get("model") == "none":
             root.remove(label)
-    moves = [partial(_relocate_disk, disk, files, layout) for disk in root.iterfind("devices/disk")]
-    moves += [partial(_relocate_nic, mac, card, layout) for mac, card in interfaces(root).items()]
-    for move in moves:
+    relocations = [
+        partial(_relocate_disk, disk, mapper, layout) for disk in root.iterfind("devices/disk")
+    ]
+    relocations += [
+        partial(_relocate_nic, mac, nic, layout) for mac, nic in interfaces(root).items()
+    ]
+    for relocate in relocations:
         try:
-            move()
+            relocate()
         except BlixardError:
             if strict:
                 raise
     for log in (log for path in _LOGS for log in root.iterfind(path)):
-        log.set("file", files.translate(log.get("file", ""), "its console log"))
+        log.set("file", mapper.translate(log.get("file", ""), "its console log"))
     nvram = root.find("os/nvram")
     if nvram is not None and nvram.text:
-        nvram.text = files.translate(nvram.text, "its UEFI variables file")
+        nvram.text = mapper.translate(nvram.text, "its UEFI variables file")
 
 
 _HOST_DEVICES = {
@@ -100,7 +104,7 @@ def host_dependency(xml: str) -> str:
         if device.tag in _HOST_DEVICES:
             return f"it has {_HOST_DEVICES[device.tag]}"
     if root.find("devices/tpm/backend[@type='passthrough']") is not None:
-        # an emulated TPM's state migrates with the memory
+        # Only a passthrough TPM is a problem. An emulated TPM's state migrates with the memory.
         return "it uses the host's TPM (passthrough)"
     for disk in root.iterfind("devices/disk"):
         if disk.get("type") != "file":
@@ -160,7 +164,11 @@ def _relocate_base(disk: Element, layout: TargetLayout) -> None:
 
 
 def _relocate_nic(mac: str, element: Element, layout: TargetLayout) -> None:
-    """Point a NIC at the target's network. Keep its PCI address; the target names the tap."""
+    """Point a NIC at the target's network.
+
+    The PCI address is kept. The name of the tap device is removed, because the target chooses its
+    own.
+    """
     if mac not in layout.cards:
         raise _not_migratable_error(f"it still has NIC {mac}, which is to be removed")
     kind, source = layout.cards[mac]

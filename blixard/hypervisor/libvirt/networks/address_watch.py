@@ -62,9 +62,9 @@ class AddressWatch:
         if task is None:
             return
         task.cancel()
-        (ended,) = await asyncio.gather(task, return_exceptions=True)
-        if isinstance(ended, Exception):
-            raise ended
+        (outcome,) = await asyncio.gather(task, return_exceptions=True)
+        if isinstance(outcome, Exception):
+            raise outcome
 
     def watch_leases(self) -> None:
         """Start the lease watcher unless it is running.
@@ -96,15 +96,15 @@ class AddressWatch:
             self._on_change(self._uuid_by_mac[mac])
 
     async def _watch_leases(self) -> None:
-        known: Leases = {}
+        previous: Leases = {}
         try:
             async with FileWatch(self._directory) as watch:
                 while True:
-                    now = await self._read_with_retries()
-                    for mac in sorted(now.keys() | known.keys()):
-                        if now.get(mac) != known.get(mac):
+                    current = await self._read_with_retries()
+                    for mac in sorted(current.keys() | previous.keys()):
+                        if current.get(mac) != previous.get(mac):
                             self._on_address_change(mac)
-                    known = now
+                    previous = current
                     if not await watch.changed():
                         return
         except (OSError, BlixardError) as error:

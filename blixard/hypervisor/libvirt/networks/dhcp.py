@@ -1,12 +1,14 @@
 """Maintains the DHCP reservations and DNS names of the network behind ``nat``.
 
 Every function blocks, may raise libvirtError, and is idempotent. A guest's reservations are stored
-in its mark. They are copied to a file that dnsmasq reads when the network is created, and when a
-guest is defined, changed, started or removed.
+in its mark, the metadata element that Blixard adds to the domain. dnsmasq reads them from a hosts
+file. That file is written when the network is created, and when a guest is defined, changed,
+started or removed.
 
 virNetworkUpdate is avoided because it briefly removes the network's firewall rules: a connection
-that any guest opens at that moment is never translated, and hangs. It is used only for a network
-that an older version created without the file, until the host reboots.
+that any guest opens at that moment is never translated, and hangs. virNetworkUpdate is used only
+for a network that an older version of Blixard created without a hosts file. Such a network lasts
+until the host reboots.
 """
 
 from __future__ import annotations
@@ -53,14 +55,14 @@ def hosts_file(name: str) -> Path:
 
 def create_hosts_file(connect: Any, name: str, owner: str) -> Path:
     """Write the reservations of all managed domains for a new network, and return the file."""
-    file, kept = hosts_file(name), _all_reservations(connect, owner)
+    file, reservations = hosts_file(name), _all_reservations(connect, owner)
     with _lock:
-        _write(file, hosts_text(kept))
+        _write(file, hosts_text(reservations))
     return file
 
 
 def _all_reservations(connect: Any, owner: str) -> dict[str, str]:
-    found: dict[str, str] = {}
+    reservations: dict[str, str] = {}
     for domain in connect.listAllDomains():
         try:
             mark = query_mark(domain)
@@ -69,8 +71,8 @@ def _all_reservations(connect: Any, owner: str) -> dict[str, str]:
                 continue
             raise
         if mark is not None and mark.owner == owner:
-            found |= mark.addresses
-    return found
+            reservations |= mark.addresses
+    return reservations
 
 
 def update_reservations(
@@ -80,8 +82,7 @@ def update_reservations(
     reservations: Mapping[str, str],
     released_macs: Collection[str] = (),
 ) -> None:
-    """Reserve the `reservations` addresses, by MAC, and release those of the MACs in
-    `released_macs`.
+    """Add `reservations` (addresses by MAC), and remove the reservations of `released_macs`.
 
     Does nothing if this backend has no such network. A new network starts with all reservations.
     """
@@ -105,27 +106,27 @@ def _update_reservations(
     reservations: Mapping[str, str],
     released_macs: Collection[str],
 ) -> None:
-    found = read_network(network.XMLDesc())
-    if found.owner != owner:
+    definition = read_network(network.XMLDesc())
+    if definition.owner != owner:
         return
-    file, kept = Path(found.hosts_file), found.reservations
-    if found.hosts_file:
+    file, current = Path(definition.hosts_file), definition.reservations
+    if definition.hosts_file:
         if not file.exists():  # the file was deleted externally
             _write(file, hosts_text(_all_reservations(connect, owner)))
-        kept = read_hosts(file.read_text())
-    reservations = {mac: ip for mac, ip in reservations.items() if is_guests(found.subnet, ip)}
-    left = {
+        current = read_hosts(file.read_text())
+    reservations = {mac: ip for mac, ip in reservations.items() if is_guests(definition.subnet, ip)}
+    desired = {
         mac: ip
-        for mac, ip in kept.items()
+        for mac, ip in current.items()
         if mac not in released_macs and ip not in reservations.values()
     } | reservations
-    if left == kept:
+    if desired == current:
         return
-    if found.hosts_file:
-        _write(file, hosts_text(left))
+    if definition.hosts_file:
+        _write(file, hosts_text(desired))
         _reload_dnsmasq(network.name())
     else:
-        _update_through_libvirt(network, kept, left)
+        _update_through_libvirt(network, current, desired)
 
 
 def set_dns_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, str]) -> None:
@@ -133,14 +134,14 @@ def set_dns_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str,
     try:
         if name not in connect.listNetworks():
             return
-        found = read_network(connect.networkLookupByName(name).XMLDesc())
+        definition = read_network(connect.networkLookupByName(name).XMLDesc())
     except libvirt.libvirtError as error:
         if is_no_network(error) or is_wrong_state(error):  # the network just stopped
             return
         raise
-    if found.owner != owner or not found.names_file:
+    if definition.owner != owner or not definition.names_file:
         return
-    file, text = Path(found.names_file), names_text(names)
+    file, text = Path(definition.names_file), names_text(names)
     with _lock:
         with file_errors("updating the DNS names of guests"):
             if text == (file.read_text() if file.exists() else ""):
@@ -153,12 +154,15 @@ def set_dns_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str,
 
 
 def _write(file: Path, text: str) -> None:
-    """Replace the file atomically. No fsync: like the network, it need not survive a reboot."""
+    """Replace the file atomically.
+
+    There is no fsync, because the network is transient and the file need not survive a reboot.
+    """
     partial = partial_path(file)
     with file_errors("updating the DHCP reservations of guests"):
         if not file.parent.exists():  # libvirt creates it with the host's first network
             file.parent.mkdir(exist_ok=True)
-            file.parent.chmod(0o755)  # as libvirt does, whatever the umask: dnsmasq runs as nobody
+            file.parent.chmod(0o755)  # dnsmasq runs as nobody, so ignore the umask, as libvirt does
         partial.write_text(text)
         partial.chmod(0o644)  # dnsmasq runs as nobody
         partial.replace(file)

@@ -1,8 +1,8 @@
 """Prepares the host's networks before a guest uses them.
 
 Every function blocks, may raise libvirtError, and is idempotent. The network behind ``nat`` is a
-transient libvirt network marked with the backend's owner. It is created when a guest needs it and
-lasts until the host reboots; libvirt never starts it automatically.
+transient libvirt network whose metadata names this backend as its owner. It is created when a guest
+needs it and lasts until the host reboots; libvirt never starts it automatically.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ def prepare(
 
     Raises FAILED_PRECONDITION if a bridge is missing or the NAT network cannot be created.
     """
-    for index, card in enumerate(nics):
-        if card.kind == BRIDGE:
-            _check_bridge(index, card.source, table)
-        elif card.kind == NETWORK and card.source == table.nat_name:
+    for index, nic in enumerate(nics):
+        if nic.kind == BRIDGE:
+            _check_bridge(index, nic.source, table)
+        elif nic.kind == NETWORK and nic.source == table.nat_name:
             _ensure_nat(connect, table, owner)
     update_reservations(connect, table.nat_name, owner, addresses)
 
@@ -49,14 +49,14 @@ def list_leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
     network = _find(connect, name)
     if network is None:
         return {}
-    found: dict[str, set[str]] = {}
+    leases: dict[str, set[str]] = {}
     try:
         for lease in network.DHCPLeases():
-            found.setdefault(lease["mac"], set()).add(lease["ipaddr"])
+            leases.setdefault(lease["mac"], set()).add(lease["ipaddr"])
     except libvirt.libvirtError as error:
         if not (is_wrong_state(error) or is_no_network(error)):
             raise
-    return {mac: tuple(sorted(addresses)) for mac, addresses in found.items()}
+    return {mac: tuple(sorted(addresses)) for mac, addresses in leases.items()}
 
 
 def describe_host_networks(
@@ -67,8 +67,12 @@ def describe_host_networks(
     An existing network keeps the subnet that it was created with, even if the setting has changed.
     """
     network = _find(connect, table.nat_name)
-    found = None if network is None else read_network(network.XMLDesc())
-    subnet = found.subnet if found is not None and found.owner == owner else table.nat_subnet
+    definition = None if network is None else read_network(network.XMLDesc())
+    subnet = (
+        definition.subnet
+        if definition is not None and definition.owner == owner
+        else table.nat_subnet
+    )
     mtus = {name: _mtu(bridge) for name, bridge in sorted(table.bridges.items())}
     return subnet, {name: mtu for name, mtu in mtus.items() if mtu}
 
@@ -83,7 +87,7 @@ def _mtu(bridge: str) -> int:
 def _check_bridge(index: int, bridge: str, table: NetworkTable) -> None:
     if (_INTERFACES / bridge / "bridge").is_dir():
         return
-    names = sorted(name for name, known in table.bridges.items() if known == bridge)
+    names = sorted(name for name, configured in table.bridges.items() if configured == bridge)
     network = names[0] if names else "?"
     problem = "is not a bridge" if (_INTERFACES / bridge).exists() else "does not exist"
     raise BlixardError(
@@ -125,13 +129,18 @@ def _ensure_nat(connect: Any, table: NetworkTable, owner: str) -> None:
 
 
 def _check_managed(network: Any, table: NetworkTable, owner: str) -> None:
-    found = read_network(network.XMLDesc()).owner
-    if found != owner or not network.isActive():
-        whose = "is not managed by Blixard" if found is None else f"belongs to node {found!r}"
-        if found == owner:
-            whose = "is not active"
+    network_owner = read_network(network.XMLDesc()).owner
+    if network_owner != owner or not network.isActive():
+        problem = (
+            "is not managed by Blixard"
+            if network_owner is None
+            else f"belongs to node {network_owner!r}"
+        )
+        if network_owner == owner:
+            problem = "is not active"
         raise _nat_error(
-            f"the libvirt network {table.nat_name!r} {whose}, so it was left unchanged: remove it "
+            f"the libvirt network {table.nat_name!r} {problem}, so it was left unchanged: remove "
+            "it "
             f"(virsh net-destroy {table.nat_name}; virsh net-undefine {table.nat_name}), or set "
             "vm.nat_network to another name"
         )

@@ -62,35 +62,41 @@ def update_nics(
     """Attach, detach and reconnect a running guest's NICs until they match `nics`.
 
     NICs are identified by MAC. A NIC's link is set down before the detach, because a guest can hold
-    on to a NIC indefinitely. This function then raises UNAVAILABLE, and the next call continues.
-    Raises FAILED_PRECONDITION if a network is missing or the guest has no free port.
+    on to a NIC indefinitely. If the guest has not released a NIC, this function raises UNAVAILABLE,
+    and the next call tries again. Raises FAILED_PRECONDITION if a network is missing or the guest
+    has no free PCI port.
     """
-    wanted = {nic.mac: resolve_nic(nic, table) for nic in nics}
+    desired = {nic.mac: resolve_nic(nic, table) for nic in nics}
     for mac, element in _interfaces(running).items():
-        if mac not in wanted or _needs_replacement(element, wanted[mac]):
+        if mac not in desired or _needs_replacement(element, desired[mac]):
             _detach(running, element)
-    left = _interfaces(running)
-    stuck = [mac for mac in left if mac not in wanted or _needs_replacement(left[mac], wanted[mac])]
-    due = [
-        new
-        for mac, new in wanted.items()
-        if mac not in stuck and (mac not in left or read_nic(left[mac]) != new)
+    attached = _interfaces(running)
+    unreleased = [
+        mac
+        for mac in attached
+        if mac not in desired or _needs_replacement(attached[mac], desired[mac])
     ]
-    prepare(connect, due, table, owner, dhcp_reservations(nics))
-    for new in due:
-        if new.mac in left:
-            _connect(running, left[new.mac], new)
+    to_connect = [
+        definition
+        for mac, definition in desired.items()
+        if mac not in unreleased and (mac not in attached or read_nic(attached[mac]) != definition)
+    ]
+    prepare(connect, to_connect, table, owner, dhcp_reservations(nics))
+    for definition in to_connect:
+        if definition.mac in attached:
+            _connect(running, attached[definition.mac], definition)
         else:
             _attach(
                 running,
-                new,
-                next(nic.model for nic in nics if nic.mac == new.mac),
+                definition,
+                next(nic.model for nic in nics if nic.mac == definition.mac),
                 boot_rom=boot_roms,
             )
-    if stuck:
+    if unreleased:
         raise BlixardError(
             Code.UNAVAILABLE,
-            f"the guest has not released interface {', '.join(stuck)}, whose link is now down: "
+            f"the guest has not released interface {', '.join(unreleased)}, whose link is now "
+            "down: "
             "the interface is removed when the guest releases it, or at the guest's next start",
             field="nics",
             retry_after=RETRY_AFTER_SECONDS,
@@ -106,17 +112,19 @@ def renew_leases(running: Any, live: Definition, reservations: Mapping[str, str]
     :param live: the live definition from before the update.
     :param reservations: the reserved address of each MAC.
     """
-    had = {live_card.mac for live_card in live.cards if live_card.kind == NETWORK}
+    old_macs = {nic.mac for nic in live.cards if nic.kind == NETWORK}
     changed = {
-        mac for mac in had & reservations.keys() if live.addresses.get(mac) != reservations[mac]
+        mac
+        for mac in old_macs & reservations.keys()
+        if live.addresses.get(mac) != reservations[mac]
     }
     leased = _leased_addresses(running) if changed else {}
-    due = {mac for mac in changed if reservations[mac] not in leased.get(mac, ())}
-    if not due:
+    to_renew = {mac for mac in changed if reservations[mac] not in leased.get(mac, ())}
+    if not to_renew:
         return
     for state in ("down", "up"):
         for mac, element in _interfaces(running).items():
-            if mac in due:
+            if mac in to_renew:
                 _set_link(running, element, state)
         if state == "down":
             time.sleep(LINK_DOWN_SECONDS)
@@ -129,30 +137,28 @@ def guest_addresses(running: Any, live: Definition) -> Addresses:
     it comes from the host's neighbour table, and so is known only after host and guest have
     exchanged packets. The table also covers a migrated guest whose lease is on another host.
     """
-    kinds = {live_card.kind for live_card in live.cards}
+    kinds = {nic.kind for nic in live.cards}
     leased = _leased_addresses(running) if NETWORK in kinds else {}
-    unleased = any(
-        live_card.kind == NETWORK and live_card.mac not in leased for live_card in live.cards
-    )
-    seen = _neighbours() if BRIDGE in kinds or unleased else {}
-    found: list[str] = []
-    for live_card in live.cards:
-        if live_card.kind == USER:
-            found.append(USER_NETWORK_ADDRESS)
-        elif live_card.kind == BRIDGE:
-            found += seen.get(live_card.mac, ())
-        elif live_card.kind == NETWORK:
-            kept = live.addresses.get(live_card.mac)
-            here = (kept,) if kept and kept in seen.get(live_card.mac, ()) else ()
-            found += leased.get(live_card.mac, here)
-    return Addresses(tuple(dict.fromkeys(found)), {mac: ips[0] for mac, ips in leased.items()})
+    unleased = any(nic.kind == NETWORK and nic.mac not in leased for nic in live.cards)
+    neighbours = _neighbours() if BRIDGE in kinds or unleased else {}
+    addresses: list[str] = []
+    for nic in live.cards:
+        if nic.kind == USER:
+            addresses.append(USER_NETWORK_ADDRESS)
+        elif nic.kind == BRIDGE:
+            addresses += neighbours.get(nic.mac, ())
+        elif nic.kind == NETWORK:
+            reserved = live.addresses.get(nic.mac)
+            confirmed = (reserved,) if reserved and reserved in neighbours.get(nic.mac, ()) else ()
+            addresses += leased.get(nic.mac, confirmed)
+    return Addresses(tuple(dict.fromkeys(addresses)), {mac: ips[0] for mac, ips in leased.items()})
 
 
 def _leased_addresses(running: Any) -> dict[str, tuple[str, ...]]:
-    found = running.interfaceAddresses(libvirt.VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_LEASE)
+    reported = running.interfaceAddresses(libvirt.VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_LEASE)
     return {
         entry["hwaddr"]: tuple(address["addr"] for address in entry["addrs"])
-        for entry in found.values()
+        for entry in reported.values()
         if entry["addrs"]
     }
 

@@ -37,30 +37,32 @@ class SnapshotCalls:
         )
 
     async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
-        act = partial(snapshots.create, name=check_snapshot_name(name), description=description)
-        await self._call_long_running(f"take snapshot {name!r} of domain {uuid}", uuid, act)
+        call = partial(snapshots.create, name=check_snapshot_name(name), description=description)
+        await self._call_long_running(f"take snapshot {name!r} of domain {uuid}", uuid, call)
 
     async def snapshot_delete(self, uuid: str, name: str) -> None:
-        act = partial(snapshots.delete, name=check_snapshot_name(name))
-        await self._call_long_running(f"delete snapshot {name!r} of domain {uuid}", uuid, act)
+        call = partial(snapshots.delete, name=check_snapshot_name(name))
+        await self._call_long_running(f"delete snapshot {name!r} of domain {uuid}", uuid, call)
 
     async def record_revert(self, uuid: str, request_number: int) -> None:
-        note = partial(snapshots.record_revert, request_number=check_request_number(request_number))
+        record = partial(
+            snapshots.record_revert, request_number=check_request_number(request_number)
+        )
         await self.client.call_serialized(
-            self.client.guests, f"record a snapshot revert of domain {uuid}", uuid, note
+            self.client.guests, f"record a snapshot revert of domain {uuid}", uuid, record
         )
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
-        named = check_snapshot_name(name)
-        act = partial(snapshots.revert, name=named, run=run, networks=self.networks)
+        checked_name = check_snapshot_name(name)
+        call = partial(snapshots.revert, name=checked_name, run=run, networks=self.networks)
         await self._call_long_running(
-            f"revert domain {uuid} to snapshot {name!r}", uuid, act, revert_to=name
+            f"revert domain {uuid} to snapshot {name!r}", uuid, call, revert_to=name
         )
 
     async def _call_long_running(
         self, operation: str, uuid: str, function: DomainAction, *, revert_to: str = ""
     ) -> None:
-        act = partial(function, uuid=check_uuid(uuid), owner=self.client.owner)
+        call = partial(function, uuid=check_uuid(uuid), owner=self.client.owner)
 
         async def call_locked() -> None:
             if revert_to:
@@ -68,8 +70,9 @@ class SnapshotCalls:
             else:
                 await self.jobs.interrupt(uuid, "a snapshot is being taken or deleted")
             await self.client.memories.call(
-                operation, act, timeout_seconds=snapshots.TIMEOUT_SECONDS
+                operation, call, timeout_seconds=snapshots.TIMEOUT_SECONDS
             )
 
-        # A stopping daemon does not wait: libvirtd finishes, and the next daemon sees the result.
+        # The call is cancellable so that blixardd can stop without waiting for it. libvirtd
+        # finishes the operation, and the next blixardd sees the result.
         await self.client.serial.run(uuid, call_locked(), cancellable=True)

@@ -3,7 +3,7 @@
 Functions that take a ``virConnect`` block, may raise libvirtError, and are safe to repeat.
 
 Snapshots are internal: QEMU stores them in the guest's writable qcow2 files, and libvirt stores the
-domain's definition with each. Read-only disks, such as the seed, are excluded. Source:
+domain's definition with each. Read-only disks, such as the cloud-init seed, are excluded. Source:
 https://libvirt.org/formatsnapshot.html.
 """
 
@@ -50,14 +50,14 @@ def parse_snapshots(snapshot_objects: Iterable[Any]) -> tuple[ObservedSnapshot, 
 
     A snapshot that was deleted after the listing is omitted.
     """
-    found = []
+    snapshots = []
     for snapshot in snapshot_objects:
         try:
-            found.append(_parse_snapshot(snapshot.getXMLDesc()))
+            snapshots.append(_parse_snapshot(snapshot.getXMLDesc()))
         except libvirt.libvirtError as error:
             if not is_no_snapshot(error):
                 raise
-    return tuple(sorted(found, key=lambda seen: seen.name))
+    return tuple(sorted(snapshots, key=lambda observed: observed.name))
 
 
 def create(connect: Any, /, *, uuid: str, owner: str, name: str, description: str) -> None:
@@ -81,7 +81,7 @@ def create(connect: Any, /, *, uuid: str, owner: str, name: str, description: st
 
 
 def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
-    """Remove a snapshot; later ones stay as they are."""
+    """Delete a snapshot if it exists. Later snapshots are not affected."""
     domain = require_managed(connect, uuid, owner)
     snapshot = _find(domain, name)
     if snapshot is None:
@@ -94,7 +94,10 @@ def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
 
 
 def record_revert(connect: Any, /, *, uuid: str, owner: str, request_number: int) -> None:
-    """Record the request number in the persistent definition, which the revert replaces."""
+    """Record the request number in the persistent definition.
+
+    A revert replaces the definition, so the number is present only until the revert has happened.
+    """
     require_managed(connect, uuid, owner).setMetadata(
         libvirt.VIR_DOMAIN_METADATA_ELEMENT,
         revert_xml(request_number),
@@ -125,8 +128,8 @@ def revert(
         raise BlixardError(
             Code.NOT_FOUND, f"domain {uuid} has no snapshot {name!r}", field="snapshot"
         )
-    kept = read_persistent_definition(domain).addresses
-    prepare(connect, saved_nics(snapshot.getXMLDesc()), networks, owner, kept)
+    reservations = read_persistent_definition(domain).addresses
+    prepare(connect, saved_nics(snapshot.getXMLDesc()), networks, owner, reservations)
     _pin_vcpus(domain, snapshot)
     flags = libvirt.VIR_DOMAIN_SNAPSHOT_REVERT_FORCE
     if run is not None:
@@ -143,7 +146,7 @@ def revert(
 
 def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
     """Return the NICs of the guest whose memory a snapshot holds; none if it was off. No I/O."""
-    root = fromstring(xml)  # noqa: S314 - see _parsed
+    root = fromstring(xml)  # noqa: S314 - trusted XML from libvirtd
     domain = root.find("domain")
     if domain is None or root.findtext("state", "") not in _POWER_BY_STATE:
         return ()
@@ -176,8 +179,8 @@ def _snapshot_xml(name: str, description: str) -> str:
     SubElement(root, "name").text = name
     if description:
         # XML cannot represent every character that the VM's record allows.
-        shown = "".join(char if char.isprintable() else "?" for char in description)
-        SubElement(root, "description").text = shown
+        printable = "".join(char if char.isprintable() else "?" for char in description)
+        SubElement(root, "description").text = printable
     return tostring(root, encoding="unicode")
 
 
@@ -223,10 +226,10 @@ def _free_bytes(domain: Any) -> int | None:
     if definition is None or not definition.disk_path:
         return None
     try:
-        found = os.statvfs(definition.disk_path)
+        stats = os.statvfs(definition.disk_path)
     except OSError:
         return None  # the problem is reported when the disk is used
-    return found.f_bavail * found.f_frsize
+    return stats.f_bavail * stats.f_frsize
 
 
 def _no_space_error(free_bytes: int, memory_bytes: int) -> BlixardError:
@@ -247,13 +250,13 @@ def _raise_if_known_cause(domain: Any, error: libvirt.libvirtError) -> None:
     if error.get_error_code() not in _UNSUPPORTED_CODES:
         return
     flash = "pflash" in domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)
-    why = (
+    reason = (
         "its UEFI firmware stores variables in a flash file"
         if flash
         else "its configuration is not supported"
     )
     raise BlixardError(
         Code.FAILED_PRECONDITION,
-        f"this version of libvirt cannot take a snapshot of the domain, because {why}: {error}",
+        f"this version of libvirt cannot take a snapshot of the domain, because {reason}: {error}",
         field="firmware" if flash else "",
     ) from error

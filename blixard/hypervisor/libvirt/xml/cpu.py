@@ -27,21 +27,25 @@ def machine_type(domain: Domain) -> str:
 def cpu_element(domain: Domain, accelerator: Accelerator) -> Element:
     """Return the CPU element for the domain's CPU baseline, or for the host's CPU.
 
+    A CPU baseline (``domain.platform``) is the CPU model and machine type that all hosts of the
+    cluster can provide.
+
     Features are not checked at start, so a host that lost a feature in an update starts its guests
     without that feature. libvirt records the actual features in the live definition and checks them
     on a migration's target.
     """
-    wanted = None if domain.platform is None else domain.platform.cpu
-    if wanted is not None and wanted.accelerator == accelerator.value:
-        found = Element("cpu", mode="custom", match="exact", check="none")
-        SubElement(found, "model", fallback="forbid").text = wanted.model
-        SubElement(found, "vendor").text = wanted.vendor
-        if wanted.address_bits:  # a named model defaults to 40, too few for 1 TiB of memory
-            SubElement(found, "maxphysaddr", mode="emulate", bits=str(wanted.address_bits))
-        for policy, names in (("require", wanted.added), ("disable", wanted.missing)):
+    guest_cpu = None if domain.platform is None else domain.platform.cpu
+    if guest_cpu is not None and guest_cpu.accelerator == accelerator.value:
+        element = Element("cpu", mode="custom", match="exact", check="none")
+        SubElement(element, "model", fallback="forbid").text = guest_cpu.model
+        SubElement(element, "vendor").text = guest_cpu.vendor
+        # A named model defaults to 40 address bits, which is too few for 1 TiB of memory.
+        if guest_cpu.address_bits:
+            SubElement(element, "maxphysaddr", mode="emulate", bits=str(guest_cpu.address_bits))
+        for policy, names in (("require", guest_cpu.added), ("disable", guest_cpu.missing)):
             for name in names:
-                SubElement(found, "feature", policy=policy, name=name)
-        return found
+                SubElement(element, "feature", policy=policy, name=name)
+        return element
     if accelerator is Accelerator.KVM:
         return Element("cpu", mode="host-passthrough", check="none", migratable="on")
     # Enable everything TCG emulates: current distributions need more than the default qemu64.
@@ -53,15 +57,15 @@ def host_model(capabilities: str) -> str:
     mode = _parse_xml(capabilities).find("cpu/mode[@name='host-model'][@supported='yes']")
     if mode is None or mode.find("model") is None:
         return ""
-    found = Element("cpu")
-    found.extend(mode)
-    return tostring(found, encoding="unicode")
+    element = Element("cpu")
+    element.extend(mode)
+    return tostring(element, encoding="unicode")
 
 
 def machine_types(capabilities: str) -> tuple[str, ...]:
     """Return the versioned machine types in a host's capabilities, sorted."""
-    found = _parse_xml(capabilities).iterfind("guest/arch[@name='x86_64']/machine")
-    names = {element.text or "" for element in found}
+    elements = _parse_xml(capabilities).iterfind("guest/arch[@name='x86_64']/machine")
+    names = {element.text or "" for element in elements}
     return tuple(sorted(name for name in names if name.startswith(_VERSIONED_PREFIX)))
 
 
@@ -84,22 +88,22 @@ def read_cpu(baseline_xml: str, expanded_xml: str, models: tuple[str, ...]) -> H
     :param expanded_xml: the expanded list of all features.
     :param models: the model names that libvirt knows.
     """
-    brief = _parse_xml(baseline_xml)
+    baseline = _parse_xml(baseline_xml)
     return HostCpu(
-        vendor=brief.findtext("vendor", ""),
-        model=brief.findtext("model", ""),
+        vendor=baseline.findtext("vendor", ""),
+        model=baseline.findtext("model", ""),
         features=_features(_parse_xml(expanded_xml), "require"),
-        added=_features(brief, "require"),
-        missing=_features(brief, "disable"),
+        added=_features(baseline, "require"),
+        missing=_features(baseline, "disable"),
         models=models,
     )
 
 
 def _features(element: Element, policy: str) -> tuple[str, ...]:
-    found = (
+    names = (
         feature.get("name", "") for feature in element.iterfind(f"feature[@policy='{policy}']")
     )
-    return tuple(sorted(name for name in found if not name.startswith(_VMX_FEATURE_PREFIX)))
+    return tuple(sorted(name for name in names if not name.startswith(_VMX_FEATURE_PREFIX)))
 
 
 def _parse_xml(xml: str) -> Element:

@@ -20,7 +20,7 @@ _TARGETS = tuple(f"vd{letter}" for letter in ascii_lowercase[2:])
 
 
 def add_disks(devices: Element, disks: tuple[Disk, ...], cache: str, bus: DiskBus) -> None:
-    """Add the volumes, starting at the first target after the root disk and the seed."""
+    """Add the volumes, starting at the first target after the root disk and the cloud-init seed."""
     for target, disk in zip(_TARGETS, disks, strict=False):
         devices.append(disk_element(disk, target, cache, bus))
 
@@ -99,14 +99,14 @@ def volume_name(disk: Element) -> str:
 
 def target(disk: Element) -> str:
     """Return a disk's target name, such as ``vdc``."""
-    found = disk.find("target")
-    return "" if found is None else found.get("dev", "")
+    element = disk.find("target")
+    return "" if element is None else element.get("dev", "")
 
 
 def free_target(root: Element) -> str:
     """Return the first unused target name for a volume."""
-    taken = {target(disk) for disk in root.iterfind("devices/disk")}
-    return next(name for name in _TARGETS if name not in taken)
+    used = {target(disk) for disk in root.iterfind("devices/disk")}
+    return next(name for name in _TARGETS if name not in used)
 
 
 def media_path(root: Element, drive: str = CDROM) -> str:
@@ -125,6 +125,6 @@ def has_drive(root: Element, drive: str = CDROM) -> bool:
 
 def disk_bus(root: Element) -> DiskBus:
     """Return the domain's disk bus, taken from its root disk."""
-    found = root.find("devices/disk/target[@dev='vda']")
-    named = "" if found is None else found.get("bus", "")
-    return next((bus for bus in DiskBus if bus.value == named), DiskBus.VIRTIO)
+    element = root.find("devices/disk/target[@dev='vda']")
+    bus_name = "" if element is None else element.get("bus", "")
+    return next((bus for bus in DiskBus if bus.value == bus_name), DiskBus.VIRTIO)

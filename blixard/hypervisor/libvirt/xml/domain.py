@@ -3,6 +3,9 @@
 Source: https://libvirt.org/formatdomain.html. The tests validate the output against libvirt's
 schema. Only x86-64 with machine type q35 is supported.
 
+Each definition has a *mark*: a metadata element in which Blixard records the domain's owner,
+directory and revision.
+
 The definition deliberately omits autostart (only the node decides what starts), a listen address
 for the display, and the emulator path (libvirt finds it).
 """
@@ -73,12 +76,14 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     :param disk_path: the root disk's file; empty if the disk was removed outside Blixard.
     :param changed: the parts of the definition that have drifted.
     :param boot_revision: in a live definition, the revision that the guest booted from.
-    :param vcpus: the current count. Like ``memory_kib``, it can grow to its maximum without a
-        restart. These four values are 0 if the XML omits them.
+    :param vcpus: the current vCPU count. It can grow to ``max_vcpus`` without a restart, as
+        ``memory_kib`` can to ``max_memory_kib``. Each of these four fields is 0 if the XML omits
+        it.
     :param has_display: whether the domain has a graphical display.
-    :param reverting: the request number in the note from revert_xml(); 0 without a note.
+    :param reverting: the number of the revert request in the metadata (see `revert_xml`), or 0.
     :param machine: the machine type.
-    :param platform: the CPU baseline's number; in a live definition, the number at boot.
+    :param platform: the number of the CPU baseline (the cluster's common CPU model and machine
+        type). In a live definition, this is the number that the guest booted with.
     :param addresses: the DHCP reservations of the domain's NICs, by MAC address.
     :param accelerator: the accelerator that the domain type requires.
     """
@@ -291,7 +296,8 @@ def _add_overlay(devices: Element, overlay: Overlay, cache: CacheMode, bus: Disk
 
 
 def _add_seed(devices: Element, seed: Seed, bus: DiskBus) -> None:
-    # virtio has no CD-ROM drives, and SATA has no read-only disks.
+    # The cloud-init seed is a read-only disk on virtio, which has no CD-ROM drives. On other buses
+    # it is a CD-ROM, because SATA has no read-only disks.
     kind = "disk" if bus is DiskBus.VIRTIO else "cdrom"
     disk = SubElement(devices, "disk", type="file", device=kind)
     SubElement(disk, "driver", name="qemu", type="raw")

@@ -1,7 +1,8 @@
-"""Summarizes a definition's hardware in the mark, to detect drift. No I/O.
+"""Summarizes a definition's hardware, to detect changes made outside Blixard (drift). No I/O.
 
 libvirt normalizes a definition, so its XML cannot be compared with the XML that was defined. This
-summary is the same before and after normalization.
+summary is the same before and after normalization. It is stored in the *mark*, the metadata element
+that Blixard adds to the definition.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ def hardware_summary(domain: Element) -> dict[str, str]:
 
 def drifted_parts(mark: Mapping[str, str], domain: Element) -> tuple[str, ...]:
     """Return the parts that differ from the mark, skipping parts that an older mark lacks."""
-    now = hardware_summary(domain)
-    return tuple(part for part in now if part in mark and mark[part] != now[part])
+    current = hardware_summary(domain)
+    return tuple(part for part in current if part in mark and mark[part] != current[part])
 
 
 def _kib(memory: Element | None) -> str:
@@ -46,4 +47,4 @@ def _kib(memory: Element | None) -> str:
 
 
 def _join_attribute(domain: Element, path: str, name: str) -> str:
-    return " ".join(sorted(found.get(name, "").lower() for found in domain.iterfind(path)))
+    return " ".join(sorted(element.get(name, "").lower() for element in domain.iterfind(path)))

@@ -31,8 +31,8 @@ def set_disk_target(disk: Element, name: str, bus: DiskBus) -> None:
     controller, unit = 0, ascii_lowercase.index(name[-1])
     if bus is DiskBus.SATA:
         controller, unit = divmod(unit + _SATA_DRIVES, _SATA_PORTS)
-    place = {"controller": str(controller), "bus": "0", "target": "0", "unit": str(unit)}
-    SubElement(disk, "address", {"type": "drive", **place})
+    address = {"controller": str(controller), "bus": "0", "target": "0", "unit": str(unit)}
+    SubElement(disk, "address", {"type": "drive", **address})
 
 
 def add_controllers(devices: Element, domain: Domain) -> None:
@@ -49,9 +49,7 @@ def add_controllers(devices: Element, domain: Domain) -> None:
 
 
 def add_tpm(devices: Element, domain: Domain) -> None:
-    """Add a swtpm TPM 2.0 whose state outlives the definition
-    (blixard.hypervisor.libvirt.domain.tpm_state).
-    """
+    """Add an emulated TPM 2.0 (swtpm), whose state libvirt keeps when the domain is undefined."""
     if domain.tpm:
         tpm = SubElement(devices, "tpm", model="tpm-crb")
         SubElement(tpm, "backend", type="emulator", version="2.0", persistent_state="yes")
@@ -61,8 +59,8 @@ def add_features(features: Element, domain: Domain, accelerator: Accelerator) ->
     """Add the Hyper-V enlightenments, and SMM, which protects the secure boot keys."""
     if domain.hyperv:
         hyperv = SubElement(features, "hyperv", mode="custom")
-        more = _KVM_ENLIGHTENMENTS if accelerator is Accelerator.KVM else ()
-        for name in (*_ENLIGHTENMENTS, *more):
+        kvm_only = _KVM_ENLIGHTENMENTS if accelerator is Accelerator.KVM else ()
+        for name in (*_ENLIGHTENMENTS, *kvm_only):
             feature = SubElement(hyperv, name, state="on")
             if name == "spinlocks":
                 feature.set("retries", "8191")
@@ -71,7 +69,10 @@ def add_features(features: Element, domain: Domain, accelerator: Accelerator) ->
 
 
 def add_topology(cpu: Element, domain: Domain) -> None:
-    """Present a Windows guest's vCPUs as cores: non-server editions use at most two sockets."""
+    """Present a Windows guest's vCPUs as cores of one socket.
+
+    Desktop editions of Windows use at most two sockets, and would ignore the other vCPUs.
+    """
     if domain.hyperv:
         cores = str(domain.max_vcpus or domain.vcpus)
         SubElement(cpu, "topology", sockets="1", cores=cores, threads="1")

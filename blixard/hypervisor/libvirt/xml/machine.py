@@ -62,18 +62,20 @@ def add_firmware(system: Element, domain: Domain) -> None:
     if domain.firmware is Firmware.BIOS:
         return
     system.set("firmware", "efi")
-    wanted = SubElement(system, "firmware")
-    SubElement(wanted, "feature", enabled="yes" if domain.secure_boot else "no", name="secure-boot")
+    firmware = SubElement(system, "firmware")
+    SubElement(
+        firmware, "feature", enabled="yes" if domain.secure_boot else "no", name="secure-boot"
+    )
     if domain.secure_boot:
-        SubElement(wanted, "feature", enabled="yes", name="enrolled-keys")
+        SubElement(firmware, "feature", enabled="yes", name="enrolled-keys")
         SubElement(system, "loader", secure="yes")
     SubElement(system, "nvram").text = nvram_path(domain)
 
 
 def add_usb(devices: Element, domain: Domain) -> None:
     """Add a USB controller for the display's tablet, or disable USB without a display."""
-    none = domain.graphics is Graphics.NONE
-    SubElement(devices, "controller", type="usb", model="none" if none else "qemu-xhci")
+    headless = domain.graphics is Graphics.NONE
+    SubElement(devices, "controller", type="usb", model="none" if headless else "qemu-xhci")
 
 
 def add_screen(devices: Element, domain: Domain) -> None:
@@ -81,13 +83,13 @@ def add_screen(devices: Element, domain: Domain) -> None:
 
     The VNC server has no listening socket. Viewers connect through virDomainOpenGraphicsFD.
     """
-    none = domain.graphics is Graphics.NONE
-    if not none:
+    headless = domain.graphics is Graphics.NONE
+    if not headless:
         SubElement(devices, "input", type="tablet", bus="usb")
         graphics = SubElement(devices, "graphics", type="vnc")
         SubElement(graphics, "listen", type="none")
     video = SubElement(devices, "video")
-    SubElement(video, "model", type="none" if none else "vga")
+    SubElement(video, "model", type="none" if headless else "vga")
 
 
 def add_balloon(devices: Element, domain: Domain) -> None:

@@ -15,8 +15,10 @@ _ADDRESS = re.compile(r"\b([0-9a-f]{2}(?::[0-9a-f]{2}){5})=([0-9]{1,3}(?:\.[0-9]
 class DomainMark(NamedTuple):
     """The content of a mark.
 
-    In a live mark, ``boot_revision`` and ``platform`` (0 for none) are the values at boot.
-    ``addresses`` are the DHCP reservations of the domain's NICs, by MAC address.
+    In the mark of a running guest's live definition, ``boot_revision`` and ``platform`` are the
+    values that the guest booted with. ``platform`` is the number of the CPU baseline (the cluster's
+    common CPU model and machine type), or 0 for none. ``addresses`` are the DHCP reservations of
+    the domain's NICs, by MAC address.
     """
 
     owner: str
@@ -35,7 +37,7 @@ def write_addresses(addresses: Mapping[str, str]) -> dict[str, str]:
 
 def _read_addresses(text: str) -> dict[str, str]:
     """Parse the output of `write_addresses`, ignoring malformed entries."""
-    return dict(found) if (found := _ADDRESS.findall(text)) else {}
+    return dict(pairs) if (pairs := _ADDRESS.findall(text)) else {}
 
 
 def parse_mark(attributes: Mapping[str, str]) -> DomainMark:

@@ -23,7 +23,10 @@ from blixard.model.subnet import guests, hosts_address
 
 NAMESPACE = "https://blixard.dev/xmlns/network/1"
 DNS_DOMAIN = "blixard.internal"
-"""The guests' DNS search domain. systemd-resolved does not query DNS for single-label names."""
+"""The guests' DNS search domain.
+
+Guests need one because systemd-resolved does not query DNS for single-label names.
+"""
 _DNSMASQ = "http://libvirt.org/schemas/network/dnsmasq/1.0"
 _HOSTS_FILE = "dhcp-hostsfile="
 _NAMES_FILE = "addn-hosts="
@@ -35,7 +38,7 @@ register_namespace("dnsmasq", _DNSMASQ)
 
 
 class Network(NamedTuple):
-    """The parsed state of a libvirt network. `owner` is None if it has no Blixard mark.
+    """The parsed state of a libvirt network. `owner` is None if it has no Blixard metadata.
 
     `hosts_file` holds the DHCP reservations. A network created before version 0.7.0 has no such
     file, and holds the reservations in its XML (`reservations`, by MAC address). `names_file` holds

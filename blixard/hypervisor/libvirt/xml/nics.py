@@ -47,7 +47,7 @@ def has_boot_roms(domain: Domain) -> bool:
     """Return whether the domain's NICs have a boot ROM.
 
     No guest boots from the network, but a running guest can migrate only with the ROMs that it was
-    started with.
+    started with. The domain's CPU baseline (``platform``) therefore records whether it has them.
     """
     return domain.platform is None or domain.platform.nic_boot_roms
 
@@ -79,8 +79,8 @@ def read_nics(root: Element) -> tuple[NicDefinition, ...]:
 def read_nic(element: Element) -> NicDefinition:
     """Parse an ``<interface>`` element."""
     kind, source = element.get("type", ""), element.find("source")
-    named = "" if source is None else source.get(kind, "")
-    return NicDefinition(mac=_mac(element), kind=kind, source=named)
+    source_name = "" if source is None else source.get(kind, "")
+    return NicDefinition(mac=_mac(element), kind=kind, source=source_name)
 
 
 def _mac(element: Element) -> str:
