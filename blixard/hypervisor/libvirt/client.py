@@ -28,8 +28,8 @@ class LibvirtClient:
     """Gives the parts of the backend access to libvirtd.
 
     `connection` serves the calls that never wait for a guest. Three pools serve the calls that can
-    wait: `ends` for forced stops, `memories` for saving and restoring guest memory, and `guests`
-    for all others. `serial` has one lock per domain UUID. `save_directory` and
+    wait: `stop_pool` for forced stops, `memory_pool` for saving and restoring guest memory, and
+    `guest_pool` for all others. `serial` has one lock per domain UUID. `save_directory` and
     `tpm_state_directory` are libvirt's directories for managed save files and for TPM states.
 
     :param directory: libvirtd's ``/var/lib/libvirt``, as this process sees it.
