@@ -43,9 +43,10 @@ CONVENTIONS = {
     "Durations are written like 90s, 5m, 12h or 30d, and a bare number means seconds.",
     "Confirmation": "A command that has --yes asks for confirmation on a terminal, and requires "
     "--yes elsewhere. A dry run never asks.",
-    "Several names": "A command that changes several resources first checks that all of them "
-    "exist, and changes nothing otherwise. The exception is 'blixard vm backup create', which "
-    "still backs up the VMs that exist.",
+    "Several names": "A command that takes several names checks the syntax of all names first. "
+    "If a name does not exist, the power commands, 'vm delete', 'image delete', 'vm recover' and "
+    "'vm backup create' still act on the others. 'vm migrate' and the other commands start "
+    "nothing.",
     "Watching": "With --watch, a list is polled and printed again whenever it changes. A terminal "
     "is redrawn. In a pipe, an empty line separates the tables, each JSON document is one line, "
     "and each YAML document begins with three hyphens. The watch continues while the daemon is "

@@ -7,10 +7,10 @@ from manual.roff import Page
 
 FILES = {
     "/etc/blixard/blixard.toml": "The settings.",
-    "/var/lib/blixard": "Everything that must survive a restart: the log, snapshots, images, the "
-    "VMs' disks, keys. The CA's certificate, for clients, is ca.pem in it.",
-    "/run/blixard/api.sock": "The API over HTTP. Whoever may open it is an administrator.",
-    "/run/blixard/grpc.sock": "The API over gRPC, likewise.",
+    "/var/lib/blixard": "Persistent data: the Raft log and its snapshots, images, "
+    "VM disks and keys. The file ca.pem is the CA certificate that clients need.",
+    "/run/blixard/api.sock": "The HTTP API. Any user who can open it is an administrator.",
+    "/run/blixard/grpc.sock": "The gRPC API. Any user who can open it is an administrator.",
 }
 
 
@@ -25,7 +25,7 @@ def page() -> str:
     out.paragraph(
         "blixardd keeps the cluster's state in a log that is synced before a change is "
         "acknowledged, runs VMs through libvirt, and serves the API over Unix sockets and TLS. "
-        "Guests outlive it: its end, however it comes, touches no guest."
+        "Guests keep running when the daemon stops or crashes."
     )
     out.section("OPTIONS")
     for action in options._actions:
@@ -33,11 +33,11 @@ def page() -> str:
         value = "" if action.nargs == 0 else f" {action.metavar or action.dest.upper()}"
         out.entry(names + value, (action.help or "").replace("%%", "%"))
     out.section("SIGNALS")
-    out.entry("SIGTERM, SIGINT", "Stop: running calls may finish for a few seconds.")
+    out.entry("SIGTERM, SIGINT", "Shut down. Calls in progress have a few seconds to finish.")
     out.section("EXIT STATUS")
     out.entry("0", "Stopped by a signal.")
-    out.entry(str(EXIT_FAILED), "Failed; the log says why.")
-    out.entry(str(EXIT_CONFIG), "The settings cannot be used; standard error names each problem.")
+    out.entry(str(EXIT_FAILED), "The daemon failed. The log has the cause.")
+    out.entry(str(EXIT_CONFIG), "The settings are invalid. Standard error lists each problem.")
     out.section("FILES")
     for path, meaning in FILES.items():
         out.entry(path, meaning)

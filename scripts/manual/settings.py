@@ -15,14 +15,14 @@ def page() -> str:
     out = Page("blixard.toml", 5, "settings of blixardd")
     out.section("DESCRIPTION")
     out.paragraph(
-        "blixardd reads /etc/blixard/blixard.toml, a TOML file. Flags (--set KEY=VALUE) win over "
-        f"environment variables ({PREFIX} and the key's name in capitals, joined by underscores), "
-        "these over the file, and that over the defaults. In flags and variables, lists are "
+        "blixardd reads /etc/blixard/blixard.toml, a TOML file. Flags (--set KEY=VALUE) override "
+        f"environment variables ({PREFIX} and the key's name in upper case, joined by underscores), "
+        "which override the file and the defaults. In flags and variables, lists are "
         "comma separated and tables are key=value,key=value."
     )
     out.paragraph(
-        "An unknown key and a value out of its limits stop the start; blixardd --check names "
-        "every problem with its line."
+        "The daemon does not start if a key is unknown or a value is out of range. "
+        "blixardd --check lists every problem with its line number."
     )
     for path, keys in groupby(KEYS.values(), key=lambda key: key.path[:-1]):
         out.section(f"[{'.'.join(path)}]")
@@ -30,7 +30,7 @@ def page() -> str:
             out.entry(f"{key.path[-1]} = {format_value(key.default)}", _meaning(key))
     out.section("ENVIRONMENT")
     for variable, name in SHORT_VARIABLES.items():
-        out.entry(variable, f"Short for the variable of {name}.")
+        out.entry(variable, f"Sets {name}.")
     out.section("EXAMPLE")
     out.example(["[node]", 'name = "node1"', "", "[vm]", 'accelerator = "kvm"'])
     out.see_also(("blixard", 1), ("blixardd", 8))

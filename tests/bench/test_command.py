@@ -1,4 +1,4 @@
-"""python -m bench: what it prints where, and its exit codes."""
+"""Tests the output and the exit codes of python -m bench."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_json_is_the_last_line_and_a_missed_target_is_no_failure(
     assert err == "measuring\n"
 
 
-def test_without_json_people_are_told(
+def test_default_output_is_readable_text(
     planted: SimpleNamespace, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert command.main(["daemon"]) == 0
@@ -55,7 +55,7 @@ def test_without_json_people_are_told(
     assert "seconds: 2 <= 1 DOES NOT HOLD" in out
 
 
-def test_what_cannot_be_measured_says_why(
+def test_a_benchmark_that_cannot_run_reports_the_reason(
     planted: SimpleNamespace, capsys: pytest.CaptureFixture[str]
 ) -> None:
     planted.run = impossible
@@ -65,14 +65,14 @@ def test_what_cannot_be_measured_says_why(
 
 
 @pytest.mark.parametrize("arguments", [[], ["no-such-benchmark"]])
-def test_wrong_usage_is_refused(arguments: list[str]) -> None:
+def test_invalid_arguments_are_rejected(arguments: list[str]) -> None:
     with pytest.raises(SystemExit) as end:
         command.main(arguments)
     assert end.value.code == 2
 
 
 def run(*arguments: str) -> str:
-    """The real command's standard output."""
+    """Run the command in a subprocess, and return its standard output."""
     done = subprocess.run(
         [sys.executable, "-m", "bench", *arguments],
         cwd=ROOT, capture_output=True, text=True, check=True,
@@ -81,15 +81,15 @@ def run(*arguments: str) -> str:
 
 
 @pytest.mark.slow
-def test_every_benchmark_is_listed_with_what_it_measures() -> None:
+def test_every_benchmark_is_listed_with_a_description() -> None:
     lines = run("--list").splitlines()
     assert [line.split()[0] for line in lines] == list(command.BENCHMARKS)
     assert all(len(line.split()) > 3 for line in lines)
 
 
-# The others take many minutes together.
+# The other benchmarks take many minutes in total, so they are marked long.
 IN_EVERY_RUN = {"raft_log"}
-# Their targets are bytes, which hardly differ from run to run; or a run takes minutes.
+# These run only once: they measure bytes, which hardly vary, or they take minutes.
 ONCE = {"ansible_200", "delta", "fanout", "memory"}
 WITH_ETCD = [pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcd is not installed")]
 NEEDS = {
@@ -110,14 +110,14 @@ def benchmark(name: str) -> Any:
 
 
 @pytest.mark.parametrize("name", [benchmark(name) for name in sorted(command.BENCHMARKS)])
-def test_each_benchmark_measures(name: str) -> None:
+def test_each_benchmark_reports_results(name: str) -> None:
     said = json.loads(run(name, "--quick", "--json").splitlines()[-1])
     assert said["name"] == name
     assert said["runs"] >= (1 if name in ONCE else 3)
     figures = {key: value for key, value in said["results"].items() if isinstance(value, float)}
     assert figures
     assert all(isfinite(value) for value in figures.values())
-    # An item's cost is a loop's less an empty play's; in a quick run that can be lost in the noise.
+    # The cost per item is a loop's time minus an empty play's, which noise can hide in a quick run.
     differences = {key for key in figures if "an_item" in key or key == "ping_over_unchanged_ratio"}
     assert all(value >= 0 for key, value in figures.items() if key not in differences)
     assert said["targets"]

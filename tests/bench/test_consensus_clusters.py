@@ -1,4 +1,4 @@
-"""Both sides of the consensus benchmarks do what they are timed for."""
+"""Tests that both clusters of the consensus benchmarks store the values that are written."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from bench.consensus.clusters import BATCHES, both_clusters
 
 
 @pytest.mark.slow
-async def test_values_are_written_through_the_leader_of_either_side() -> None:
+async def test_values_are_written_through_the_leader_of_each_cluster() -> None:
     if shutil.which("etcd") is None or shutil.which("etcdctl") is None:
         pytest.skip("etcd-server and etcd-client are not installed")
     with both_clusters() as (sides, version):

@@ -1,4 +1,4 @@
-"""Calls under way at a time, and the figures made of their times."""
+"""Tests the load generator's concurrency and its latency statistics."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from bench.common.load import Load, median_load, run_load
 
 
 @pytest.mark.parametrize("outstanding", [1, 7])
-async def test_each_call_is_made_once_and_so_many_are_under_way(outstanding: int) -> None:
+async def test_each_call_runs_once_at_the_requested_concurrency(outstanding: int) -> None:
     made: Counter[int] = Counter()
     under_way, most = 0, 0
 
@@ -30,7 +30,7 @@ async def test_each_call_is_made_once_and_so_many_are_under_way(outstanding: int
     assert 0 < load.p50_ms <= load.p99_ms
 
 
-async def test_p99_is_that_of_the_slowest_hundredth() -> None:
+async def test_p99_reflects_the_slowest_percent_of_calls() -> None:
     async def call(number: int) -> None:
         if number % 50 == 0:
             await asyncio.sleep(0.05)
@@ -39,5 +39,5 @@ async def test_p99_is_that_of_the_slowest_hundredth() -> None:
     assert load.p50_ms < 50 <= load.p99_ms
 
 
-def test_the_middle_is_taken_figure_by_figure() -> None:
+def test_the_median_is_computed_per_figure() -> None:
     assert median_load([Load(1, 9, 5), Load(2, 8, 6), Load(3, 7, 4)]) == Load(2, 8, 5)

@@ -1,4 +1,4 @@
-"""The stages that `api` times run on the state that it makes."""
+"""Tests that each pipeline stage of the `api` benchmark runs on the benchmark's state."""
 
 from __future__ import annotations
 

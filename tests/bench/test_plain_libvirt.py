@@ -1,4 +1,4 @@
-"""The plain side of the life-cycle benchmark, against the real libvirt."""
+"""Tests the lifecycle benchmark's baseline, which uses libvirt directly."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def root() -> Iterator[Path]:
 
 
 def domains(prefix: str) -> dict[str, bool]:
-    """Whether each domain whose name begins so is active."""
+    """Return whether each domain with the given name prefix is active."""
     import libvirt
 
     connection = libvirt.open(URI)
@@ -36,7 +36,7 @@ def domains(prefix: str) -> dict[str, bool]:
         connection.close()
 
 
-def test_closing_removes_what_is_left_and_nothing_else(root: Path) -> None:
+def test_close_removes_only_its_own_domains(root: Path) -> None:
     base = root / "base.raw"
     base.write_bytes(BOOT_DISK)
     prefix = f"benchtest-{os.getpid()}-"

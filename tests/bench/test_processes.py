@@ -1,4 +1,4 @@
-"""What /proc says of a process tree."""
+"""Tests the memory and CPU measurements of a process tree."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from bench.common.processes import peak_rss_mib, reset_peak_rss, thread_seconds, tree, usage
 
 MIB = 2**20
-# A parent with a child; each says when it is up, and lives until its input ends.
+# A parent with a child; each reports that it has started, and runs until its input ends.
 PROGRAM = f"""
 import subprocess, sys
 held = bytearray(32 * {MIB})
@@ -34,7 +34,7 @@ def parent() -> Iterator[subprocess.Popen[bytes]]:
         process.kill()
 
 
-def test_the_children_count(parent: subprocess.Popen[bytes]) -> None:
+def test_child_processes_are_included(parent: subprocess.Popen[bytes]) -> None:
     pids = tree(parent.pid)
     assert pids[0] == parent.pid
     assert len(pids) == 2
@@ -47,14 +47,14 @@ def test_the_children_count(parent: subprocess.Popen[bytes]) -> None:
     assert both.cpu_seconds > 0
 
 
-def test_a_process_that_is_gone_is_an_error() -> None:
+def test_an_exited_process_raises_an_error() -> None:
     with subprocess.Popen([sys.executable, "-c", "pass"]) as process:
         process.wait()
     with pytest.raises(OSError, match=str(process.pid)):
         usage(process.pid)
 
 
-def test_a_peak_is_kept_until_it_is_forgotten() -> None:
+def test_peak_memory_is_kept_until_reset() -> None:
     program = f"held = bytearray(64 * {MIB}); del held; print('up', flush=True); input()"
     with subprocess.Popen(
         [sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE
@@ -68,7 +68,7 @@ def test_a_peak_is_kept_until_it_is_forgotten() -> None:
         process.kill()
 
 
-def test_the_fine_time_is_that_of_one_process(parent: subprocess.Popen[bytes]) -> None:
+def test_precise_cpu_time_covers_one_process(parent: subprocess.Popen[bytes]) -> None:
     each = [thread_seconds(pid) for pid in tree(parent.pid)]
     assert min(each) > 0
     assert sum(each) == pytest.approx(usage(parent.pid).cpu_seconds, abs=0.05)  # four ticks

@@ -1,4 +1,4 @@
-"""The form of a benchmark's outcome."""
+"""Tests the targets and the JSON format of a benchmark report."""
 
 from __future__ import annotations
 
@@ -23,16 +23,18 @@ def target(value: float, op: str, wanted: float) -> Target:
         (">", False, False, True),
     ],
 )
-def test_a_target_holds_by_its_comparison(op: str, below: bool, equal: bool, above: bool) -> None:
+def test_a_target_is_evaluated_with_its_operator(
+    op: str, below: bool, equal: bool, above: bool
+) -> None:
     assert [target(value, op, 2).is_met for value in (1, 2, 3)] == [below, equal, above]
 
 
-def test_what_is_no_comparison_is_refused() -> None:
+def test_an_unknown_operator_is_rejected() -> None:
     with pytest.raises(ValueError, match="'==' is not a comparison operator"):
         target(1, "==", 1)
 
 
-def test_a_figure_that_is_no_number_never_holds_and_is_null() -> None:
+def test_nan_misses_its_target_and_is_encoded_as_null() -> None:
     for op in ("<=", "<", ">=", ">"):
         assert not target(math.nan, op, 1).is_met
     report = Report(name="x", runs=1, results={"a": math.nan, "b": [math.inf, 1.0]})
@@ -40,7 +42,7 @@ def test_a_figure_that_is_no_number_never_holds_and_is_null() -> None:
     assert said["results"] == {"a": None, "b": [None, 1.0]}
 
 
-def test_the_object_has_the_agreed_keys() -> None:
+def test_the_json_report_has_the_expected_keys() -> None:
     report = Report(
         name="x",
         runs=3,

@@ -10,12 +10,13 @@ from pathlib import Path
 import pytest
 
 from blixard.config.keys import KEYS
+from blixard.model.errors import Reason
 from blixard.model.vm_fields import FIELDS
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
-TROUBLE = (DOCS / "operations/troubleshooting.md").read_text()
+TROUBLESHOOTING = (DOCS / "operations/troubleshooting.md").read_text()
 _CODE_BLOCK = re.compile(r"^ *```.*?^ *```$", re.MULTILINE | re.DOTALL)
 # Placeholders in a quoted message, and messages of QEMU, libvirt, OpenSSL, the kernel.
 _VALUE = re.compile(r"\.\.\.|\b[A-Z]+(?::[A-Z]+)*\b|\bunix:\S*|\bNAME\b")
@@ -25,6 +26,11 @@ _FOREIGN = (
     "in use",
     "Could not open",
     "certificate verify failed",
+    "Unknown savevm section",
+    "virtio-blk",
+    "Error -22 while loading",
+    "Access Denied",
+    ".qcow2.partial",
 )
 
 
@@ -66,34 +72,49 @@ def test_every_page_is_in_an_index() -> None:
     assert set(DOCS.rglob("*.md")) - listed == {indexes[0]}
 
 
-def test_the_playbook_in_the_readme_is_the_one_that_the_tutorial_runs() -> None:
+def test_readme_and_tutorial_show_the_same_playbook() -> None:
     (playbook,) = re.findall(r"^```yaml\n.*?^```", (ROOT / "README.md").read_text(), re.M | re.S)
     assert playbook in (DOCS / "getting-started/tutorial.md").read_text()
 
 
-def texts() -> str:
-    """Every string of the package, the constant parts of f-strings included, and libvirt's hook."""
+def source_strings() -> str:
+    """Return the package's strings, including the constant parts of f-strings, and libvirt's hook.
+
+    The legacy wording is left out, because the current version does not show it.
+    """
     found = [(ROOT / "packaging" / "libvirt" / "hooks" / "qemu.d" / "blixard").read_text()]
     for path in (ROOT / "blixard").rglob("*.py"):
+        if path == ROOT / "blixard/state/legacy_messages.py":
+            continue
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Constant) and isinstance(node.value, str):
                 found.append(node.value)
     return "\n".join(found)
 
 
-def test_messages_are_those_of_the_code() -> None:
-    known = texts()
-    quoted = re.findall(r"^\| `([^`]+)`", TROUBLE, re.MULTILINE)
-    assert len(quoted) > 20
-    for message in quoted:
-        fragments = [part.strip(" :") for part in _VALUE.split(message)]
-        for fragment in fragments:
-            if len(fragment) < 8 or any(foreign in fragment for foreign in _FOREIGN):
-                continue
-            assert fragment in known, (message, fragment)
+def test_troubleshooting_quotes_exist_in_the_source() -> None:
+    known = source_strings()
+    first_cells = re.findall(r"^\| (.+?) \| ", TROUBLESHOOTING, re.MULTILINE)
+    quotes = [quote for cell in first_cells for quote in re.findall(r"`([^`]+)`", cell)]
+    assert len(quotes) > 20
+    missing = [
+        (quote, fragment)
+        for quote in quotes
+        if not quote.startswith("blixard ")  # a command to run
+        for fragment in (part.strip(" :") for part in _VALUE.split(quote))
+        if len(fragment) >= 8
+        and not any(foreign in fragment for foreign in _FOREIGN)
+        and fragment not in known
+    ]
+    assert missing == []
 
 
-def test_settings_that_pages_name_exist() -> None:
+def test_every_error_reason_is_documented() -> None:
+    page = (DOCS / "reference/api.md").read_text()
+    assert [reason for reason in Reason if f"| `{reason}` |" not in page] == []
+
+
+def test_documented_settings_exist() -> None:
     tables = {key.path[0] for key in KEYS.values()}
     for page in ("operations/troubleshooting.md", "concepts/failure-model.md"):
         named = re.findall(r"`([a-z_]+(?:\.[a-z_]+)+)", (DOCS / page).read_text())
@@ -102,7 +123,7 @@ def test_settings_that_pages_name_exist() -> None:
                 assert name in KEYS, name
 
 
-def test_tests_that_pages_name_exist() -> None:
+def test_documented_test_paths_exist() -> None:
     for page in PAGES:
         for name in re.findall(r"(?<![\w/])tests/[\w/]+(?:\.py|\.toml)?", page.read_text()):
             assert (ROOT / name).exists(), (page, name)

@@ -16,8 +16,8 @@ import pytest
 ROOT = Path(__file__).parents[2]
 BOOT_TIMEOUT_S = 240  # under TCG on a busy machine; about 4 s on an idle one
 
-# Each run builds the image and boots it dozens of times, so these can wait for a long one. Packages
-# come from an archive that can be slow, and much else can run.
+# Other tests build and boot the image in every run, so these are marked long. The timeout allows
+# for a slow package archive and a busy machine.
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 
@@ -125,7 +125,7 @@ def test_boots_without_a_seed(image: Path, tmp_path: Path, guests: list[Guest]) 
     assert "user-data" not in guest.wait_for("tiny-debian:/# ")
 
 
-def test_boots_by_uefi_as_well(image: Path, tmp_path: Path, guests: list[Guest]) -> None:
+def test_boots_with_uefi(image: Path, tmp_path: Path, guests: list[Guest]) -> None:
     code, variables = (Path(f"/usr/share/OVMF/OVMF_{part}_4M.fd") for part in ("CODE", "VARS"))
     if not code.exists():
         pytest.skip("the package ovmf is not installed")

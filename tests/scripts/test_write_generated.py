@@ -1,4 +1,4 @@
-"""The files made from the code: current, and manual pages that man shows without a complaint."""
+"""Tests that the generated files are current, and that the man pages render without warnings."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_a_python_without_the_packages_says_what_to_do(script: str, tmp_path: Pa
 
 
 def run(*command: str | Path) -> str:
-    """Standard output; whatever is on standard error fails the test."""
+    """Return the command's standard output. Any output on standard error fails the test."""
     environment = {"PATH": "/usr/bin:/bin", "LC_ALL": "C.UTF-8", "MANWIDTH": "400"}
     done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
     assert done.stderr == ""
@@ -68,14 +68,14 @@ def test_pages_have_no_lint(path: Path) -> None:
     done = subprocess.run(
         ["mandoc", "-T", "lint", "-W", "warning", path], capture_output=True, text=True, check=False
     )
-    # A date would make the page another one with each build.
+    # A date would change the page with each build.
     found = [line for line in done.stdout.splitlines() if "missing date" not in line]
     assert found == []
 
 
 @pytest.mark.skipif(shutil.which("man") is None, reason="needs man")
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.name)
-def test_man_shows_them(path: Path) -> None:
+def test_man_renders_the_pages(path: Path) -> None:
     shown = run("man", "--warnings", "-P", "cat", "-l", path)
     assert path.stem in shown
     assert "SEE ALSO" in shown
