@@ -55,5 +55,5 @@ def test_without_a_lab_the_error_says_how_to_create_one() -> None:
         assert "scripts/lab --name there-is-none up" in done.stderr
     nobody = run("inventories/lab", "--list")
     assert (nobody.returncode, nobody.stdout) == (0, '{"_meta": {"hostvars": {}}}\n')
-    assert "there is no lab by the name there-is-none" in nobody.stderr
+    assert "there is no lab named there-is-none" in nobody.stderr
     assert run("scripts/lab", "down").stdout == "nothing to remove\n"
