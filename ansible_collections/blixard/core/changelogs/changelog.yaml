@@ -27,15 +27,18 @@ releases:
   0.10.0:
     changes:
       minor_changes:
-        - Add the playbook ``blixard.core.backup``, which backs up the VMs that have no recent
-          backup, and ``blixard.core.restore``, which restores a VM from a backup.
-        - blixard_cluster_info - ``old_disks`` and ``old_disk_bytes`` count the disks that VMs left
-          on their former hosts after a failover.
-        - blixard_vm, blixard_vms - ``protect`` replicates a VM's disks to other nodes, and
-          ``status.protection`` reports the replication lag.
-        - node role - give the daemon write access to the stores in ``backup.stores`` of
-          ``blixard_settings``, including those below ``/var/backups``, ``/home`` and ``/opt``.
-      release_summary: Manual and scheduled backups of running VMs, and VM replication with failover.
+      - Add the playbook ``blixard.core.backup``, which backs up the VMs that have
+        no recent backup, and ``blixard.core.restore``, which restores a VM from a
+        backup.
+      - blixard_cluster_info - ``old_disks`` and ``old_disk_bytes`` count the disks
+        that VMs left on their former hosts after a failover.
+      - blixard_vm, blixard_vms - ``protect`` replicates a VM's disks to other nodes,
+        and ``status.protection`` reports the replication lag.
+      - node role - give the daemon write access to the stores in ``backup.stores``
+        of ``blixard_settings``, including those below ``/var/backups``, ``/home``
+        and ``/opt``.
+      release_summary: Manual and scheduled backups of running VMs, and VM replication
+        with failover.
     fragments:
     - backups.yml
     - node-backup-stores.yml
@@ -57,26 +60,78 @@ releases:
       name: blixard_vm_recover
       namespace: ''
     release_date: '2026-12-26'
+  0.11.0:
+    changes:
+      bugfixes:
+      - backup and restore playbooks - keep the text answers of an AWX survey unchanged
+        with ansible-core 2.19 and later.
+      - blixard inventory plugin - an unknown option is an error. A misspelt filter
+        selected every VM.
+      - blixard_node, blixard_token - the diff shows the reason of a node and the
+        lifetime of a token.
+      - blixard_vm, blixard_vms, blixard_vm_snapshot - check mode shows a diff when
+        an image, a volume or the VM does not exist yet.
+      minor_changes:
+      - blixard inventory plugin - add the options ``hostnames``, ``filters`` and
+        ``tenant``.
+      - blixard lookup plugin, blixard_vm_info - add the option ``tenant``.
+      - blixard_vm, blixard_vms - accept ``state=running`` and the aliases ``cores``,
+        ``memory_mib``, ``max_memory_mib`` and ``disk_mib``.
+      - blixard_vm_snapshot - add the option ``keep``, ``state=pruned`` and the alias
+        ``vm`` for ``name``.
+      - blixard_vms - document each suboption in full.
+      - modules - a failed task returns ``error.reason``, a machine-readable cause,
+        if the daemon reports one.
+      - modules, roles and playbooks - messages and task names use standard terms.
+        Conditions should test ``error.code``, ``error.field`` or ``error.reason``
+        instead of ``msg``.
+      release_summary: New info modules for policies, quotas and tokens, and machine-readable error reasons.
+      security_fixes:
+      - blixard inventory plugin - omit a VM that is named ``localhost``, or that
+        has the name of a group or of a node from another source.
+      - blixard_image - hide the credentials and the query of a URL in verbose output
+        and in the target's system log.
+    fragments:
+    - surveys-inventory-info.yml
+    modules:
+    - description: List the access policies of a Blixard cluster
+      name: blixard_policy_info
+      namespace: ''
+    - description: List the quotas of a Blixard cluster
+      name: blixard_quota_info
+      namespace: ''
+    - description: List the API tokens of a Blixard cluster
+      name: blixard_token_info
+      namespace: ''
+    plugins:
+      lookup:
+      - description: Read a text answer of an AWX survey exactly as it was entered
+        name: answer
+        namespace: null
+    release_date: '2026-12-26'
   0.2.0:
     changes:
       minor_changes:
-        - blixard_image - add the option ``url``, which makes the node download the image.
-        - blixard_vm - ``disk`` of an existing VM can grow.
-        - blixard_vm - add the options ``firmware`` and ``graphics``, which select the boot firmware
-          and the display.
-        - blixard_vm - ``nics`` accepts the network ``nat`` and the networks in the node's
-          configuration, and can be changed on an existing VM, even while it runs.
-        - blixard_vm - add ``state=paused`` and the condition ``paused`` of ``wait_for``.
-        - blixard_vm - add ``state=restarted``, which restarts the VM each time.
-        - blixard_vm - add the condition ``agent`` of ``wait_for``, and ``status.agent_connected``
-          to the result.
-        - blixard_vm - new options ``disks``, which attaches volumes, and ``cdrom``.
-        - blixard_vm - add the options ``clone_of``, which clones a VM, and ``new_name``, which
-          renames a VM.
-        - blixard_vm - CPU and memory changes within ``max_vcpus`` and ``max_memory`` apply to a
-          running guest.
-        - blixard_vm_info - addresses come from the guest agent if it is connected.
-        - blixard_vm_snapshot - new module that takes, deletes and reverts to snapshots of VMs.
+      - blixard_image - add the option ``url``, which makes the node download the
+        image.
+      - blixard_vm - CPU and memory changes within ``max_vcpus`` and ``max_memory``
+        apply to a running guest.
+      - blixard_vm - ``disk`` of an existing VM can grow.
+      - blixard_vm - ``nics`` accepts the network ``nat`` and the networks in the
+        node's configuration, and can be changed on an existing VM, even while it
+        runs.
+      - blixard_vm - add ``state=paused`` and the condition ``paused`` of ``wait_for``.
+      - blixard_vm - add ``state=restarted``, which restarts the VM each time.
+      - blixard_vm - add the condition ``agent`` of ``wait_for``, and ``status.agent_connected``
+        to the result.
+      - blixard_vm - add the options ``clone_of``, which clones a VM, and ``new_name``,
+        which renames a VM.
+      - blixard_vm - add the options ``firmware`` and ``graphics``, which select the
+        boot firmware and the display.
+      - blixard_vm - new options ``disks``, which attaches volumes, and ``cdrom``.
+      - blixard_vm_info - addresses come from the guest agent if it is connected.
+      - blixard_vm_snapshot - new module that takes, deletes and reverts to snapshots
+        of VMs.
       release_summary: Complete VM management on a single host.
     fragments:
     - 0.2.0.yml
@@ -99,22 +154,22 @@ releases:
     release_date: '2026-12-01'
   0.3.0:
     changes:
-      release_summary: Support for clusters of several nodes. Any node can be the endpoint.
+      release_summary: Support for clusters of several nodes. Any node can be the
+        endpoint.
     release_date: '2026-12-17'
   0.4.0:
     changes:
       major_changes:
-        - cluster - new role that forms a cluster from hosts that run ``blixardd``.
-        - node - new role that installs ``blixardd`` with libvirt and QEMU on a host, and keeps both
-          up to date.
+      - cluster - new role that forms a cluster from hosts that run ``blixardd``.
+      - node - new role that installs ``blixardd`` with libvirt and QEMU on a host,
+        and keeps both up to date.
       minor_changes:
-        - brief - show the tasks of roles without the role prefix, and hide includes and role
-          argument validation unless ``-v`` is given.
-        - endpoint - accept ``ssh://user@host``, which connects to a node's Unix socket through ssh,
-          and skip endpoints that only other clients support.
-      release_summary: >-
-        The modules accept the endpoint lists of other clients, and new roles form a cluster from
-        bare hosts.
+      - brief - show the tasks of roles without the role prefix, and hide includes
+        and role argument validation unless ``-v`` is given.
+      - endpoint - accept ``ssh://user@host``, which connects to a node's Unix socket
+        through ssh, and skip endpoints that only other clients support.
+      release_summary: The modules accept the endpoint lists of other clients, and
+        new roles form a cluster from bare hosts.
     fragments:
     - 0.4.0.yml
     - addresses.yml
@@ -132,10 +187,12 @@ releases:
   0.5.0:
     changes:
       minor_changes:
-        - blixard_image - ``state=present`` needs no source for an existing image.
-        - blixard_image - ``replicas``, ``pinned`` and ``prefetched`` select the nodes that store an
-          image. The module waits for the replicas and returns the bytes that each node sent.
-        - blixard_vm - ``node`` selects the node of a VM. The image is transferred to that node.
+      - blixard_image - ``replicas``, ``pinned`` and ``prefetched`` select the nodes
+        that store an image. The module waits for the replicas and returns the bytes
+        that each node sent.
+      - blixard_image - ``state=present`` needs no source for an existing image.
+      - blixard_vm - ``node`` selects the node of a VM. The image is transferred to
+        that node.
       release_summary: Images are copied to nodes before VMs need them, and VMs can
         be placed on a node.
     fragments:
@@ -145,26 +202,26 @@ releases:
   0.6.0:
     changes:
       bugfixes:
-        - All modules - with ansible-core 2.22, a play no longer begins with a deprecation warning.
-        - blixard_vm, blixard_vm_snapshot - check mode warns instead of failing if an image, volume
-          or VM is missing, because an earlier task may create it.
-        - modules and inventory plugin - an empty environment variable such as ``BLIXARD_ENDPOINT``,
-          as AWX passes it, is treated as not set.
-      minor_changes:
-        - blixard_image - for a new name or version, always read the source and compare it with
-          ``sha256``.
-        - blixard_vm - ``user_data`` and ``network_config`` can be mappings. Previously, a mapping
-          reached the guest in Python syntax.
-        - blixard_vm - ``user_data`` can be changed on an existing VM, and applies at the next first
-          boot.
-        - blixard_vm - warn about data that cloud-init cannot parse, and about an address that two
-          VMs share.
-        - modules - warn if a string option receives another type, such as ``version=13.10`` without
-          quotes, and show the resulting string.
-        - node role - install the tested versions of Blixard's dependencies.
-      release_summary: >-
-        Cloud-init data can be given as mappings, and data that a guest could not parse causes a
+      - All modules - with ansible-core 2.22, a play no longer begins with a deprecation
         warning.
+      - blixard_vm, blixard_vm_snapshot - check mode warns instead of failing if an
+        image, volume or VM is missing, because an earlier task may create it.
+      - modules and inventory plugin - an empty environment variable such as ``BLIXARD_ENDPOINT``,
+        as AWX passes it, is treated as not set.
+      minor_changes:
+      - blixard_image - for a new name or version, always read the source and compare
+        it with ``sha256``.
+      - blixard_vm - ``user_data`` and ``network_config`` can be mappings. Previously,
+        a mapping reached the guest in Python syntax.
+      - blixard_vm - ``user_data`` can be changed on an existing VM, and applies at
+        the next first boot.
+      - blixard_vm - warn about data that cloud-init cannot parse, and about an address
+        that two VMs share.
+      - modules - warn if a string option receives another type, such as ``version=13.10``
+        without quotes, and show the resulting string.
+      - node role - install the tested versions of Blixard's dependencies.
+      release_summary: Cloud-init data can be given as mappings, and data that a guest
+        could not parse causes a warning.
     fragments:
     - check-mode.yml
     - empty-variables.yml
@@ -180,13 +237,15 @@ releases:
   0.7.0:
     changes:
       minor_changes:
-        - blixard_vm - ``address`` sets the DHCP address of an interface on the network ``nat``.
-        - blixard_vm - ``autostart``, ``autostart_order`` and ``autostart_delay`` control whether
-          and when a VM starts after its host has booted.
-        - blixard_vm - ``new_tenant`` transfers a VM and its volumes to another tenant.
-        - node role - install the libvirt hook that prevents starting a VM that another node may be
-          running, and open port 7004.
-      release_summary: Live migration of VMs between nodes, and transfer of VMs between tenants.
+      - blixard_vm - ``address`` sets the DHCP address of an interface on the network
+        ``nat``.
+      - blixard_vm - ``autostart``, ``autostart_order`` and ``autostart_delay`` control
+        whether and when a VM starts after its host has booted.
+      - blixard_vm - ``new_tenant`` transfers a VM and its volumes to another tenant.
+      - node role - install the libvirt hook that prevents starting a VM that another
+        node may be running, and open port 7004.
+      release_summary: Live migration of VMs between nodes, and transfer of VMs between
+        tenants.
     fragments:
     - addresses.yml
     - release.yml
@@ -198,17 +257,19 @@ releases:
   0.8.0:
     changes:
       major_changes:
-        - rolling_migration - new role and playbook that upgrade and reboot hosts in sequence while
-          their VMs keep running.
-        - rolling_upgrade - new playbook that installs another version of Blixard on one host at a
-          time.
+      - rolling_migration - new role and playbook that upgrade and reboot hosts in
+        sequence while their VMs keep running.
+      - rolling_upgrade - new playbook that installs another version of Blixard on
+        one host at a time.
       minor_changes:
-        - blixard_vm - ``node`` sets the home node of a VM. An existing VM migrates to that node,
-          unless the node is cordoned or unreachable, which ``away`` in the result reports.
-        - blixard_vm - ``placement`` sets affinity, anti-affinity and node label rules.
-        - blixard_vm - check mode reports the node selected for a new VM, and why each other node
-          was not selected.
-      release_summary: VM placement rules, node drains, and rolling upgrades and reboots of hosts.
+      - blixard_vm - ``node`` sets the home node of a VM. An existing VM migrates
+        to that node, unless the node is cordoned or unreachable, which ``away`` in
+        the result reports.
+      - blixard_vm - ``placement`` sets affinity, anti-affinity and node label rules.
+      - blixard_vm - check mode reports the node selected for a new VM, and why each
+        other node was not selected.
+      release_summary: VM placement rules, node drains, and rolling upgrades and reboots
+        of hosts.
     fragments:
     - rolling.yml
     - summary-0.8.0.yml
@@ -226,82 +287,85 @@ releases:
   0.9.0:
     changes:
       bugfixes:
-        - blixard inventory plugin - ``ca_file`` and a cache directory are relative to the inventory
-          file.
-        - blixard inventory plugin - the cache is no longer used after the endpoint, token or
-          filters have changed.
-        - blixard_image - an HTML page, an archive or an encrypted volume is no longer mistaken for
-          a raw disk.
-        - blixard_image - the error for a missing ``path`` names the host that was searched.
-        - blixard_vm - a task that detaches a volume waits until the volume is free.
-        - blixard_vm - an unquoted, all-digit MAC address that begins with 60 or more is no longer
-          misread as another address.
-        - blixard_vm, blixard_policy - a byte order mark before ``user_data``, ``network_config`` or
-          ``text`` is dropped.
-        - blixard_vm, blixard_vms - if the guest powered itself off, ``state=stopped`` updates the
-          desired state and reports a change once.
-        - modules - an unknown option is reported as an unsupported parameter.
-        - node role - a relative ``blixard_wheel`` or ``blixard_wheelhouse`` is also searched in the
-          current directory. Previously, playbooks that were run by name did not find the file
-          there.
+      - blixard inventory plugin - ``ca_file`` and a cache directory are relative
+        to the inventory file.
+      - blixard inventory plugin - the cache is no longer used after the endpoint,
+        token or filters have changed.
+      - blixard_image - an HTML page, an archive or an encrypted volume is no longer
+        mistaken for a raw disk.
+      - blixard_image - the error for a missing ``path`` names the host that was searched.
+      - blixard_vm - a task that detaches a volume waits until the volume is free.
+      - blixard_vm - an unquoted, all-digit MAC address that begins with 60 or more
+        is no longer misread as another address.
+      - blixard_vm, blixard_policy - a byte order mark before ``user_data``, ``network_config``
+        or ``text`` is dropped.
+      - blixard_vm, blixard_vms - if the guest powered itself off, ``state=stopped``
+        updates the desired state and reports a change once.
+      - modules - an unknown option is reported as an unsupported parameter.
+      - node role - a relative ``blixard_wheel`` or ``blixard_wheelhouse`` is also
+        searched in the current directory. Previously, playbooks that were run by
+        name did not find the file there.
       minor_changes:
-        - Add ``extensions/audit/event_query.yml`` for indirect node counting in AWX.
-        - Add the event source ``blixard.core.events`` and the rulebook
-          ``blixard.core.drain_failed_disk``.
-        - The collection declares its execution environment dependency, an SSH client.
-        - Add guides for a first cluster, routine operations and a host failure.
-        - Add the playbook ``blixard.core.restore_etcd``, which restores the etcd that the roles
-          have set up from a backup.
-        - The playbooks ``blixard.core.bootstrap``, ``blixard.core.image_rollout`` and
-          ``blixard.core.remove_node`` run by name, without a checkout.
-        - blixard inventory plugin - ``guest_connection`` connects to VMs through their guest agent.
-        - blixard inventory plugin - ``include`` adds the cluster's nodes as hosts, in the group
-          ``blixard``.
-        - blixard inventory plugin - an expired cache is used while the cluster is unreachable
-          (``cache_stale_timeout``).
-        - blixard inventory plugin - options can be templates, and an unknown option causes a
-          warning.
-        - blixard_image - ``checksum`` accepts a SHA-256 or SHA-512 checksum, a line of
-          ``SHA256SUMS``, or the path or URL of such a file.
-        - blixard_image - ``controller_path`` uploads a file from the controller, also in a play on
-          the nodes.
-        - blixard_image - ``url_username``, ``url_password`` and ``url_headers`` log in to the
-          server of ``url``.
-        - blixard_image - an interrupted upload or download resumes on the next run.
-        - blixard_image - accept compressed disks, disks in tar, zip or OVA archives, and the
-          formats vmdk, vdi, vhd and vhdx.
-        - blixard_vm - ``wait_for`` accepts ``detached``.
-        - blixard_vm - check mode returns the planned ``vm`` and ``node`` of a new VM.
-        - blixard_vm, blixard_vms - ``clone_of`` accepts a VM that is running or has volumes or
-          snapshots, and ``from_snapshot`` selects a snapshot to clone.
-        - blixard_vm, blixard_vms - ``forwards`` forwards host ports to an interface on the network
-          ``nat``.
-        - blixard_vm, blixard_vms - ``os``, ``disk_bus``, ``nic_model``, ``clock``, ``tpm``,
-          ``secure_boot``, ``hyperv`` and ``drivers`` give a VM the hardware that Windows needs.
-        - blixard_vm, blixard_vms - ``ssh_keys``, ``password`` and ``packages`` generate the
-          corresponding user data. The password is hashed on the controller.
-        - cluster role - the entry point ``remove`` drains a node and removes it from the cluster.
-        - cluster role - the entry point ``remove`` also removes the node's member from the etcd
-          that the roles have set up.
-        - modules - ``msg`` names the option instead of the API's field. ``error.field`` is
-          unchanged.
-        - modules - ``wait_timeout`` and other options in seconds accept a duration such as ``1h
-          30m``.
-        - modules - warn about a value that is enclosed in typographic quotes.
-        - modules - an empty string counts as not set. The notes of each module list the exceptions.
-        - modules - accept sizes such as ``2G`` or ``2Gi``, MAC addresses with upper-case letters or
-          hyphens, and endpoints written as ``HTTPS://``, ``unix:/PATH`` or with an IPv6 address
-          without brackets.
-        - >-
-          node role - ``blixard_consensus: etcd`` sets up Debian's etcd through the new role
-          ``blixard.core.etcd``, with TLS, compaction and backups.
-        - node role - installs ``swtpm`` and ``swtpm-tools``, for VMs with a TPM.
-        - node role - refuse to change the consensus engine of a host that already has a log.
-        - rolling_migration role - a host that runs an etcd member is processed only when etcd keeps
-          its quorum without that member.
-      release_summary: >-
-        Modules for all cluster tasks, a connection through the guest agent, an event source,
-        playbooks that run by name, and support for more image formats and value notations.
+      - Add ``extensions/audit/event_query.yml`` for indirect node counting in AWX.
+      - Add guides for a first cluster, routine operations and a host failure.
+      - Add the event source ``blixard.core.events`` and the rulebook ``blixard.core.drain_failed_disk``.
+      - Add the playbook ``blixard.core.restore_etcd``, which restores the etcd that
+        the roles have set up from a backup.
+      - The collection declares its execution environment dependency, an SSH client.
+      - The playbooks ``blixard.core.bootstrap``, ``blixard.core.image_rollout`` and
+        ``blixard.core.remove_node`` run by name, without a checkout.
+      - blixard inventory plugin - ``guest_connection`` connects to VMs through their
+        guest agent.
+      - blixard inventory plugin - ``include`` adds the cluster's nodes as hosts,
+        in the group ``blixard``.
+      - blixard inventory plugin - an expired cache is used while the cluster is unreachable
+        (``cache_stale_timeout``).
+      - blixard inventory plugin - options can be templates, and an unknown option
+        causes a warning.
+      - blixard_image - ``checksum`` accepts a SHA-256 or SHA-512 checksum, a line
+        of ``SHA256SUMS``, or the path or URL of such a file.
+      - blixard_image - ``controller_path`` uploads a file from the controller, also
+        in a play on the nodes.
+      - blixard_image - ``url_username``, ``url_password`` and ``url_headers`` log
+        in to the server of ``url``.
+      - blixard_image - accept compressed disks, disks in tar, zip or OVA archives,
+        and the formats vmdk, vdi, vhd and vhdx.
+      - blixard_image - an interrupted upload or download resumes on the next run.
+      - blixard_vm - ``wait_for`` accepts ``detached``.
+      - blixard_vm - check mode returns the planned ``vm`` and ``node`` of a new VM.
+      - blixard_vm, blixard_vms - ``clone_of`` accepts a VM that is running or has
+        volumes or snapshots, and ``from_snapshot`` selects a snapshot to clone.
+      - blixard_vm, blixard_vms - ``forwards`` forwards host ports to an interface
+        on the network ``nat``.
+      - blixard_vm, blixard_vms - ``os``, ``disk_bus``, ``nic_model``, ``clock``,
+        ``tpm``, ``secure_boot``, ``hyperv`` and ``drivers`` give a VM the hardware
+        that Windows needs.
+      - blixard_vm, blixard_vms - ``ssh_keys``, ``password`` and ``packages`` generate
+        the corresponding user data. The password is hashed on the controller.
+      - cluster role - the entry point ``remove`` also removes the node's member from
+        the etcd that the roles have set up.
+      - cluster role - the entry point ``remove`` drains a node and removes it from
+        the cluster.
+      - modules - ``msg`` names the option instead of the API's field. ``error.field``
+        is unchanged.
+      - modules - ``wait_timeout`` and other options in seconds accept a duration
+        such as ``1h 30m``.
+      - modules - accept sizes such as ``2G`` or ``2Gi``, MAC addresses with upper-case
+        letters or hyphens, and endpoints written as ``HTTPS://``, ``unix:/PATH``
+        or with an IPv6 address without brackets.
+      - modules - an empty string counts as not set. The notes of each module list
+        the exceptions.
+      - modules - warn about a value that is enclosed in typographic quotes.
+      - 'node role - ``blixard_consensus: etcd`` sets up Debian''s etcd through the
+        new role ``blixard.core.etcd``, with TLS, compaction and backups.'
+      - node role - installs ``swtpm`` and ``swtpm-tools``, for VMs with a TPM.
+      - node role - refuse to change the consensus engine of a host that already has
+        a log.
+      - rolling_migration role - a host that runs an etcd member is processed only
+        when etcd keeps its quorum without that member.
+      release_summary: Modules for all cluster tasks, a connection through the guest
+        agent, an event source, playbooks that run by name, and support for more image
+        formats and value notations.
     fragments:
     - copies.yml
     - etcd.yml
