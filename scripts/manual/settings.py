@@ -16,8 +16,8 @@ def page() -> str:
     out.section("DESCRIPTION")
     out.paragraph(
         "blixardd reads /etc/blixard/blixard.toml, a TOML file. Flags (--set KEY=VALUE) override "
-        f"environment variables ({PREFIX} and the key's name in upper case, joined by underscores), "
-        "which override the file and the defaults. In flags and variables, lists are "
+        f"environment variables ({PREFIX} and the key's name in upper case, joined by "
+        "underscores), which override the file and the defaults. In flags and variables, lists are "
         "comma separated and tables are key=value,key=value."
     )
     out.paragraph(
