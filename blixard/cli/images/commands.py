@@ -16,6 +16,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.values import split_image_reference
 from blixard.cli.images.replicas import Reference, resolve_image
 from blixard.cli.views.records import image_details, image_table
+from blixard.model import validate
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
 from blixard.model.requests import ImageTransfer
@@ -158,12 +159,15 @@ async def delete(
         reply = await session.client.delete_image(*parts[session.image])
         session.show_result(reply, f"{session.image} is deleted")
         return
-    under_way = {reference: session.for_vm("") for reference in parts}
-    for reference, about in under_way.items():
-        about.image = reference
+    for name, version in parts.values():  # a syntax error must not leave the deletion half done
+        validate.image_name(name)
+        validate.image_version(version)
+    sessions = {reference: session.for_vm("") for reference in parts}
+    for reference, image_session in sessions.items():
+        image_session.image = reference
 
     done, failed = await run_concurrently(
-        under_way, lambda reference: session.client.delete_image(*parts[reference])
+        sessions, lambda reference: session.client.delete_image(*parts[reference])
     )
     session.show_result(list(done.values()), *(f"{reference} is deleted" for reference in done))
     raise_if_any_failed(failed, list(parts))
