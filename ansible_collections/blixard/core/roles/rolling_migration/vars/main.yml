@@ -140,8 +140,8 @@ blixard_became:
   notes: "{{ blixard_returned.warnings | default([]) }}"
   message: >-
     {{ blixard_failure ~ '. ' ~ blixard_stands if blixard_failure
-       else 'Ansible runs on this host, so the host reboots in a minute. Run the playbook again afterwards to return
-       the host to service' if blixard_reboots else '' }}
+       else 'Ansible runs on this host, so the host reboots in a minute. '
+            ~ 'Run the playbook again afterwards to return the host to service' if blixard_reboots else '' }}
 
 # The results of all hosts. A host that became unreachable cannot record its own result.
 blixard_lost: "{{ ansible_play_hosts_all | difference(ansible_play_hosts) }}"
