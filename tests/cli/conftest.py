@@ -19,15 +19,15 @@ from tests.support.api_node import ApiNode, api_node
 REPOSITORY = Path(__file__).parents[2]
 
 
-class Ran(NamedTuple):
-    """What a command left."""
+class CommandResult(NamedTuple):
+    """The exit code and output of a command."""
 
     code: int
     out: str
     err: str
 
 
-Run = Callable[..., Awaitable[Ran]]
+Run = Callable[..., Awaitable[CommandResult]]
 Spawn = Callable[..., Awaitable[asyncio.subprocess.Process]]
 
 
@@ -48,7 +48,7 @@ async def endpoint(cluster: ApiNode, tmp_path: Path) -> AsyncIterator[str]:
 
 @pytest.fixture
 def silent_node() -> Iterator[None]:
-    """A node in this process would log to where the command writes."""
+    """Capture the in-process node's logs, which would mix with the command's output."""
     with capture_logs():
         yield
 
@@ -60,16 +60,16 @@ def run(endpoint: str, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFix
     monkeypatch.delenv("BLIXARD_TOKEN", raising=False)
     monkeypatch.delenv("BLIXARD_CA_FILE", raising=False)
 
-    async def run(*arguments: str) -> Ran:
+    async def run(*arguments: str) -> CommandResult:
         code = await asyncio.to_thread(main, list(arguments))
-        return Ran(code, *capfd.readouterr())
+        return CommandResult(code, *capfd.readouterr())
 
     return run
 
 
 @pytest.fixture
 async def spawn(endpoint: str) -> AsyncIterator[Spawn]:
-    """Start a command as a process; it is killed where the test leaves it running."""
+    """Start a command as a process. The process is killed if it outlives the test."""
     started: list[asyncio.subprocess.Process] = []
 
     async def spawn(*arguments: str, **settings: object) -> asyncio.subprocess.Process:

@@ -1,4 +1,4 @@
-"""The command as a process: signals, pipes, sockets it may not open, what it imports."""
+"""The CLI as a process: signals, pipes, socket permissions and imports."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ async def test_the_console_goes_to_a_file(spawn: Spawn, cluster: ApiNode, tmp_pa
     assert (tmp_path / "log").read_bytes() == log
 
 
-async def test_user_data_that_cannot_be_read(spawn: Spawn, cluster: ApiNode) -> None:
+async def test_unreadable_user_data_file_is_a_usage_error(spawn: Spawn, cluster: ApiNode) -> None:
     options = ("--image", "tiny:1", "--user-data", "/none/such")
     process = await spawn("vm", "create", "web2", *options)
     _, err = await process.communicate()
@@ -85,7 +85,7 @@ async def test_user_data_that_cannot_be_read(spawn: Spawn, cluster: ApiNode) -> 
 
 
 @pytest.mark.parametrize("arguments", [("vm", "list"), ("vm", "console", "web1"), ("--help",)])
-async def test_a_reader_that_left_is_no_error_to_shout_about(
+async def test_closed_pipe_causes_no_error_message(
     spawn: Spawn, arguments: tuple[str, ...]
 ) -> None:
     read_end, write_end = os.pipe()
@@ -97,7 +97,7 @@ async def test_a_reader_that_left_is_no_error_to_shout_about(
     assert process.returncode == (1 if arguments == ("--help",) else 141)
 
 
-async def test_a_full_disk_is_named(spawn: Spawn) -> None:
+async def test_full_disk_is_reported(spawn: Spawn) -> None:
     with Path("/dev/full").open("wb") as full:
         process = await spawn("vm", "list", stdout=full)
     _, err = await process.communicate()
@@ -105,25 +105,25 @@ async def test_a_full_disk_is_named(spawn: Spawn) -> None:
     assert err == b"blixard: error: cannot write the result: No space left on device\n"
 
 
-def open_to_everybody(program: Path) -> bool:
-    """Whether any user may run a program: it and all directories above it let others pass."""
+def is_world_executable(program: Path) -> bool:
+    """Return whether every user can execute a program and traverse its parent directories."""
     real = program.resolve()
     chain = {*program.absolute().parents, real, *real.parents}
     return all(path.stat().st_mode & stat.S_IXOTH for path in chain)
 
 
-async def test_a_socket_that_may_not_be_opened(spawn: Spawn, tmp_path: Path) -> None:
-    if not open_to_everybody(Path(sys.executable)):
-        pytest.skip(f"{sys.executable} lies where other users may not run it")
+async def test_socket_permission_error_hints_at_the_group(spawn: Spawn, tmp_path: Path) -> None:
+    if not is_world_executable(Path(sys.executable)):
+        pytest.skip(f"{sys.executable} is not executable by other users")
     (tmp_path / "api.sock").chmod(0)
-    somebody = {"user": 65534, "group": 65534, "extra_groups": []} if os.geteuid() == 0 else {}
-    process = await spawn("status", **somebody)
+    other_user = {"user": 65534, "group": 65534, "extra_groups": []} if os.geteuid() == 0 else {}
+    process = await spawn("status", **other_user)
     _, err = await process.communicate()
     assert process.returncode == 4
     assert b"hint: join the group, then log in again: sudo usermod -aG blixard $USER\n" in err
 
 
-async def test_user_data_from_standard_input(spawn: Spawn, cluster: ApiNode) -> None:
+async def test_user_data_is_read_from_standard_input(spawn: Spawn, cluster: ApiNode) -> None:
     await cluster.add_image("tiny")
     options = ("--image", "tiny:1", "--user-data", "-")
     process = await spawn("vm", "create", "web2", *options)
@@ -132,13 +132,13 @@ async def test_user_data_from_standard_input(spawn: Spawn, cluster: ApiNode) -> 
     assert cluster.request("CreateVm").spec.user_data == "#cloud-config\n"
 
 
-def test_help_imports_no_wire_and_no_decoration() -> None:
+def test_help_imports_no_transport_or_rendering_libraries() -> None:
     code = (
         "import sys; from blixard.cli.main import main; main(['vm', 'create', '--help']);"
         "heavy = {'rich', 'aiohttp', 'grpc', 'google.protobuf', 'structlog', 'yaml'};"
         "sys.exit(', '.join(sorted(heavy & set(sys.modules))) or 0)"
     )
-    ran = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True, check=False
     )
-    assert (ran.returncode, ran.stderr) == (0, "")
+    assert (result.returncode, result.stderr) == (0, "")

@@ -10,17 +10,17 @@ from tests.support.ssh.ssh_home import SshHome, home, start_sshd
 __all__ = ["home", "start_sshd"]
 
 
-async def test_a_command_through_ssh(
+async def test_command_works_over_ssh(
     home: SshHome, run: Run, endpoint: str, cluster: ApiNode
 ) -> None:
     await cluster.add_vm("web1")
-    far = "ssh://node1" + endpoint.removeprefix("unix://")
-    ran = await run("--endpoint", far, "vm", "list", "--quiet")
-    assert ran == (0, "web1\n", "")
+    remote = "ssh://node1" + endpoint.removeprefix("unix://")
+    result = await run("--endpoint", remote, "vm", "list", "--quiet")
+    assert result == (0, "web1\n", "")
 
 
-async def test_a_host_that_is_not_known(home: SshHome, run: Run) -> None:
+async def test_unknown_host_key_is_rejected(home: SshHome, run: Run) -> None:
     home.write(known="")
-    ran = await run("--endpoint", "ssh://node1", "vm", "list")
-    assert (ran.code, ran.out) == (failures.DENIED, "")
-    assert "is not in known_hosts" in ran.err
+    result = await run("--endpoint", "ssh://node1", "vm", "list")
+    assert (result.code, result.out) == (failures.DENIED, "")
+    assert "is not in known_hosts" in result.err

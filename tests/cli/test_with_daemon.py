@@ -35,13 +35,11 @@ def client(
         yield client
 
 
-def test_an_unknown_name_among_several_changes_nothing(client: Client, capsys: Capture) -> None:
+def test_migrate_cordon_locate_and_old_disk_check_all_names_first(
+    client: Client, capsys: Capture
+) -> None:
     for line in (
-        "vm start web1 typo",
-        "vm rm web1 typo --yes",
-        "vm failover web1 typo",
         "vm migrate web1 typo",
-        "image rm spare:1 typo:1 --yes",
         "node cordon n1 typo",
         "cluster locate n1=127.0.0.1 typo=127.0.0.1",
         "vm old-disk rm typo other --yes",
@@ -49,15 +47,44 @@ def test_an_unknown_name_among_several_changes_nothing(client: Client, capsys: C
         assert main(line.split()) == 1, line
         output, errors = capsys.readouterr()
         assert (output, errors.count("error:"), "typo" in errors) == ("", 1, True), line
-    assert client.vm("web1").power is Power.STOPPED
-    assert len(client.images()) == 2
+    assert not client.operations()
     assert client.nodes().nodes[0].state is NodeState.ACTIVE
 
-    assert main(["vm", "start", "web1", "typo", "-o", "json"]) == 1
-    assert json.loads(capsys.readouterr().out) == []
+
+def test_an_invalid_name_among_several_changes_nothing(client: Client, capsys: Capture) -> None:
+    for line in (
+        "vm start web1 Not_Valid",
+        "vm rm web1 Not_Valid --yes",
+        "vm failover web1 Not_Valid",
+        "image rm spare:1 Not_Valid:1 --yes",
+    ):
+        assert main(line.split()) != 0, line
+        output, errors = capsys.readouterr()
+        assert (output, errors.count("error:"), "Not_Valid" in errors) == ("", 1, True), line
+    assert client.vm("web1").power is Power.STOPPED
+    assert len(client.images()) == 2
 
 
-def test_a_failure_after_the_check_does_not_stop_the_others(client: Client) -> None:
+def test_an_unknown_name_does_not_stop_the_others(client: Client, capsys: Capture) -> None:
+    def run(line: str) -> tuple[str, str]:
+        assert main(line.split()) == 1, line
+        output, errors = capsys.readouterr()
+        assert "typo" in errors, line
+        return output, errors
+
+    # web1 has no replica, so its own error shows that the failover was attempted.
+    _, errors = run("vm failover typo web1")
+    assert errors.count("error:") == 2
+    output, _ = run("vm start typo web1 -o json")
+    assert [vm["spec"]["name"] for vm in json.loads(output)] == ["web1"]
+    assert client.vm("web1").power is Power.RUNNING
+    run("vm rm typo web1 --yes --force")
+    assert not client.list_vms()
+    run("image rm typo:1 spare:1 --yes")
+    assert [image.name for image in client.images()] == ["disk"]
+
+
+def test_an_image_in_use_does_not_stop_deleting_the_others(client: Client) -> None:
     assert main(["image", "delete", "disk:1", "spare:1", "--yes"]) == 1  # web1 uses disk:1
     assert [image.name for image in client.images()] == ["disk"]
 

@@ -28,7 +28,7 @@ Play = Callable[..., "subprocess.CompletedProcess[str]"]
 
 @pytest.fixture
 def short_dir() -> Iterator[Path]:
-    """A directory whose name leaves room for a socket's (108 bytes)."""
+    """A directory whose path is short enough for a Unix socket (108 bytes)."""
     path = Path(tempfile.mkdtemp(prefix="blx"))
     yield path
     shutil.rmtree(path)
@@ -50,20 +50,20 @@ def tls_api(short_dir: Path) -> Iterator[tuple[ApiServer, str]]:
 
 @pytest.fixture
 def begin(tmp_path: Path, short_dir: Path) -> Begin:
-    """begin(tasks or a playbook's path, *arguments, **environment) -> the process, which runs.
+    """Start ansible-playbook with tasks or a playbook path, and return the running process.
 
-    It leads a process group of its own, which has all that Ansible starts here.
+    The process leads its own process group, so a test can kill all of Ansible's children.
     """
 
     def run(
         tasks: list[dict[str, object]] | Path, *arguments: str, **environment: str
     ) -> subprocess.Popen[str]:
-        book = tasks if isinstance(tasks, Path) else tmp_path / "play.yml"
+        playbook = tasks if isinstance(tasks, Path) else tmp_path / "play.yml"
         if not isinstance(tasks, Path):
             head = {"name": "Test", "hosts": "all", "gather_facts": False}
-            book.write_text(yaml.safe_dump([{**head, "tasks": tasks}]))
+            playbook.write_text(yaml.safe_dump([{**head, "tasks": tasks}]))
         return subprocess.Popen(
-            [str(Path(sys.executable).parent / "ansible-playbook"), *arguments, str(book)],
+            [str(Path(sys.executable).parent / "ansible-playbook"), *arguments, str(playbook)],
             env={
                 **{name: os.environ[name] for name in ("PATH", "HOME") if name in os.environ},
                 "LC_ALL": "C.UTF-8",
@@ -86,7 +86,7 @@ def begin(tmp_path: Path, short_dir: Path) -> Begin:
 
 @pytest.fixture
 def play(begin: Begin) -> Play:
-    """The same -> the finished process."""
+    """Like `begin`, but wait for the playbook and return the completed process."""
 
     def run(
         tasks: list[dict[str, object]] | Path, *arguments: str, **environment: str

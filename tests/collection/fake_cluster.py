@@ -1,7 +1,6 @@
-"""A cluster as its API shows it: nodes that are cordoned and emptied, and VMs that move at once.
+"""A scripted cluster API that cordons and drains nodes and migrates VMs instantly.
 
-It stands in where a playbook's own way is at stake: what it does when, and what where something
-fails.
+Tests use it to check a playbook's own logic: the order of its steps and its failure handling.
 """
 
 from __future__ import annotations
@@ -19,18 +18,18 @@ Answer = Callable[[dict[str, Any]], dict[str, Any]]
 
 
 class Refused(Exception):
-    """What the API refuses, as `error` of api_server takes it."""
+    """A rejected request, which is sent as a failed_precondition error."""
 
 
 class SmallCluster:
-    """Answers for all nodes. `calls` are those that change something, in order."""
+    """Responds for all nodes. `calls` records the mutating calls in order."""
 
     def __init__(self, api: api_server.ApiServer, *names: str) -> None:
         self.nodes = {name: {"name": name, "state": "active", "reason": ""} for name in names}
         self.leader = names[-1]
-        self.away: set[str] = set()
+        self.unreachable: set[str] = set()
         self.vms: dict[str, dict[str, Any]] = {}
-        self.stuck: dict[str, str] = {}
+        self.unmovable: dict[str, str] = {}
         self.calls: list[tuple[str, str]] = []
         self.operations: list[dict[str, Any]] = []
         self._ids = itertools.count(1)
@@ -47,17 +46,17 @@ class SmallCluster:
             "OperationService/ListOperations": lambda _: {"operations": []},
             "OperationService/GetOperation": self._operation,
         }.items():
-            api.script(method, self._answering(api, method, answer))
+            api.script(method, self._handler_for(api, method, answer))
 
     def put(self, name: str, node: str, home: str = "") -> None:
-        """A VM on a node."""
+        """Place a VM on a node."""
         self.vms[name] = vm(uuid=f"uuid-{name}", spec={"name": name}, node=node, home=home)
 
     def on(self, node: str) -> set[str]:
-        """The VMs on a node."""
-        return {name for name, one in self.vms.items() if one["node"] == node}
+        """Return the names of the VMs on a node."""
+        return {name for name, item in self.vms.items() if item["node"] == node}
 
-    def _answering(
+    def _handler_for(
         self, api: api_server.ApiServer, method: str, answer: Answer
     ) -> Callable[[Any], None]:
         def run(handler: Any) -> None:
@@ -76,7 +75,9 @@ class SmallCluster:
 
     def _members(self, _: dict[str, Any]) -> dict[str, Any]:
         seen = {"role": "voter", "votes": True, "missing_entries": 0}
-        states = {name: "unreachable" if name in self.away else "ready" for name in self.nodes}
+        states = {
+            name: "unreachable" if name in self.unreachable else "ready" for name in self.nodes
+        }
         members = [
             {**seen, "name": name, "state": state, "leads": name == self.leader}
             for name, state in states.items()
@@ -84,7 +85,7 @@ class SmallCluster:
         return {"members": members}
 
     def _vms(self, request: dict[str, Any]) -> dict[str, Any]:
-        return {"vms": [one for one in self.vms.values() if request["node"] in ("", one["node"])]}
+        return {"vms": [vm for vm in self.vms.values() if request["node"] in ("", vm["node"])]}
 
     def _cordon(self, request: dict[str, Any]) -> dict[str, Any]:
         node = self.nodes[request["name"]]
@@ -99,10 +100,12 @@ class SmallCluster:
 
     def _drain(self, request: dict[str, Any]) -> dict[str, Any]:
         name = request["name"]
-        if stuck := self.on(name) & self.stuck.keys():
-            raise Refused("; ".join(f"VM {one}: {self.stuck[one]}" for one in sorted(stuck)))
+        if unmovable := self.on(name) & self.unmovable.keys():
+            raise Refused(
+                "; ".join(f"VM {item}: {self.unmovable[item]}" for item in sorted(unmovable))
+            )
         others = [
-            one for one, node in self.nodes.items() if one != name and node["state"] == "active"
+            item for item, node in self.nodes.items() if item != name and node["state"] == "active"
         ]
         targets = dict.fromkeys(sorted(self.on(name)), others[0])
         if not request["dry_run"]:
@@ -113,7 +116,9 @@ class SmallCluster:
 
     def _return(self, request: dict[str, Any]) -> dict[str, Any]:
         name = request["name"]
-        home = {one: name for one, seen in self.vms.items() if seen["home"] == name != seen["node"]}
+        home = {
+            item: name for item, seen in self.vms.items() if seen["home"] == name != seen["node"]
+        }
         if not request["dry_run"]:
             self.calls.append(("return", name))
             self.nodes[name].update(state="active", reason="")
@@ -137,7 +142,7 @@ class SmallCluster:
             "notes": [],
             "progress": {"bytes_total": 0},
             "steps": [
-                {**step, "name": one, "target": to, "state": done} for one, to in targets.items()
+                {**step, "name": item, "target": to, "state": done} for item, to in targets.items()
             ],
             "seconds_left": 10 * len(targets) if request["dry_run"] else 0,
             "created_at_ms": 0,
@@ -145,9 +150,13 @@ class SmallCluster:
         }
         if not request["dry_run"]:
             self.operations.append(operation)
-            for one, to in targets.items():
-                self.vms[one]["node"] = to
+            for item, to in targets.items():
+                self.vms[item]["node"] = to
         return {"operation": operation, "changed": True, "warnings": []}
 
     def _operation(self, request: dict[str, Any]) -> dict[str, Any]:
-        return {"operation": next(one for one in self.operations if one["id"] == request["id"])}
+        return {
+            "operation": next(
+                operation for operation in self.operations if operation["id"] == request["id"]
+            )
+        }

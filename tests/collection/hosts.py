@@ -1,7 +1,7 @@
-"""Hosts for playbooks that reboot them: directories of this machine.
+"""Simulated hosts for playbooks that reboot them. Each host is a local directory.
 
-In a host's directory `why` says that it needs a reboot, `guests` lists what is on, and `boot` is
-another number after each boot.
+In that directory, `why` holds the reason for a pending reboot, `guests` lists the running guests,
+and `boot` holds a number that changes with each boot.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import yaml
 
 from tests.collection.conftest import ROOT, TIMEOUT_S, Begin
 
-BOOK = ROOT / "ansible_collections/blixard/core/playbooks/rolling_migration.yml"
+PLAYBOOK = ROOT / "ansible_collections/blixard/core/playbooks/rolling_migration.yml"
 CONNECTION = """
 from ansible.plugins.connection import local
 
@@ -44,11 +44,11 @@ CHECK = """\
 
 
 class Hosts:
-    """Some of them, in the inventory's group blixard.
+    """The simulated hosts of the inventory group blixard.
 
     :param begin: starts a playbook.
-    :param endpoints: of each host's daemon.
-    :param reboot: the command that boots one whose directory follows it.
+    :param endpoints: the daemon endpoint of each host.
+    :param reboot: the reboot command, which takes the host's directory as its argument.
     """
 
     def __init__(
@@ -69,7 +69,8 @@ class Hosts:
             inventory[name] = {
                 "here": str(root / name),
                 "blixard_settings": {"node": {"name": name}},
-                # Its own daemon, or for what one host is asked for all, another one.
+                # The host's own daemon comes first. The others are fallbacks for cluster-wide
+                # calls.
                 "endpoint": list(dict.fromkeys([endpoint, *endpoints.values()])),
             }
         shared = {
@@ -80,30 +81,30 @@ class Hosts:
             "blixard_reboot_check_tasks": str(root / "check.yml"),
             "blixard_reboot_command": f"{reboot or root / 'reboot'} {{{{ here }}}}",
             "blixard_boot_time_command": "cat {{ here }}/boot",
-            "blixard_steering_host": "elsewhere",  # or all would be where the controller is
+            "blixard_steering_host": "elsewhere",  # otherwise every host counts as the controller
             "blixard_guests_command": ["cat", "{{ here }}/guests"],
         }
         group = {"blixard": {"hosts": inventory, "vars": shared}}
         (root / "hosts.yml").write_text(yaml.safe_dump(group))
-        # As an operator has it who reaches each daemon at another address.
-        book = yaml.safe_load(BOOK.read_text())
-        book[0]["module_defaults"] = {
+        # Give each host its own endpoint, as an operator would.
+        playbook = yaml.safe_load(PLAYBOOK.read_text())
+        playbook[0]["module_defaults"] = {
             "group/blixard.core.all": {"endpoint": "{{ endpoint }}", "transport": "controller"}
         }
         self.book = root / "book.yml"
-        self.book.write_text(yaml.safe_dump(book))
+        self.book.write_text(yaml.safe_dump(playbook))
 
-    def begin(self, *arguments: str, **given: object) -> subprocess.Popen[str]:
+    def begin(self, *arguments: str, **variables: object) -> subprocess.Popen[str]:
         """Start the playbook with these variables."""
         return self._begin(
             self.book,
-            *("-i", str(self.root / "hosts.yml"), "-e", json.dumps(given), *arguments),
+            *("-i", str(self.root / "hosts.yml"), "-e", json.dumps(variables), *arguments),
             ANSIBLE_CONNECTION_PLUGINS=str(self.root / "connections"),
         )
 
-    def run(self, *arguments: str, **given: object) -> tuple[int, str]:
-        """Run it to its end: the exit code, and what it said."""
-        process = self.begin(*arguments, **given)
+    def run(self, *arguments: str, **variables: object) -> tuple[int, str]:
+        """Run the playbook to completion, and return the exit code and the output."""
+        process = self.begin(*arguments, **variables)
         try:
             out, err = process.communicate(timeout=TIMEOUT_S)
         finally:
@@ -112,13 +113,13 @@ class Hosts:
 
     @staticmethod
     def kill(process: subprocess.Popen[str]) -> None:
-        """End a run with all that it has started, as a job that is cancelled."""
+        """Kill a run and its children, as cancelling a job does."""
         if process.poll() is None:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
 
     def need_reboot(self, names: Iterable[str]) -> None:
-        """As a package says it."""
+        """Mark hosts as needing a reboot, as a kernel package does."""
         for name in names:
             (self.root / name / "why").write_text("a new kernel\n")
 

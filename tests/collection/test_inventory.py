@@ -27,7 +27,7 @@ compose:
 SHOWN = "{{ [groups, ansible_host, ansible_user, blixard.spec.description] | to_json }}"
 
 
-def seen(name: str, network: str, state: str = "running") -> dict[str, object]:
+def vm_record(name: str, network: str, state: str = "running") -> dict[str, object]:
     spec = {
         "name": name,
         "labels": {"tier": "web"},
@@ -42,30 +42,28 @@ def seen(name: str, network: str, state: str = "running") -> dict[str, object]:
 def test_vms_are_hosts_in_groups(api: ApiServer, play: Play, tmp_path: Path) -> None:
     source, kept = tmp_path / "test.blixard.yml", tmp_path / "kept"
     source.write_text(SOURCE)
-    vms = [seen("web1", "nat"), seen("web2", "user"), seen("web3", "nat", "stopped")]
+    vms = [vm_record("web1", "nat"), vm_record("web2", "user"), vm_record("web3", "nat", "stopped")]
     api.script(LIST, reply({"vms": vms}))
     keep = {"content": SHOWN, "dest": str(kept), "mode": "0600"}
     task = {"name": "Keep", "ansible.builtin.copy": keep}
     here = ("-c", "local", "-e", f"ansible_python_interpreter={sys.executable}")
     place = ("-i", str(source), "--limit", "web1")
-    ran = play([task], *place, *here, BLIXARD_ENDPOINT=api.endpoint)
-    assert ran.returncode == 0, ran.stdout + ran.stderr
+    result = play([task], *place, *here, BLIXARD_ENDPOINT=api.endpoint)
+    assert result.returncode == 0, result.stdout + result.stderr
     assert api.of(LIST) == [{"node": "", "labels": {"env": "test"}}]
     groups, host, user, description = json.loads(kept.read_text())
     assert (host, user) == ("192.0.2.7", "debian")
     assert groups["tier_web"] == ["web1", "web2", "web3"]
     assert groups["running"] == ["web1", "web2"]
-    assert description == "{{ 6 * 7 }}", "what a VM's owner wrote is no template"
+    assert description == "{{ 6 * 7 }}", "a VM's description is not evaluated as a template"
 
 
-def test_an_inventory_that_cannot_be_had_says_why(
-    api: ApiServer, play: Play, tmp_path: Path
-) -> None:
+def test_inventory_failure_reports_the_cause(api: ApiServer, play: Play, tmp_path: Path) -> None:
     source = tmp_path / "blixard.yml"
     source.write_text("plugin: blixard.core.blixard\n")
     api.script(LIST, error("permission_denied", "this token may not look", status=403))
-    ran = play([], "-i", str(source), BLIXARD_ENDPOINT=api.endpoint)
-    assert "blixard: this token may not look" in ran.stderr
+    result = play([], "-i", str(source), BLIXARD_ENDPOINT=api.endpoint)
+    assert "blixard: this token may not look" in result.stderr
 
 
 def test_an_empty_endpoint_is_the_local_socket(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -81,5 +79,5 @@ def test_empty_variables_are_unset(
     source.write_text("plugin: blixard.core.blixard\nretries: 0\n")
     nothing = {"BLIXARD_TOKEN": "", "BLIXARD_CA_FILE": "", "BLIXARD_CALLER": ""}
     server, _ = tls_api
-    ran = play([], "-i", str(source), BLIXARD_ENDPOINT=server.endpoint, **nothing)
-    assert "give the cluster's CA with ca_file" in ran.stderr, "the system's CAs were asked"
+    result = play([], "-i", str(source), BLIXARD_ENDPOINT=server.endpoint, **nothing)
+    assert "give the cluster's CA with ca_file" in result.stderr, "the system's CAs are used"

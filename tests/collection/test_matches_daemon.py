@@ -1,4 +1,4 @@
-"""The collection and the daemon never import each other; here they are held together."""
+"""The collection and the daemon never import each other. These tests keep them consistent."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ COLLECTION = ROOT / "ansible_collections" / "blixard" / "core"
 VM_OPTIONS = _argspec.VM["argument_spec"]
 
 
-def words(enum: type[StrEnum]) -> set[str]:
+def enum_values(enum: type[StrEnum]) -> set[str]:
     return {member.value for member in enum}
 
 
@@ -50,15 +50,15 @@ def test_every_field_of_a_vm_is_an_option() -> None:
 
 
 def test_choices_are_those_of_the_api() -> None:
-    assert set(VM_OPTIONS["state"]["choices"]) == words(DesiredState) | set(_vm.STATE_ALIASES)
-    assert set(_vm.STATE_CONDITIONS) == set(_vm.EXCLUDED_CONDITIONS) == words(DesiredState)
-    assert set(VM_OPTIONS["wait_for"]["choices"]) == words(WaitCondition)
+    assert set(VM_OPTIONS["state"]["choices"]) == enum_values(DesiredState) | set(_vm.STATE_ALIASES)
+    assert set(_vm.STATE_CONDITIONS) == set(_vm.EXCLUDED_CONDITIONS) == enum_values(DesiredState)
+    assert set(VM_OPTIONS["wait_for"]["choices"]) == enum_values(WaitCondition)
     formats = set(_argspec.IMAGE["argument_spec"]["format"]["choices"])
-    assert formats == words(ImageFormat) | {"auto"}
+    assert formats == enum_values(ImageFormat) | {"auto"}
     assert ImportPhase.DONE.value == "done"
     node = _argspec.NODE["argument_spec"]
-    assert set(node["unmovable"]["choices"]) == words(Unmovable)
-    assert set(node["return_vms"]["choices"]) == words(Returning) | {"none"}
+    assert set(node["unmovable"]["choices"]) == enum_values(Unmovable)
+    assert set(node["return_vms"]["choices"]) == enum_values(Returning) | {"none"}
 
 
 @pytest.mark.parametrize(
@@ -99,10 +99,10 @@ def test_the_methods_called_exist(key: str, kind: Kind) -> None:
     source = "".join(Path(module.__file__ or "").read_text() for module in modules)
     assert f'"{key}"' in source
     assert BY_KEY[key].kind is kind
-    assert BY_KEY[key].effect is not Effect.LOCAL  # the collection repeats whatever it calls
+    assert BY_KEY[key].effect is not Effect.LOCAL  # the collection retries every call
 
 
-def test_one_version() -> None:
+def test_collection_and_project_have_the_same_version() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     galaxy = yaml.safe_load((COLLECTION / "galaxy.yml").read_text())["version"]
     assert Version(project).base_version == galaxy
@@ -117,7 +117,7 @@ def test_the_collection_never_imports_the_daemon() -> None:
             assert not line.startswith(("import blixard", "from blixard")), source
 
 
-def test_modules_actions_and_names_come_in_pairs() -> None:
+def test_every_module_has_an_action_plugin_and_a_short_name() -> None:
     modules = {path.stem for path in (COLLECTION / "plugins" / "modules").glob("*.py")}
     actions = {path.stem for path in (COLLECTION / "plugins" / "action").glob("*.py")}
     runtime = yaml.safe_load((COLLECTION / "meta" / "runtime.yml").read_text())
@@ -129,30 +129,30 @@ def test_modules_actions_and_names_come_in_pairs() -> None:
 
 
 @pytest.mark.parametrize("role", sorted(path.name for path in (COLLECTION / "roles").iterdir()))
-def test_a_roles_defaults_are_those_that_its_reference_has(role: str) -> None:
+def test_role_defaults_match_the_argument_specs(role: str) -> None:
     directory = COLLECTION / "roles" / role
     specs = yaml.safe_load((directory / "meta" / "argument_specs.yml").read_text())
     options = [
-        one for entry in specs["argument_specs"].values() for one in entry["options"].items()
+        option for entry in specs["argument_specs"].values() for option in entry["options"].items()
     ]
-    said = {name: option["default"] for name, option in options if "default" in option}
-    assert said == yaml.safe_load((directory / "defaults" / "main.yml").read_text())
+    output = {name: option["default"] for name, option in options if "default" in option}
+    assert output == yaml.safe_load((directory / "defaults" / "main.yml").read_text())
 
 
 WITHOUT_A_MODULE = {
-    "an Apply method does it": (
+    "covered by an Apply method": (
         "CreateVm UpdateVm StartVm StopVm DeleteVm PauseVm ResumeVm RestartVm CloneVm RenameVm "
         "CreateVolume ResizeVolume DeleteVolume DeleteVmImage PrefetchVmImage PinVmImage "
         "ReplicateVmImage"
     ),
-    "another method tells the same": "FollowOperation ListVmImageCopies",
-    "the role cluster does it, by the command": "EnterCluster LeaveCluster CreateEnrolment",
-    "daemons say it to each other, or do it by themselves": (
+    "another method returns the same information": "FollowOperation ListVmImageCopies",
+    "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
+    "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
         "DropVmImageCopy GetMemberCertificate RenewMemberCertificate CheckVmDisks"
     ),
-    "a person looks at such a disk before it goes": "ListOldDisks DeleteOldDisk",
-    "it is for a person who looks on": (
+    "an operator should inspect an old disk before deleting it": "ListOldDisks DeleteOldDisk",
+    "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
         "ListImageTransfers CancelImageTransfer ListEnrolments RevokeEnrolment"
     ),

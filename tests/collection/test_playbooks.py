@@ -26,7 +26,7 @@ SECRET = "blx_k4Jq9"
 QUICKSTART = """\
 TASK [Share the image]    changed: 0.3 MB, sha256 abab…
 TASK [Create and start]   changed: web1 started on demo1 in N s
-TASK [Wait for the guest] ok: console says READY 7f3a9c after 3.4 s
+TASK [Wait for the guest] ok: console printed READY 7f3a9c after 3.4 s
 PLAY RECAP  localhost : ok=3 changed=2 failed=0
 """
 
@@ -38,8 +38,8 @@ def task(module: str, **arguments: Any) -> dict[str, object]:
     return {"name": "Do it", f"blixard.core.{module}": options, **keywords}
 
 
-def keep(path: Path) -> dict[str, object]:
-    """Writes what the task before registered as ``it``."""
+def save_result(path: Path) -> dict[str, object]:
+    """Return a task that saves the variable ``it``, which the previous task registered."""
     content = "{{ it | to_json }}"
     return {
         "name": "Keep",
@@ -74,14 +74,14 @@ def test_quickstart_prints_what_the_readme_shows(
 
 
 HIDDEN_TOKEN = r'"token": "(VALUE_SPECIFIED_IN_NO_LOG_PARAMETER|\$REDACTED\$)"'
-"""How ansible-core shows it, before 2.22 and since."""
-ADDED = ("invocation", "deprecations", "ansible_parsed")
-"""What some versions of ansible-core add to a registered result."""
-HIDES_LATE = version("ansible-core") >= "2.22"
-"""Since 2.22 it hides a module's secrets where they are shown, not in what is registered."""
+"""How ansible-core displays a hidden token, before and since 2.22."""
+VERSION_SPECIFIC_KEYS = ("invocation", "deprecations", "ansible_parsed")
+"""Keys that some versions of ansible-core add to a registered result."""
+REDACTS_ON_DISPLAY = version("ansible-core") >= "2.22"
+"""Since 2.22, ansible-core hides secrets in the display, but not in registered results."""
 
 
-def test_both_transports_return_the_same_and_hide_the_same(
+def test_both_transports_return_the_same_result_and_hide_secrets(
     api: ApiServer, play: Play, tmp_path: Path
 ) -> None:
     # The reply echoes the secrets, as a faulty server could.
@@ -92,7 +92,7 @@ def test_both_transports_return_the_same_and_hide_the_same(
         kept = tmp_path / f"{transport}.json"
         arguments = {"name": "web1", "token": SECRET, "user_data": "hush-hush"}
         done = play(
-            [task("vm", **arguments, transport=transport, _register="it"), keep(kept)],
+            [task("vm", **arguments, transport=transport, _register="it"), save_result(kept)],
             "-vvv",
             BLIXARD_ENDPOINT=api.endpoint,
             ANSIBLE_STDOUT_CALLBACK="default",
@@ -101,10 +101,10 @@ def test_both_transports_return_the_same_and_hide_the_same(
         assert done.returncode == 0, done.stdout + done.stderr
         assert SECRET not in done.stdout.split("PLAY [", 1)[1].replace(str(tmp_path), "")
         text = kept.read_text()
-        if HIDES_LATE and transport == "target":
+        if REDACTS_ON_DISPLAY and transport == "target":
             text = text.replace(SECRET, "********").replace("hush-hush", "")
         results[transport] = json.loads(text)
-        for extra in ADDED:
+        for extra in VERSION_SPECIFIC_KEYS:
             results[transport].pop(extra, None)
         assert f'"transport": "{transport}"' in done.stdout
         assert re.search(HIDDEN_TOKEN, done.stdout)
@@ -126,14 +126,14 @@ def test_a_loop_stays_in_one_process_on_one_connection(api: ApiServer, play: Pla
     assert names == ["web1", "web2", "web3"]
     shown = re.sub(r"in [0-9.]+ s", "in N s", done.stdout).splitlines()
     assert shown == [
-        "TASK [Do it] ok (web1): web1 is already as wanted",
+        "TASK [Do it] ok (web1): web1 is already up to date",
         "             changed (web2): web2 started on demo1 in N s",
         "             changed (web3): web3 started on demo1 in N s",
         "PLAY RECAP  localhost : ok=1 changed=1 failed=0",
     ]
 
 
-def test_check_mode_and_diff(api: ApiServer, play: Play) -> None:
+def test_check_mode_sends_a_dry_run_and_prints_the_diff(api: ApiServer, play: Play) -> None:
     plan = applied(True, vm(), before="vcpus: 1\n", after="vcpus: 2\n", actions=["update vcpus"])
     api.script(APPLY, reply(plan))
     done = play(
@@ -151,13 +151,13 @@ def test_check_mode_and_diff(api: ApiServer, play: Play) -> None:
     ]
 
 
-def test_a_failure_shows_its_whole_message_and_its_fields(
+def test_failure_shows_its_complete_message_and_fields(
     api: ApiServer, play: Play, tmp_path: Path
 ) -> None:
     kept = tmp_path / "it.json"
     api.script(APPLY, error("invalid_argument", "0 is too small", field="spec.vcpus"))
     done = play(
-        [task("vm", name="web1", vcpus=0, _register="it", _ignore_errors=True), keep(kept)],
+        [task("vm", name="web1", vcpus=0, _register="it", _ignore_errors=True), save_result(kept)],
         BLIXARD_ENDPOINT=api.endpoint,
     )
     assert "TASK [Do it] ignored: vcpus: 0 is too small\n" in done.stdout
@@ -168,10 +168,9 @@ def test_a_failure_shows_its_whole_message_and_its_fields(
     assert "failed=1" in done.stdout
 
 
-def test_names_defaults_and_environment(
+def test_short_names_action_group_and_task_environment_work(
     api: ApiServer, tls_api: tuple[ApiServer, str], play: Play
 ) -> None:
-    """The short names, the action group, and credentials from the task's environment."""
     secure, ca_file = tls_api
     secure.script(LIST, reply({"vms": [vm()]}))
     tasks = [
@@ -208,7 +207,7 @@ class Connection(local.Connection):
 @pytest.mark.parametrize(
     ("secure", "delegate", "connections"), [(False, False, 2), (True, False, 1), (False, True, 1)]
 )
-def test_auto_goes_to_the_target_only_for_its_socket(
+def test_auto_transport_runs_on_the_target_only_for_a_unix_socket(
     *,
     api: ApiServer,
     tls_api: tuple[ApiServer, str],
@@ -218,7 +217,7 @@ def test_auto_goes_to_the_target_only_for_its_socket(
     delegate: bool,
     connections: int,
 ) -> None:
-    """A loop on a host that is not local: modules open a connection each, the worker keeps one."""
+    """In a loop on a remote host, each module opens a connection, but the worker reuses one."""
     plugins = tmp_path / "connections"
     plugins.mkdir()
     (plugins / "elsewhere.py").write_text(CONNECTION)
@@ -243,7 +242,7 @@ def test_auto_goes_to_the_target_only_for_its_socket(
     assert (len(server.requests), server.connections) == (2, connections)
 
 
-def test_the_callback_hides_lines_up_hosts_and_counts(play: Play, tmp_path: Path) -> None:
+def test_callback_hides_secrets_aligns_hosts_and_counts_results(play: Play, tmp_path: Path) -> None:
     inventory = tmp_path / "hosts.yml"
     host = {
         "ansible_connection": "local",
@@ -293,8 +292,8 @@ class BecomeModule(BecomeBase):
 """
 
 
-def test_another_user_is_honoured_by_a_module(api: ApiServer, play: Play, tmp_path: Path) -> None:
-    """This process cannot become anybody, so two loop items are two modules."""
+def test_become_runs_the_task_as_a_module(api: ApiServer, play: Play, tmp_path: Path) -> None:
+    """The controller process cannot switch users, so each loop item runs as a module."""
     plugins = tmp_path / "become"
     plugins.mkdir()
     (plugins / "nobody_asks.py").write_text(BECOME)

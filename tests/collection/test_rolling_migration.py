@@ -1,4 +1,4 @@
-"""The playbook blixard.core.rolling_migration: what it does with which host, and in which order."""
+"""The playbook blixard.core.rolling_migration: its steps on each host, and their order."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def hosts(api: ApiServer, cluster: SmallCluster, begin: Begin, tmp_path: Path) -
     return Hosts(tmp_path, begin, dict.fromkeys(NAMES, api.endpoint))
 
 
-def test_a_run(cluster: SmallCluster, hosts: Hosts) -> None:
-    """What it would do, what it does, and that it has nothing to do then."""
+@pytest.mark.smoke
+def test_run_is_planned_executed_and_idempotent(cluster: SmallCluster, hosts: Hosts) -> None:
     cluster.leader = "node1"
     cluster.put("web1", "node1", home="node1")
     cluster.put("db1", "node2")
@@ -37,8 +37,8 @@ def test_a_run(cluster: SmallCluster, hosts: Hosts) -> None:
     assert code == 0, planned
     assert (cluster.calls, hosts.reboots) == ([], [])
     assert "web1 to node2: 1.0 GiB" in planned
-    assert "pinned: 4 moves, 4.0 GiB, about 40 s" in planned
-    assert "none:   3 moves, 3.0 GiB, about 30 s" in planned
+    assert "pinned: 4 migrations, 4.0 GiB, about 40 s" in planned
+    assert "none:   3 migrations, 3.0 GiB, about 30 s" in planned
 
     report = hosts.root / "report.json"
     code, done = hosts.run(blixard_report=str(report))
@@ -49,8 +49,8 @@ def test_a_run(cluster: SmallCluster, hosts: Hosts) -> None:
         *(("drain", "node1"), ("return", "node1")),
     ]
     assert cluster.on("node1") == {"web1"}
-    outcomes = {one["host"]: one for one in json.loads(report.read_text())}
-    assert {name: one["result"] for name, one in outcomes.items()} == {
+    outcomes = {item["host"]: item for item in json.loads(report.read_text())}
+    assert {name: item["result"] for name, item in outcomes.items()} == {
         "node1": "done",
         "node2": "done",
         "node3": "nothing to do",
@@ -63,23 +63,23 @@ def test_a_run(cluster: SmallCluster, hosts: Hosts) -> None:
     assert again.count("changed=0 failed=0") == len(NAMES)
 
 
-def test_what_is_in_the_way_is_said_before_a_host_is_touched(
+def test_preflight_failures_are_reported_before_any_host_is_changed(
     cluster: SmallCluster, hosts: Hosts
 ) -> None:
     cluster.put("gpu1", "node3")
-    cluster.stuck["gpu1"] = "it has a device of its host"
+    cluster.unmovable["gpu1"] = "it has a device of its host"
     hosts.need_reboot(["node1", "node3"])
-    (hosts.root / "node2" / "guests").write_text("uuid-gpu1 on-its-way\n5b0e legacy\n")
+    (hosts.root / "node2" / "guests").write_text("uuid-gpu1 migrating\n5b0e legacy\n")
     code, done = hosts.run(blixard_after_tasks="nowhere.yml")
     assert code != 0
     assert (cluster.calls, hosts.reboots) == ([], [])
-    assert "files that are not there" in done
-    assert "node2: guests run there that are not Blixard's: legacy" in done
+    assert "missing task files" in done
+    assert "node2: guests that Blixard does not manage are running: legacy" in done
     assert "node3: VM gpu1: it has a device of its host" in done
 
 
 @pytest.mark.long
-def test_a_host_that_fails_ends_the_run_which_then_goes_on_there(
+def test_failed_host_stops_the_run_and_the_next_run_resumes_there(
     cluster: SmallCluster, hosts: Hosts
 ) -> None:
     cluster.put("web1", "node1")
@@ -89,24 +89,27 @@ def test_a_host_that_fails_ends_the_run_which_then_goes_on_there(
 
     code, done = hosts.run(blixard_before_tasks=str(tasks))
     assert code != 0
-    assert "Flash it: no such device. It takes VMs again." in done
+    assert "Flash it: no such device. The node is active again." in done
     assert re.search(r"node2 +not reached", done)
     assert ("drain", "node1") not in cluster.calls
 
     code, done = hosts.run(blixard_drained_tasks=str(tasks))
     assert code != 0
-    assert "no such device. It takes no VMs until: blixard node uncordon node1" in done
+    assert (
+        "no such device. The node stays cordoned until you run: blixard node uncordon node1" in done
+    )
     assert cluster.nodes["node1"]["state"] == "drained"
     assert hosts.reboots == []
 
-    # While node1 is out, node2 may have no room for its VMs: that is no reason not to go on.
+    # While node1 is drained, node2's VMs may not fit elsewhere. That must not block the resumed
+    # run.
     cluster.put("db1", "node2")
-    cluster.stuck["db1"] = "no other node has room"
-    code, said = hosts.run("--check")
-    assert code == 0, said
-    del cluster.stuck["db1"]
+    cluster.unmovable["db1"] = "no other node has room"
+    code, output = hosts.run("--check")
+    assert code == 0, output
+    del cluster.unmovable["db1"]
 
-    # It is also where the run is steered from: that one comes last, and the next run finishes it.
+    # Ansible now runs on node1, so node1 comes last and the next run returns it to service.
     code, done = hosts.run(blixard_steering_host="node1", blixard_last_words_seconds=0)
     assert code == 0, done
     assert re.search(r"node2 +done", done) and re.search(r"node1 +reboots", done)

@@ -1,4 +1,4 @@
-"""The same playbook with three daemons, whose guests are fake and whose hosts boot when told."""
+"""The rolling migration playbook against three daemons with fake guests and simulated reboots."""
 
 from __future__ import annotations
 
@@ -46,21 +46,21 @@ with socket.socket(socket.AF_UNIX) as line:
 
 def settings(root: Path, name: str, **cluster: object) -> s.Settings:
     (root / name / "data").mkdir(parents=True)
-    made = node_settings(root / name, name, bind_address=free_address(), **cluster)
-    p2p = replace(made.p2p, bind_address=ANY_PORT)
+    created = node_settings(root / name, name, bind_address=free_address(), **cluster)
+    p2p = replace(created.p2p, bind_address=ANY_PORT)
     backup = s.Backup(stores={"nas": str(root / "nas")})
-    return replace(made, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT), backup=backup)
+    return replace(created, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT), backup=backup)
 
 
 def is_ready(member: Member, role: MemberRole) -> bool:
-    """As the leader sees it, who does not know how far an agent is."""
+    """Return whether the leader sees the member as ready. The leader does not track agents."""
     if member.leads or role is MemberRole.VOTER:
         return member.votes and member.state is MemberState.READY
     return member.state is MemberState.UNKNOWN
 
 
 class Cluster:
-    """The daemons of the hosts, which share this process: fake guests go no further."""
+    """The daemons of all hosts. They share this process, because fake guests cannot leave it."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -71,7 +71,7 @@ class Cluster:
         self._daemons: dict[str, Daemon] = {}
 
     async def start(self, role: MemberRole) -> None:
-        """`role` is what all but the first are."""
+        """Start the daemons. All nodes except the first join with `role`."""
         first, *others = NAMES
         self._settings[first] = settings(self.root, first)
         founder = SeedNode(self.root, settings=self._settings[first])
@@ -86,11 +86,11 @@ class Cluster:
             self._daemons[name] = Daemon(self._settings[name])
             await self._daemons[name].start()
         async with AsyncClient(self.endpoints[first]) as client, asyncio.timeout(TIMEOUT_S):
-            while not all(is_ready(one, role) for one in (await client.members()).members):
-                await asyncio.sleep(0.1)  # a member tells when it is asked
+            while not all(is_ready(member, role) for member in (await client.members()).members):
+                await asyncio.sleep(0.1)  # member states can only be polled
 
     async def boot(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """A host's reboot: its daemon ends, and starts again once the caller has been answered."""
+        """Simulate a reboot: stop the daemon, reply to the caller, and start the daemon again."""
         here = Path((await reader.readline()).decode().strip())
         await self._daemons.pop(here.name).stop()
         (here / "boot").write_text(str(random.random()))
@@ -119,10 +119,10 @@ class Cluster:
 @pytest.fixture(params=[MemberRole.VOTER])
 async def cluster(request: pytest.FixtureRequest) -> AsyncIterator[Cluster]:
     with scratch_directory() as root:
-        made = Cluster(root)
-        await made.start(request.param)
-        yield made
-        await made.stop()
+        created = Cluster(root)
+        await created.start(request.param)
+        yield created
+        await created.stop()
 
 
 @pytest.fixture
@@ -135,18 +135,18 @@ async def hosts(cluster: Cluster, begin: Begin, tmp_path: Path) -> AsyncIterator
     server.close()
 
 
-class Schedule:
-    """A playbook that runs again and again, and has web1 on node1. `changes` are what it did."""
+class RecurringTask:
+    """Repeatedly applies a task that wants web1 on node1. `changes` records what the task did."""
 
     def __init__(self, endpoints: list[str]) -> None:
         self.changes: list[str] = []
         self.away: set[str] = set()
         self._client = Client(endpoints, timeout=60)
-        self._ends = threading.Event()
+        self._stopping = threading.Event()
 
     def run(self) -> None:
         params = options(VM, name="web1", state="started", node="node1", vcpus=1)
-        while not self._ends.wait(0.2):  # as often as somebody may run it
+        while not self._stopping.wait(0.2):  # simulates a frequently scheduled job
             try:
                 result = ensure(self._client, params, check_mode=False)
             except ApiError as error:
@@ -163,11 +163,11 @@ class Schedule:
             try:
                 yield
             finally:
-                self._ends.set()
+                self._stopping.set()
 
 
 async def put_vms(client: AsyncClient, root: Path) -> dict[str, str]:
-    """A VM at home on each node, which runs; the nodes by the VMs' names."""
+    """Start a VM on each node, and return a map of VM names to their home nodes."""
     disk = root / "disk.img"
     disk.write_bytes(b"x" * MIB)
     await client.upload_image(disk, "tiny", "1")
@@ -180,19 +180,19 @@ async def put_vms(client: AsyncClient, root: Path) -> dict[str, str]:
 
 
 async def running(client: AsyncClient) -> dict[str, str]:
-    """The nodes of the VMs that run, on nodes that take VMs."""
-    active = {one.name for one in (await client.nodes()).nodes if one.state is NodeState.ACTIVE}
+    """Return a map of the running VMs on active nodes to their nodes."""
+    active = {node.name for node in (await client.nodes()).nodes if node.state is NodeState.ACTIVE}
     vms = [vm for vm in await client.list_vms() if vm.status.state is VmState.RUNNING]
     return {vm.spec.name: vm.node for vm in vms if vm.node in active}
 
 
-async def test_a_run_that_is_killed_goes_on_when_it_is_started_again(
-    cluster: Cluster, hosts: Hosts
-) -> None:
-    """It is killed while the first host boots. Each host boots once, every VM runs on and comes
-    home, and a playbook that wants one there meanwhile has nothing to do.
+async def test_killed_run_resumes_when_it_is_started_again(cluster: Cluster, hosts: Hosts) -> None:
+    """The run is killed while the first host boots.
+
+    Each host boots once, every VM keeps running and returns to its home node, and a concurrent task
+    that pins a VM to its node changes nothing.
     """
-    schedule = Schedule(list(cluster.endpoints.values()))
+    schedule = RecurringTask(list(cluster.endpoints.values()))
     async with AsyncClient(cluster.endpoints["node1"], timeout=60) as client:
         at = await put_vms(client, cluster.root)
         hosts.need_reboot(NAMES)
@@ -202,25 +202,27 @@ async def test_a_run_that_is_killed_goes_on_when_it_is_started_again(
                 await cluster.booting.wait()
             hosts.kill(killed)
             cluster.may_boot.set()
-            code, said = await asyncio.to_thread(hosts.run)
-        assert code == 0, said
+            code, output = await asyncio.to_thread(hosts.run)
+        assert code == 0, output
         assert sorted(hosts.reboots) == list(NAMES)
         assert await running(client) == at
     assert schedule.changes == []
-    assert any("rolling migration" in why for why in schedule.away), schedule.away
+    assert any("rolling migration" in reason for reason in schedule.away), schedule.away
 
 
 @pytest.mark.parametrize("cluster", [MemberRole.AGENT], indirect=True)
 @pytest.mark.long
-async def test_two_agents_are_away_at_a_time(cluster: Cluster, hosts: Hosts) -> None:
-    """They are emptied one after the other, since the cluster does that with one node at a time."""
+async def test_two_agents_reboot_at_the_same_time(cluster: Cluster, hosts: Hosts) -> None:
+    """The agents are drained in sequence, because the cluster drains one node at a time."""
     cluster.may_boot.set()
     async with AsyncClient(cluster.endpoints["node1"], timeout=60) as client:
         at = await put_vms(client, cluster.root)
         hosts.need_reboot(["node2", "node3"])
-        code, said = await asyncio.to_thread(hosts.run, blixard_at_once=2)
-        assert code == 0, said
-        order = [said.index(words) for words in ("node2 is drained", "node3 is drained", "Reboot")]
-        assert max(order) == order[2], "both are empty before one boots"
+        code, output = await asyncio.to_thread(hosts.run, blixard_at_once=2)
+        assert code == 0, output
+        order = [
+            output.index(words) for words in ("node2 is drained", "node3 is drained", "Reboot")
+        ]
+        assert max(order) == order[2], "both nodes are drained before either reboots"
         assert sorted(hosts.reboots) == ["node2", "node3"]
         assert await running(client) == at

@@ -1,4 +1,4 @@
-"""The collection reaches a Unix socket through a real sshd, by the command ssh."""
+"""The collection reaches a Unix socket through the ssh command and a real sshd."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ LIST, UPLOAD = "VmService/ListVms", "VmImageService/UploadVmImage"
 
 
 @pytest.fixture
-def far(api: ApiServer) -> str:
+def ssh_endpoint(api: ApiServer) -> str:
     return "ssh://node1" + api.endpoint.removeprefix("unix://")
 
 
-def test_calls_share_a_login_and_a_lost_reply_is_asked_for_again(
-    home: SshHome, api: ApiServer, far: str
+def test_calls_share_a_connection_and_a_lost_reply_is_retried(
+    home: SshHome, api: ApiServer, ssh_endpoint: str
 ) -> None:
-    client = Client([far], token="blx_x")
+    client = Client([ssh_endpoint], token="blx_x")
     api.script(LIST, reply({"vms": []}), reply({"vms": []}), hang_up, reply({"vms": [1]}))
     assert client.call(LIST, {}) == {"vms": []}
     assert client.call(LIST, {}) == {"vms": []}
@@ -35,11 +35,13 @@ def test_calls_share_a_login_and_a_lost_reply_is_asked_for_again(
     client.close()
 
 
-def test_a_file_is_sent(home: SshHome, api: ApiServer, far: str, tmp_path: Path) -> None:
+def test_upload_works_over_ssh(
+    home: SshHome, api: ApiServer, ssh_endpoint: str, tmp_path: Path
+) -> None:
     content = bytes(range(256)) * 20_000
     (tmp_path / "disk").write_bytes(content)
     api.script(UPLOAD, reply({"changed": True}, close=True))
-    client = Client([far])
+    client = Client([ssh_endpoint])
     assert client.upload(UPLOAD, {}, str(tmp_path / "disk"), len(content)) == {"changed": True}
     assert api.requests[0].body == content
     client.close()
@@ -53,25 +55,27 @@ def test_a_file_is_sent(home: SshHome, api: ApiServer, far: str, tmp_path: Path)
         ("IdentityFile /nowhere", "unauthenticated", "Permission denied"),
     ],
 )
-def test_why_there_is_no_way_in(
-    home: SshHome, far: str, setting: str, code: str, words: str
+def test_ssh_failures_report_their_cause(
+    home: SshHome, ssh_endpoint: str, setting: str, code: str, words: str
 ) -> None:
     config, name = home.path / "config", setting.partition(" ")[0]
     kept = [line for line in config.read_text().splitlines() if not line.startswith(name)]
     config.write_text("\n".join([*kept, setting]))
     with pytest.raises(ApiError, match=words) as caught:
-        Client([far], retries=0).call(LIST, {})
+        Client([ssh_endpoint], retries=0).call(LIST, {})
     assert (caught.value.code, caught.value.try_next_endpoint) == (code, True)
 
 
-def test_nobody_listens_there(home: SshHome, tmp_path: Path) -> None:
+def test_missing_remote_socket_is_reported_as_unavailable(home: SshHome, tmp_path: Path) -> None:
     with pytest.raises(ApiError, match="is blixardd running there") as caught:
         Client([f"ssh://node1{tmp_path}/nothing"], retries=0).call(LIST, {})
     assert caught.value.code == "unavailable"
 
 
-def test_a_play(home: SshHome, api: ApiServer, far: str, play: Play) -> None:
+def test_playbook_falls_back_to_the_ssh_endpoint(
+    home: SshHome, api: ApiServer, ssh_endpoint: str, play: Play
+) -> None:
     api.script(LIST, reply({"vms": []}))
-    done = play([{"blixard.core.blixard_vm_info": {"endpoint": f"grpc://other,{far}"}}])
+    done = play([{"blixard.core.blixard_vm_info": {"endpoint": f"grpc://other,{ssh_endpoint}"}}])
     assert done.returncode == 0, done.stdout
     assert len(api.of(LIST)) == 1

@@ -1,4 +1,4 @@
-"""What people write where a text belongs, as ansible-playbook hands it on."""
+"""Non-string YAML values in string options, as ansible-playbook passes them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.cloud_init import network, user_data
 from tests.collection.conftest import Play
 
 APPLY = "VmService/ApplyVm"
-BOOK = """\
+PLAYBOOK = """\
 - hosts: all
   gather_facts: false
   vars:
@@ -42,9 +42,9 @@ def test_a_mapping_reaches_the_guest_as_yaml(
     api: ApiServer, play: Play, tmp_path: Path, transport: str
 ) -> None:
     api.script(APPLY, reply(applied(False, vm())))
-    book = tmp_path / "book.yml"
-    book.write_text(BOOK.replace("TRANSPORT", transport))
-    done = play(book, BLIXARD_ENDPOINT=api.endpoint)
+    playbook = tmp_path / "book.yml"
+    playbook.write_text(PLAYBOOK.replace("TRANSPORT", transport))
+    done = play(playbook, BLIXARD_ENDPOINT=api.endpoint)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "WARNING" not in done.stdout + done.stderr
     first, second, third = (request["spec"] for request in api.of(APPLY))
@@ -77,23 +77,30 @@ NUMBERS = """\
 """
 
 
-def test_what_yaml_made_of_a_text_is_said_and_refused_nowhere(
+def test_values_that_yaml_converted_cause_a_warning_but_are_accepted(
     api: ApiServer, play: Play, tmp_path: Path
 ) -> None:
     api.script("VmImageService/ApplyVmImage", reply(compared(seen=image())))
     api.script(APPLY, reply(applied(False, vm(), warnings=["user_data, line 3: a tab"])))
-    book = tmp_path / "book.yml"
-    book.write_text(NUMBERS.replace("SHA", "ab" * 32))
-    done = play(book, BLIXARD_ENDPOINT=api.endpoint)
+    playbook = tmp_path / "book.yml"
+    playbook.write_text(NUMBERS.replace("SHA", "ab" * 32))
+    done = play(playbook, BLIXARD_ENDPOINT=api.endpoint)
     assert done.returncode == 0, done.stdout + done.stderr
-    said = " ".join((done.stdout + done.stderr).split())
-    assert "version: it was given as a number and understood as the text '13.1'" in said
-    assert "metadata.release: it was given as a number and understood as the text '13.1'" in said
-    assert "description: it was given as a yes or no and understood as the text 'True'" in said
-    assert "nics[0].mac: it was given as a number" in said
-    assert "user_data, line 3: a tab" in said, "and what the daemon warns of"
-    assert "token: it was given as a number. Quote it" in said
-    assert "'1.5'" not in said
-    assert "vcpus:" not in said and "memory:" not in said
-    assert api.of("VmImageService/ApplyVmImage")[0]["version"] == "13.1", "as before"
+    output = " ".join((done.stdout + done.stderr).split())
+    assert "version: the value was given as a number and converted to the string '13.1'" in output
+    assert (
+        "metadata.release: the value was given as a number and converted to the string '13.1'"
+        in output
+    )
+    assert (
+        "description: the value was given as a boolean and converted to the string 'True'" in output
+    )
+    assert "nics[0].mac: the value was given as a number" in output
+    assert "user_data, line 3: a tab" in output, "the daemon's warnings are shown too"
+    assert "token: the value was given as a number. Quote the value" in output
+    assert "'1.5'" not in output
+    assert "vcpus:" not in output and "memory:" not in output
+    assert api.of("VmImageService/ApplyVmImage")[0]["version"] == "13.1", (
+        "the converted value is still sent"
+    )
     assert api.of(APPLY)[0]["spec"]["nics"][0]["mac"] == "52:54:00:12:34:56"

@@ -1,4 +1,4 @@
-"""Values as people type them: one table for the command, the collection and the settings."""
+"""Value formats: one table of cases for the CLI, the collection and the settings."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ REFUSALS = (typer.BadParameter, ApiError, BlixardError, SpellingError)
 PAGE = Path(__file__).parents[2] / "docs/reference/values.md"
 
 
-class Asks(str):
-    """Words of the refusal."""
+class Rejected(str):
+    """Marks an input as rejected. The string is part of the expected error message."""
 
     __slots__ = ()
 
@@ -54,26 +54,26 @@ SIZES = {
     "1.5GiB": 1536,
     "1T": 1 << 20,
     "0.0009765625GiB": 1,
-    "2GB": Asks("1000s or in 1024s: write GiB, as in 2GiB"),
-    "1,5G": Asks("thousands or a fraction"),
-    "1,024": Asks("thousands or a fraction"),
-    "0.3G": Asks("not a whole number of MiB"),
-    "2 gigs": Asks("'gigs' is not a unit"),
-    "\u201c2G\u201d": Asks("is not a size"),
-    "2G 512M": Asks("is not a size"),
+    "2GB": Rejected("powers of 1000 or of 1024): write GiB, as in 2GiB"),
+    "1,5G": Rejected("a thousands separator or a decimal mark"),
+    "1,024": Rejected("a thousands separator or a decimal mark"),
+    "0.3G": Rejected("not a whole number of MiB"),
+    "2 gigs": Rejected("'gigs' is not a unit"),
+    "\u201c2G\u201d": Rejected("is not a size"),
+    "2G 512M": Rejected("is not a size"),
 }
 TIMES = {
     **dict.fromkeys(("1h 30m", "1h30m", "1.5h", "90 min", "1 hour 30 minutes", "5400"), 5400),
     **dict.fromkeys(("90 s", "90s", "90", "1m 30s", "1M30S", "90000ms"), 90),
     "1 day": 86400,
-    "1:30": Asks("could be 1h30m or 1m30s"),
-    "1,5h": Asks("thousands or a fraction"),
-    "1 month": Asks("write days"),
-    "1h 30": Asks("is not a duration"),
-    "1.5s": Asks("not a whole number of seconds"),
-    "5 parsecs": Asks("'parsecs' is not a unit of time"),
+    "1:30": Rejected("could be 1h30m or 1m30s"),
+    "1,5h": Rejected("a thousands separator or a decimal mark"),
+    "1 month": Rejected("use days"),
+    "1h 30": Rejected("is not a duration"),
+    "1.5s": Rejected("not a whole number of seconds"),
+    "5 parsecs": Rejected("'parsecs' is not a unit of time"),
 }
-RATES = {"100": 100, "100M": 100, "100 MiB/s": 100, "1G/s": 1024, "100Mb/s": Asks("write MiB")}
+RATES = {"100": 100, "100M": 100, "100 MiB/s": 100, "1G/s": 1024, "100Mb/s": Rejected("write MiB")}
 MACS = dict.fromkeys(
     ("52:54:00:AA:BB:CC", "52-54-00-aa-bb-cc", "5254.00aa.bbcc", "525400AABBCC"),
     "52:54:00:aa:bb:cc",
@@ -88,12 +88,12 @@ ENDPOINTS = {
     "https://fd00::1:18443": "https://[fd00::1]:18443",
     "https://fd00:0:0:0:0:0:0:1:8443": "https://[fd00:0:0:0:0:0:0:1]:8443",
     "https://fe80::1%eth0:8443": "https://[fe80::1%eth0]:8443",
-    "https://fd00::1:8443": Asks("write [fd00::1]:8443 or [fd00::1:8443]"),
+    "https://fd00::1:8443": Rejected("write [fd00::1]:8443 or [fd00::1:8443]"),
 }
-PLACES = {
+ADDRESSES = {
     "[fd00::1]:7002": "[fd00::1]:7002",
     "fd00::1:17002": "[fd00::1]:17002",
-    "fd00::1:7002": Asks("write [fd00::1]:7002 or [fd00::1:7002]"),
+    "fd00::1:7002": Rejected("write [fd00::1]:7002 or [fd00::1:7002]"),
 }
 PAIRS = dict.fromkeys(("a=b,c=d", "a=b, c=d"), {"a": "b", "c": "d"})  # noqa: RUF024 - only read
 
@@ -109,7 +109,7 @@ def setting(name: str) -> Reader:
 
 
 def task(args: Mapping[str, object]) -> tuple[dict[str, Any], list[str]]:
-    """The options that the module blixard_vm has of a task's arguments, and the warnings."""
+    """Return the validated blixard_vm options and the warnings for a task's arguments."""
     spec = _argspec.VM["argument_spec"]
     texts, warnings = coerce_strings(spec, {"name": "web1", **args})
     typed, more = normalize_options(spec, texts)
@@ -119,7 +119,7 @@ def task(args: Mapping[str, object]) -> tuple[dict[str, Any], list[str]]:
     return checked.validated_parameters, warnings + more
 
 
-def sent(**args: object) -> dict[str, Any]:
+def build_request(**args: object) -> dict[str, Any]:
     request: dict[str, Any] = _vm._request(task(args)[0], check_mode=False)
     return request
 
@@ -138,7 +138,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
         SIZES,
         {
             "command": values.size_mib,
-            "collection": lambda text: sent(memory=text)["spec"]["memory_mib"],
+            "collection": lambda text: build_request(memory=text)["spec"]["memory_mib"],
             "settings": setting("audit.keep_mb"),
         },
     ),
@@ -146,7 +146,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
         TIMES,
         {
             "command": values.seconds,
-            "collection": lambda text: sent(stop_timeout=text)["stop_timeout_seconds"],
+            "collection": lambda text: build_request(stop_timeout=text)["stop_timeout_seconds"],
             "collection's ttl": lambda text: _text.seconds("ttl", text),
             "settings": setting("vm.stop_timeout_seconds"),
         },
@@ -163,7 +163,9 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
         MACS,
         {
             "command": lambda text: network.parse_nic(f"network=nat, mac={text}").mac,
-            "collection": lambda text: sent(nics=[{"mac": text}])["spec"]["nics"][0]["mac"],
+            "collection": lambda text: build_request(nics=[{"mac": text}])["spec"]["nics"][0][
+                "mac"
+            ],
             "API": mac_of_api,
         },
     ),
@@ -175,7 +177,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
         },
     ),
     (
-        PLACES,
+        ADDRESSES,
         {"command": values.host_and_port, "settings": setting("cluster.advertise_address")},
     ),
     (
@@ -183,7 +185,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
             **dict.fromkeys(("02:30", "2.30"), ("02:30",)),
             **dict.fromkeys(("2:30 pm", "14h30"), ("14:30",)),
             "noon": ("12:00",),
-            "24:00": Asks("write 00:00"),
+            "24:00": Rejected("write 00:00"),
         },
         {"API": lambda text: times_of_day.times([text])},
     ),
@@ -193,7 +195,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
             "sat,sun": ("sat", "sun"),
             **dict.fromkeys(("mon-fri", "weekdays"), ("mon", "tue", "wed", "thu", "fri")),
             "daily": (),
-            "1": Asks("from Sunday or from Monday"),
+            "1": Rejected("can start on Sunday or on Monday"),
         },
         {"API": lambda text: times_of_day.weekdays([text])},
     ),
@@ -203,7 +205,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
             "US/Eastern": "America/New_York",
             "new york": "America/New_York",
             "UTC": "UTC",
-            **dict.fromkeys(("CEST", "+02:00"), Asks("Europe/Berlin")),
+            **dict.fromkeys(("CEST", "+02:00"), Rejected("Europe/Berlin")),
         },
         {"API": zone_name},
     ),
@@ -211,7 +213,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
         PAIRS,
         {
             "command": labels_of_command,
-            "collection": lambda text: sent(labels=text)["spec"]["labels"],
+            "collection": lambda text: build_request(labels=text)["spec"]["labels"],
             "settings": setting("node.labels"),
         },
     ),
@@ -219,37 +221,37 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
 
 
 @pytest.mark.parametrize(
-    ("text", "meant", "readers"),
+    ("text", "expected", "readers"),
     [
-        pytest.param(text, meant, readers, id=ascii(text))
+        pytest.param(text, expected, readers, id=ascii(text))
         for cases, readers in TABLE
-        for text, meant in cases.items()
+        for text, expected in cases.items()
     ],
 )
 def test_a_value_means_the_same_everywhere(
-    text: str, meant: object, readers: dict[str, Reader]
+    text: str, expected: object, readers: dict[str, Reader]
 ) -> None:
     for where, read in readers.items():
-        if isinstance(meant, Asks):
-            with pytest.raises(REFUSALS, match=re.escape(meant)):
+        if isinstance(expected, Rejected):
+            with pytest.raises(REFUSALS, match=re.escape(expected)):
                 read(text)
         else:
-            assert read(text) == meant, where
+            assert read(text) == expected, where
 
 
-def test_the_page_has_no_example_that_is_not_in_the_table() -> None:
+def test_every_documented_example_is_in_the_table() -> None:
     rows = PAGE.read_text().partition("## Values")[2].partition("\n\n|")[2].partition("\n\n")[0]
-    cases = {text: meant for one, _ in TABLE for text, meant in one.items()}
+    cases = {text: expected for item, _ in TABLE for text, expected in item.items()}
     assert rows.count("\n") > 6
     for row in rows.splitlines()[2:]:
-        _, _, taken, asked, _ = row.split("|")
-        for cell, asks in ((taken, False), (asked, True)):
+        _, _, taken, requested, _ = row.split("|")
+        for cell, is_rejected in ((taken, False), (requested, True)):
             for text in re.findall("`([^`]+)`", cell):
-                assert isinstance(cases[text], Asks) == asks, text
+                assert isinstance(cases[text], Rejected) == is_rejected, text
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "meant"),
+    ("name", "text", "expected"),
     [
         ("transport.http.max_body_size", "8 MiB", 8 << 20),
         ("transport.http.max_body_size", "8192", 8192),
@@ -264,8 +266,8 @@ def test_the_page_has_no_example_that_is_not_in_the_table() -> None:
         ("consensus.etcd.endpoints", "HTTPS://e1:2379/", ("https://e1:2379",)),
     ],
 )
-def test_a_setting_counts_in_its_own_unit(name: str, text: str, meant: object) -> None:
-    assert setting(name)(text) == meant
+def test_setting_is_converted_to_its_own_unit(name: str, text: str, expected: object) -> None:
+    assert setting(name)(text) == expected
 
 
 def test_a_setting_is_never_rounded() -> None:
@@ -274,7 +276,7 @@ def test_a_setting_is_never_rounded() -> None:
 
 
 def test_every_option_that_counts_seconds_takes_a_duration() -> None:
-    specs = [one["argument_spec"] for one in vars(_argspec).values() if _is_spec(one)]
+    specs = [var["argument_spec"] for var in vars(_argspec).values() if _is_spec(var)]
     timed = [
         (spec, name)
         for spec in specs
@@ -296,11 +298,13 @@ def variables(file: Path) -> Any:
 
 
 @pytest.mark.parametrize("mac", ["52:54:00:11:22:33", "72:54:00:11:22:33", "525400112233"])
-def test_a_mac_that_yaml_takes_for_a_number(tmp_path: Path, mac: str) -> None:
+def test_mac_that_yaml_parses_as_a_number_is_restored(tmp_path: Path, mac: str) -> None:
     (tmp_path / "vars.yml").write_text(f"nics: [{{mac: {mac}}}]\n")
-    given = variables(tmp_path / "vars.yml")
-    assert isinstance(given["nics"][0]["mac"], int)
-    assert sent(**given)["spec"]["nics"][0]["mac"].replace(":", "") == mac.replace(":", "")
+    options = variables(tmp_path / "vars.yml")
+    assert isinstance(options["nics"][0]["mac"], int)
+    assert build_request(**options)["spec"]["nics"][0]["mac"].replace(":", "") == mac.replace(
+        ":", ""
+    )
 
 
 BY_ANSIBLE = "refused by Ansible"
@@ -316,8 +320,10 @@ nics:
 """
 
 
-async def test_variables_of_a_playbook_as_they_are_saved(tmp_path: Path) -> None:
-    """Messages name the option. What Ansible cannot read as YAML in UTF-8 never gets here."""
+async def test_variable_files_are_parsed_correctly_in_every_encoding_variant(
+    tmp_path: Path,
+) -> None:
+    """Errors name the option. Ansible itself rejects files that are not YAML in UTF-8."""
     file = tmp_path / "vars.yml"
 
     async def read(data: bytes) -> object:
@@ -336,5 +342,5 @@ async def test_variables_of_a_playbook_as_they_are_saved(tmp_path: Path) -> None
 
     option = r"(?i).*\b(memory|description|stop_timeout|labels|lan|nics|mac)\b"
     wrong = await misparsed_variants(VARIABLES, read, comment="#", fields=option)
-    assert [one for one in wrong if not one.endswith(BY_ANSIBLE)] == []
-    assert not [one for one in wrong if one.startswith(("UTF-8 with a mark", "CR", "blank"))]
+    assert [item for item in wrong if not item.endswith(BY_ANSIBLE)] == []
+    assert not [item for item in wrong if item.startswith(("UTF-8 with a mark", "CR", "blank"))]

@@ -43,7 +43,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     if mounted.returncode:
         pytest.skip(f"cannot mount a tmpfs here: {mounted.stderr.strip()}")
     yield mount_point
-    # Lazily: a test that failed may still have a file open there.
+    # Unmount lazily, because a failed test may still have a file open.
     subprocess.run(["umount", "--lazy", str(mount_point)], check=True)
 
 

@@ -1,4 +1,4 @@
-"""The store when the disk is full, the process is killed, or the caller goes away."""
+"""The store when the disk is full, the process is killed, or the caller is cancelled."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ async def test_an_upload_too_large_for_the_disk_is_refused_at_once(small_disk: P
     assert str(store.root) in caught.value.message
 
 
-async def test_a_disk_that_fills_up_meanwhile(small_disk: Path, files_below: FilesBelow) -> None:
+async def test_disk_full_during_an_upload_releases_the_space(
+    small_disk: Path, files_below: FilesBelow
+) -> None:
     store = ImageStore(small_disk / "store")
     await store.open()
     before = open_descriptors()
@@ -46,11 +48,11 @@ async def test_a_disk_that_fills_up_meanwhile(small_disk: Path, files_below: Fil
     assert isinstance(e.value.__cause__, OSError)
     (small_disk / "other").unlink()
     assert files_below(small_disk) == []
-    assert os.statvfs(small_disk).f_bavail == free, "the space is not given back"
+    assert os.statvfs(small_disk).f_bavail == free, "the space was not released"
     assert open_descriptors() == before
 
 
-async def test_a_path_import_that_fills_the_disk(
+async def test_path_import_counts_only_allocated_bytes_against_the_disk(
     small_disk: Path, tmp_path: Path, files_below: FilesBelow
 ) -> None:
     store = ImageStore(small_disk / "store")
@@ -62,14 +64,14 @@ async def test_a_path_import_that_fills_the_disk(
         await store.import_fd(fd)
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
     os.truncate(source, 0)
-    os.truncate(source, 500 * MIB)  # far longer than the disk, and takes nothing
+    os.truncate(source, 500 * MIB)  # sparse: larger than the disk, but needs no space
     image = await store.import_fd(fd)
     os.close(fd)
     assert (image.size_bytes, image.allocated_bytes) == (500 * MIB, 0)
     assert files_below(small_disk / "store" / "partial") == []
 
 
-async def test_a_directory_that_cannot_be_used(tmp_path: Path) -> None:
+async def test_unusable_store_directory_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
     with pytest.raises(BlixardError, match="cannot open the image store") as caught:
         await ImageStore(tmp_path / "file").open()
@@ -94,7 +96,7 @@ asyncio.run(main())
 """
 
 
-async def test_what_a_killed_import_left_is_removed_and_a_live_one_is_not(
+async def test_open_removes_files_of_killed_imports_but_not_of_live_imports(
     store: ImageStore, files_below: FilesBelow
 ) -> None:
     async with await store.begin(size=None) as live:
@@ -140,7 +142,7 @@ async def test_a_cancelled_import_leaves_nothing(
 async def test_cancelling_an_upload_at_any_point_leaves_all_or_nothing(
     store: ImageStore, files_below: FilesBelow, hops: int
 ) -> None:
-    """The task is cancelled after some turns of the loop, twice in a row at that."""
+    """The task is cancelled twice in a row, after a varying number of loop iterations."""
 
     async def upload() -> None:
         async with await store.begin(size=2 * MIB) as upload:

@@ -72,7 +72,7 @@ async def test_an_upload_is_found_under_its_hash(
     ]
 
 
-async def test_modes_let_another_uid_through_but_not_list(
+async def test_other_users_can_read_images_but_not_list_them(
     store: ImageStore,
 ) -> None:
     previous = os.umask(0o077)
@@ -103,7 +103,7 @@ async def test_the_same_content_twice_is_one_file(store: ImageStore) -> None:
     assert len(await store.list()) == 2
 
 
-async def test_many_uploads_at_once_stay_apart(store: ImageStore) -> None:
+async def test_concurrent_uploads_do_not_interfere(store: ImageStore) -> None:
     contents = [os.urandom(MIB + number) for number in range(12)]
     images = await asyncio.gather(*(put(store, content) for content in contents))
     assert [image.sha256 for image in images] == [sha256(content) for content in contents]
@@ -112,26 +112,26 @@ async def test_many_uploads_at_once_stay_apart(store: ImageStore) -> None:
 
 
 @pytest.mark.parametrize(
-    ("announced", "field", "message"),
+    ("declared", "field", "message"),
     [
         (
             {"size": 4, "expected_sha256": "0" * 64},
             "sha256",
             f"expected {'0' * 64}, the content has {sha256(b'disk')}",
         ),
-        ({"size": 3}, "size", "3 bytes were announced; 4 or more"),
-        ({"size": 5}, "size", "5 bytes were announced, 4 arrived"),
-        ({"size": 4, "declared_format": "qcow2"}, "format", "declared qcow2"),
+        ({"size": 3}, "size", "declared size is 3 bytes, but at least 4"),
+        ({"size": 5}, "size", "declared size is 5 bytes, but only 4 bytes were received"),
+        ({"size": 4, "declared_format": "qcow2"}, "format", "declared format is qcow2"),
     ],
 )
-async def test_what_contradicts_the_announcement_is_refused(
+async def test_content_that_contradicts_the_declaration_is_refused(
     store: ImageStore,
     files_below: FilesBelow,
-    announced: dict[str, Any],
+    declared: dict[str, Any],
     field: str,
     message: str,
 ) -> None:
-    upload = await store.begin(**announced)
+    upload = await store.begin(**declared)
     with pytest.raises(BlixardError, match=message) as caught:
         await upload.write(b"disk")
         await upload.commit()
@@ -143,7 +143,7 @@ async def test_what_contradicts_the_announcement_is_refused(
     assert ended.value.code is Code.FAILED_PRECONDITION
 
 
-async def test_an_upload_is_refused_at_its_first_bytes(
+async def test_unsupported_format_is_refused_at_the_first_bytes(
     store: ImageStore, files_below: FilesBelow
 ) -> None:
     upload = await store.begin(size=MIB)
@@ -153,7 +153,7 @@ async def test_an_upload_is_refused_at_its_first_bytes(
     assert files_below(store.root) == []
 
 
-async def test_bad_requests_are_refused_before_a_byte(
+async def test_invalid_requests_are_refused_before_any_data(
     store: ImageStore, files_below: FilesBelow
 ) -> None:
     requests: list[tuple[str, dict[str, Any]]] = [
@@ -252,9 +252,7 @@ async def test_a_source_that_changes_while_it_is_read_is_refused(
     assert files_below(store.root) == []
 
 
-async def test_what_is_not_a_regular_file_is_not_imported(
-    store: ImageStore, tmp_path: Path
-) -> None:
+async def test_only_regular_files_are_imported(store: ImageStore, tmp_path: Path) -> None:
     for path in (tmp_path, Path("/dev/zero")):
         with opened(path) as fd, pytest.raises(BlixardError, match="regular file") as caught:
             await store.import_fd(fd)
@@ -343,7 +341,7 @@ async def test_the_file_is_durable_before_its_name_and_the_name_before_success(
     assert store.path(image.sha256).exists()
 
 
-async def test_a_begin_that_fails_gives_its_promise_back(tmp_path: Path) -> None:
+async def test_failed_begin_releases_its_reservation(tmp_path: Path) -> None:
     store = ImageStore(tmp_path / "store", max_bytes=MIB)
     await store.open()
     (store.root / "partial").rmdir()
@@ -354,32 +352,32 @@ async def test_a_begin_that_fails_gives_its_promise_back(tmp_path: Path) -> None
     await put(store, os.urandom(MIB))
 
 
-async def test_a_damaged_image_is_named_left_out_and_replaced(store: ImageStore) -> None:
-    sound, damaged = await put(store, b"sound"), await put(store, b"damaged" * 1000)
+async def test_damaged_image_is_reported_omitted_and_replaceable(store: ImageStore) -> None:
+    intact, damaged = await put(store, b"sound"), await put(store, b"damaged" * 1000)
     os.truncate(store.path(damaged.sha256), 0)
     with pytest.raises(BlixardError, match="is damaged") as caught:
         await store.get(damaged.sha256)
     assert caught.value.code is Code.INTERNAL
     with capture_logs([PositionalArgumentsFormatter()]) as logs:
-        assert await store.list() == (sound,)
+        assert await store.list() == (intact,)
     assert any(damaged.sha256 in entry["event"] for entry in logs)
     assert await put(store, b"damaged" * 1000) == damaged
     assert store.path(damaged.sha256).read_bytes() == b"damaged" * 1000
 
 
-async def test_the_limit_of_the_store(tmp_path: Path) -> None:
+async def test_store_size_limit_is_enforced(tmp_path: Path) -> None:
     store = ImageStore(tmp_path / "store", max_bytes=4 * MIB)
     await store.open()
     image = await put(store, os.urandom(3 * MIB))
-    with pytest.raises(BlixardError, match="may take 4194304 bytes") as caught:
+    with pytest.raises(BlixardError, match="is limited to 4194304 bytes") as caught:
         await store.begin(size=2 * MIB)
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
     async with await store.begin(size=None) as unknown:
         await unknown.write(os.urandom(MIB))
-        with pytest.raises(BlixardError, match="may take 4194304 bytes"):
+        with pytest.raises(BlixardError, match="is limited to 4194304 bytes"):
             await unknown.write(b"one more")
     async with await store.begin(size=MIB), asyncio.timeout(60):
-        with pytest.raises(BlixardError, match=", 0 bytes left"):
+        with pytest.raises(BlixardError, match=", 0 bytes available"):
             await store.begin(size=1)
     await store.delete(image.sha256)
     await put(store, os.urandom(4 * MIB))

@@ -11,8 +11,8 @@ import pytest
 from tests.support.programs.daemon import ROOT
 
 FILE = ROOT / "constraints" / f"python{sys.version_info[0]}.{sys.version_info[1]}.txt"
-FREE = {"blixard", "libvirt-python", "pip", "setuptools"}
-"""The project itself, what follows the host's libvirt, and what a new environment comes with."""
+UNPINNED = {"blixard", "libvirt-python", "pip", "setuptools"}
+"""Not pinned: the project, libvirt-python (which follows the host), and the venv's own tools."""
 
 
 def canonical(name: str) -> str:
@@ -23,6 +23,9 @@ def canonical(name: str) -> str:
 def test_every_installed_package_has_its_tested_version() -> None:
     lines = [line.partition("==") for line in FILE.read_text().splitlines()]
     tested = {canonical(name): version for name, _, version in lines}
-    installed = {canonical(one.metadata["Name"]): one.version for one in distributions()}
-    found = {name: version for name, version in installed.items() if name not in FREE}
+    installed = {
+        canonical(distribution.metadata["Name"]): distribution.version
+        for distribution in distributions()
+    }
+    found = {name: version for name, version in installed.items() if name not in UNPINNED}
     assert found == tested, "after a change of dependencies run scripts/lock"

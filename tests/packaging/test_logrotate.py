@@ -1,4 +1,4 @@
-"""packaging/logrotate.d/blixard, carried out by logrotate on logs that QEMU writes itself."""
+"""packaging/logrotate.d/blixard, run by logrotate on logs that QEMU writes directly."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ LIMIT = 4 << 20
 
 
 @pytest.mark.skipif(shutil.which("logrotate") is None, reason="logrotate is not installed")
-@pytest.mark.skipif(os.geteuid() != 0, reason="it changes to root")
-def test_a_large_log_is_cut_and_read_on(tmp_path: Path) -> None:
+@pytest.mark.skipif(os.geteuid() != 0, reason="logrotate switches to root")
+def test_large_log_is_truncated_and_readers_continue(tmp_path: Path) -> None:
     logs = [tmp_path / "vms" / name / "console.log" for name in ("large", "small")]
     for log in logs:
         log.parent.mkdir(parents=True)
@@ -26,7 +26,7 @@ def test_a_large_log_is_cut_and_read_on(tmp_path: Path) -> None:
     shipped = (ROOT / "packaging" / "logrotate.d" / "blixard").read_text()
     assert "/var/lib/blixard/" in shipped
     config.write_text(shipped.replace("/var/lib/blixard/", f"{tmp_path}/"))
-    config.chmod(0o644)  # logrotate takes no file that others may write
+    config.chmod(0o644)  # logrotate ignores files that others can write
     small.write_bytes(b"s" * (LIMIT // 2))
     reader = LogReader(large)
     seen = written = b""
@@ -39,11 +39,11 @@ def test_a_large_log_is_cut_and_read_on(tmp_path: Path) -> None:
                 seen += more
             subprocess.run(["logrotate", "--state", tmp_path / "state", config], check=True)
             assert large.stat().st_size == 0
-            assert reader.read() == b""  # the cut is a change as well, and wakes a reader
+            assert reader.read() == b""  # truncation also counts as a change and wakes a reader
     assert seen == written
     kept = sorted(path.name for path in large.parent.iterdir())
     assert kept == ["console.log", *(f"console.log.{number}" for number in (1, 2, 3))]
     assert small.stat().st_size == LIMIT // 2
     late = LogReader(large)
-    assert late.read()[:1] == b"D", "the oldest that is left"
+    assert late.read()[:1] == b"D", "a new reader starts at the oldest retained log"
     late.close()

@@ -1,4 +1,4 @@
-"""The collection's roles, as far as no host is needed."""
+"""The parts of the collection's roles that run without a real host."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SETTINGS = {
 
 
 @pytest.mark.programs
-def test_settings_of_every_kind_arrive(tmp_path: Path) -> None:
+def test_template_renders_settings_of_every_type(tmp_path: Path) -> None:
     written, variables = tmp_path / "blixard.toml", tmp_path / "variables.json"
     variables.write_text(json.dumps({"blixard_settings": SETTINGS}))
     source = ROLES / "node" / "templates" / "blixard.toml.j2"
@@ -51,7 +51,7 @@ def test_settings_of_every_kind_arrive(tmp_path: Path) -> None:
 
 
 @pytest.mark.programs
-def test_the_unit_is_opened_for_stores_that_it_would_close(tmp_path: Path) -> None:
+def test_unit_override_makes_protected_backup_stores_writable(tmp_path: Path) -> None:
     written, variables = tmp_path / "backups.conf", tmp_path / "variables.json"
     stores = {"nas": "/mnt/nas", "here": "/var/backups/für 100%", "other": "/optional"}
     variables.write_text(json.dumps({"blixard_settings": {"backup": {"stores": stores}}}))
@@ -70,7 +70,9 @@ def test_the_unit_is_opened_for_stores_that_it_would_close(tmp_path: Path) -> No
     assert lines[1:] == ["[Service]", 'ReadWritePaths="-/var/backups/für 100%%"']
 
 
-def test_a_play_goes_on_when_the_daemon_serves(daemon: DaemonProcess, tmp_path: Path) -> None:
+def test_readiness_check_passes_when_the_daemon_is_serving(
+    daemon: DaemonProcess, tmp_path: Path
+) -> None:
     play = tmp_path / "play.yml"
     variables = {"blixard_socket": str(daemon.run_dir / "api.sock")}
     tasks = [{"ansible.builtin.include_tasks": str(ROLES / "node" / "tasks" / "ready.yml")}]
@@ -85,7 +87,7 @@ def test_a_play_goes_on_when_the_daemon_serves(daemon: DaemonProcess, tmp_path: 
 
 
 def install(tmp_path: Path, home: Path, **variables: str) -> str:
-    """What is said where the node's role installs a wheel beside ``home`` into that directory."""
+    """Run the node role's installation of a wheel into ``home``, and return the output."""
     play = tmp_path / "play.yml"
     chosen = {
         "ansible_python_interpreter": sys.executable,
@@ -116,20 +118,20 @@ def install(tmp_path: Path, home: Path, **variables: str) -> str:
 
 
 @pytest.mark.programs
-def test_the_password_of_a_package_index_is_shown_to_nobody(tmp_path: Path) -> None:
+def test_package_index_password_is_not_logged(tmp_path: Path) -> None:
     pip, seen = tmp_path / "bin" / "pip", tmp_path / "seen"
     pip.parent.mkdir()
     pip.write_text(f'#!/bin/sh\necho "$PIP_INDEX_URL" > {seen}\nexit 1\n')
     pip.chmod(0o755)
     index = "https://ci:correct-horse@packages.example/simple"
-    said = install(tmp_path, tmp_path, blixard_index_url=index)
-    assert seen.read_text().strip() == index, said
-    assert "correct-horse" not in said
+    output = install(tmp_path, tmp_path, blixard_index_url=index)
+    assert seen.read_text().strip() == index, output
+    assert "correct-horse" not in output
 
 
 @pytest.mark.programs
 def test_libvirt_gets_the_hook_of_the_installed_version(tmp_path: Path) -> None:
-    """And none of a version that has none: it could start nothing."""
+    """A version without a hook removes the hook, which would prevent guests from starting."""
     wheel, hook = tmp_path / "1" / "share" / "blixard", tmp_path / "qemu.d" / "blixard"
     shutil.copytree(ROOT / "packaging" / "libvirt", wheel / "libvirt")
     systemctl, seen = tmp_path / "bin" / "systemctl", tmp_path / "seen"
@@ -170,7 +172,7 @@ def test_libvirt_gets_the_hook_of_the_installed_version(tmp_path: Path) -> None:
 
 
 def write_wheel(directory: Path, name: str, version: str, *needs: str, **shared: str) -> None:
-    """A wheel without a module, with its needs, and with shared data below share/blixard."""
+    """Write a wheel that has no modules, only dependencies and shared data."""
     directory.mkdir(parents=True, exist_ok=True)
     info = f"{name}-{version}.dist-info"
     files = {
@@ -191,7 +193,7 @@ def write_wheel(directory: Path, name: str, version: str, *needs: str, **shared:
 @pytest.mark.parametrize(
     ("tested", "installed"), [("1", "1"), pytest.param("3", "2", marks=pytest.mark.long)]
 )
-def test_what_was_tested_is_installed_where_the_index_has_it(
+def test_tested_versions_are_installed_if_the_index_has_them(
     tmp_path: Path, tested: str, installed: str
 ) -> None:
     home, index = tmp_path / "opt" / "1", tmp_path / "index"
@@ -202,22 +204,22 @@ def test_what_was_tested_is_installed_where_the_index_has_it(
         for minor in range(11, 20)
     }
     write_wheel(home.parent, "blixard", "1", "dependable", **constraints)
-    links = "".join(f"<a href={one.name}>x</a>" for one in (index / "dependable").iterdir())
+    links = "".join(f"<a href={item.name}>x</a>" for item in (index / "dependable").iterdir())
     (index / "dependable" / "index.html").write_text(links)
-    said = install(tmp_path, home, blixard_index_url=index.as_uri())
-    found = [one.name for one in home.glob("lib/python3.*/site-packages/dependable-*")]
-    assert found == [f"dependable-{installed}.dist-info"], said
-    assert (home / "installed.whl").exists(), said
+    output = install(tmp_path, home, blixard_index_url=index.as_uri())
+    found = [path.name for path in home.glob("lib/python3.*/site-packages/dependable-*")]
+    assert found == [f"dependable-{installed}.dist-info"], output
+    assert (home / "installed.whl").exists(), output
 
 
 @pytest.mark.slow
-def test_the_wheel_names_the_versions_that_were_tested(tmp_path: Path) -> None:
+def test_wheel_contains_the_constraints_files(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir"]
     subprocess.run([*command, tmp_path, ROOT], check=True)
     (wheel,) = tmp_path.iterdir()
     with zipfile.ZipFile(wheel) as opened:
         names = {Path(name).name for name in opened.namelist() if "/blixard/constraints/" in name}
-    assert names == {one.name for one in (ROOT / "constraints").iterdir()}
+    assert names == {item.name for item in (ROOT / "constraints").iterdir()}
 
 
 @pytest.mark.programs

@@ -1,4 +1,4 @@
-"""The packaged systemd files, judged by systemd itself."""
+"""The packaged systemd files, checked by systemd's own tools."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def run(*command: str | Path) -> str:
 
 
 @needs("systemd-analyze")
-def test_exposure_of_the_unit() -> None:
-    # Tenths; a service without any confinement has 96.
+def test_unit_exposure_score_is_below_the_threshold() -> None:
+    # The threshold is in tenths. An unconfined service scores 96.
     run("systemd-analyze", "security", "--offline=true", "--threshold=35", UNIT)
 
 
@@ -42,11 +42,11 @@ def test_unit_is_well_formed(tmp_path: Path) -> None:
     text = UNIT.read_text().replace("/usr/bin/blixardd", str(program))
     unit = tmp_path / UNIT.name
     unit.write_text(text)
-    said = run("systemd-analyze", "verify", "--man=no", unit)
-    assert [line for line in said.splitlines() if UNIT.name in line] == []
+    output = run("systemd-analyze", "verify", "--man=no", unit)
+    assert [line for line in output.splitlines() if UNIT.name in line] == []
 
 
-def test_unit_keeps_what_the_probe_of_kvm_needs() -> None:
+def test_unit_allows_the_kvm_probe() -> None:
     settings = [line for line in UNIT.read_text().splitlines() if not line.startswith("#")]
     assert "DeviceAllow=/dev/kvm rw" in settings
     assert not any(
@@ -54,8 +54,8 @@ def test_unit_keeps_what_the_probe_of_kvm_needs() -> None:
     )
 
 
-def test_the_unit_says_which_boot_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    """libvirt's hook compares it with what the host shows, which the sandbox may not."""
+def test_unit_passes_the_boot_id(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The libvirt hook compares the ID with the host's, which the sandbox may hide."""
     setting = next(line for line in UNIT.read_text().splitlines() if line.endswith("=%b"))
     name = setting.removeprefix("Environment=").removesuffix("=%b")
     monkeypatch.setenv(name, "db202a7736e44410aafd6909d4cfb7f6")
@@ -65,7 +65,7 @@ def test_the_unit_says_which_boot_it_is(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @needs("systemd-sysusers")
-def test_sysusers_makes_the_group_and_the_user_for_images(tmp_path: Path) -> None:
+def test_sysusers_creates_the_group_and_the_image_user(tmp_path: Path) -> None:
     (tmp_path / "etc").mkdir()
     run("systemd-sysusers", f"--root={tmp_path}", PACKAGING / "sysusers.d" / "blixard.conf")
     assert (tmp_path / "etc" / "group").read_text().startswith("blixard:")
@@ -74,13 +74,13 @@ def test_sysusers_makes_the_group_and_the_user_for_images(tmp_path: Path) -> Non
 
 
 def confined(unit: dict[str, str]) -> tuple[str, ...]:
-    """What runs a command with the capabilities that the unit has."""
+    """Return a command prefix that applies the unit's capability limits."""
     kept = [name.removeprefix("CAP_").lower() for name in unit["CapabilityBoundingSet"].split()]
     bounds = ",".join(["-all", *(f"+{name}" for name in kept)])
     return "setpriv", f"--bounding-set={bounds}", "--inh-caps=-all", "--no-new-privs"
 
 
-SANDBOXED = """
+SANDBOX_SCRIPT = """
 import asyncio, os, sys
 from pathlib import Path
 from blixard.security.sandbox import Identity, Limits, Sandbox
@@ -96,7 +96,7 @@ async def main(directory):
     try:
         await sandbox.run("sleep", ("600.5",), limits=Limits(wall_seconds=0.3))
     except TimeoutError:
-        print("ended it")
+        print("killed on timeout")
 
 asyncio.run(main(sys.argv[1]))
 """
@@ -104,13 +104,15 @@ asyncio.run(main(sys.argv[1]))
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root has capabilities to lose")
 @needs("qemu-img")
-def test_the_units_capabilities_are_what_the_sandbox_needs(tmp_path: Path) -> None:
-    """Becoming another user, lending it files, ending it."""
+def test_unit_capabilities_suffice_for_the_sandbox(tmp_path: Path) -> None:
+    """The sandbox switches users, grants file access and kills the process."""
     unit = dict(line.split("=", 1) for line in UNIT.read_text().splitlines() if "=" in line)
-    assert "ended it" in run(*confined(unit), sys.executable, "-c", SANDBOXED, tmp_path)
+    assert "killed on timeout" in run(
+        *confined(unit), sys.executable, "-c", SANDBOX_SCRIPT, tmp_path
+    )
 
 
-WATCHING = """
+CHECK_STOPPED_SCRIPT = """
 import sys
 from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 assert is_stopped_by_signal(int(sys.argv[1]))
@@ -120,7 +122,7 @@ assert is_stopped_by_signal(int(sys.argv[1]))
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
 @needs("unshare")
 def test_the_unit_sees_the_processes_of_guests() -> None:
-    """QEMU's user is another one, and the unit lacks what lets root see all processes."""
+    """QEMU runs as another user, and the unit lacks the capability to see all processes."""
     unit = dict(line.split("=", 1) for line in UNIT.read_text().splitlines() if "=" in line)
     hidden = {"default": "off"}.get(mode := unit.get("ProtectProc", "default"), mode)
     proc = f"mount -t proc -o hidepid={hidden} proc /proc"
@@ -131,16 +133,23 @@ def test_the_unit_sees_the_processes_of_guests() -> None:
         try:
             os.kill(process.pid, signal.SIGSTOP)
             os.waitpid(process.pid, os.WUNTRACED)
-            # /proc hides nothing from its own group, root's; the unit has another one.
+            # /proc hides nothing from group root, but the unit runs with another group.
             grouped = ("setpriv", "--regid=65403", "--clear-groups")
-            watch = (*grouped, *confined(unit), sys.executable, "-c", WATCHING, str(process.pid))
+            watch = (
+                *grouped,
+                *confined(unit),
+                sys.executable,
+                "-c",
+                CHECK_STOPPED_SCRIPT,
+                str(process.pid),
+            )
             run(*isolated, f'{proc} && exec "$@"', "sh", *watch)
         finally:
             process.kill()
 
 
 @needs("systemd-tmpfiles")
-def test_tmpfiles_makes_what_the_unit_makes(tmp_path: Path) -> None:
+def test_tmpfiles_modes_match_the_unit(tmp_path: Path) -> None:
     (tmp_path / "etc").mkdir()
     run("systemd-sysusers", f"--root={tmp_path}", PACKAGING / "sysusers.d" / "blixard.conf")
     conf = PACKAGING / "tmpfiles.d" / "blixard.conf"

@@ -1,4 +1,4 @@
-"""``blixard policy``, ``quota`` and ``--tenant``, against a node that judges."""
+"""``blixard policy``, ``quota`` and ``--tenant``, against a node that enforces authorization."""
 
 from __future__ import annotations
 
@@ -44,22 +44,22 @@ async def test_policies_are_set_listed_and_deleted(run: Run, tmp_path: Path) -> 
     assert "night" not in (await run("policy", "list", "-q")).out.split()
 
 
-async def test_a_policy_that_makes_no_sense_is_refused(run: Run, tmp_path: Path) -> None:
+async def test_invalid_policy_is_rejected(run: Run, tmp_path: Path) -> None:
     file = tmp_path / "bad.cedar"
     file.write_text("permit (principal, action, resource) when { resource.colour == 1 };")
     for command in (("check",), ("set", "bad")):
-        ran = await run("policy", *command, str(file))
-        assert ran.code != 0
-        assert "`colour`" in ran.err
+        result = await run("policy", *command, str(file))
+        assert result.code != 0
+        assert "`colour`" in result.err
 
 
-async def test_a_policy_that_matches_nobody_is_warned_of(run: Run, tmp_path: Path) -> None:
+async def test_policy_that_matches_no_caller_causes_a_warning(run: Run, tmp_path: Path) -> None:
     file = tmp_path / "lab.cedar"
     file.write_text('forbid (principal == Caller::"lab-ops", action, resource);')
     for command in (("check",), ("set", "lab")):
-        ran = await run("policy", *command, str(file))
-        assert ran.code == 0
-        assert 'warning: line 1, column 22: Caller::"lab-ops" is nobody' in ran.err
+        result = await run("policy", *command, str(file))
+        assert result.code == 0
+        assert 'warning: line 1, column 22: Caller::"lab-ops" matches no caller' in result.err
 
 
 async def test_quotas_are_set_field_by_field(run: Run) -> None:
@@ -73,8 +73,8 @@ async def test_quotas_are_set_field_by_field(run: Run) -> None:
     assert re.split(r"\s{2,}", shown.strip()) == [
         *("acme", "1 of 1", "1", "1 GiB of 4 GiB", "1 GiB of 2 TiB", "0")
     ]
-    ran = await run("vm", "create", "b", "--image", "tiny:1", "--tenant", "acme")
-    assert "quota vms of tenant acme is 1: 1 used, 1 more asked" in ran.err
+    result = await run("vm", "create", "b", "--image", "tiny:1", "--tenant", "acme")
+    assert "quota vms of tenant acme is 1: 1 used, 1 more requested" in result.err
     assert (await run("quota", "list", "-q")).out == "acme\ndefault\n"
     assert (await run("quota", "remove", "acme")).out == "the quota of acme is removed\n"
     assert (await run("quota", "set", "acme")).code == 2
@@ -92,7 +92,7 @@ async def test_lists_are_filtered_by_tenant(run: Run) -> None:
     assert (await run("token", "list")).out.rstrip().endswith("acme")
 
 
-async def test_an_auditor_asks_who_did_what(run: Run) -> None:
+async def test_audit_log_is_listed_and_filtered(run: Run) -> None:
     create = ("vm", "create", "web1", "--image", "tiny:1", "--tenant", "acme", "--no-start")
     await run(*create)
     await run("vm", "rename", "web1", "shop")
@@ -105,17 +105,17 @@ async def test_an_auditor_asks_who_did_what(run: Run) -> None:
     assert (await run("audit", "list", "--who", "nobody", "--until", "1h", "-q")).out == ""
 
 
-async def test_what_a_new_token_was_hardly_meant_to_be_is_said(run: Run) -> None:
+async def test_suspicious_token_options_cause_warnings(run: Run) -> None:
     create = ("token", "create", "--role", "viewer", "--name")
-    ran = await run(*create, "a", "--ttl", "0")
-    assert (ran.code, ran.out[:4]) == (0, "blx_")
-    assert "--ttl 0 is the same as no --ttl" in ran.err
-    ran = await run(*create, "b", "--ttl", "1h", "--tenant", "acmee")
-    assert "warning: tenant acmee is new, and has no quota" in ran.err
-    assert "sets no end" not in ran.err
+    result = await run(*create, "a", "--ttl", "0")
+    assert (result.code, result.out[:4]) == (0, "blx_")
+    assert "--ttl 0 is the same as no --ttl" in result.err
+    result = await run(*create, "b", "--ttl", "1h", "--tenant", "acmee")
+    assert "warning: tenant acmee is new, and has no quota" in result.err
+    assert "--ttl 0" not in result.err
 
 
-async def test_a_vm_moves_to_another_tenant(run: Run) -> None:
+async def test_vm_is_transferred_to_another_tenant(run: Run) -> None:
     create = ("vm", "create", "a", "--image", "tiny:1", "--tenant", "lab", "--no-start")
     assert (await run(*create)).code == 0
     moved = await run("vm", "update", "a", "--tenant", "acme")
@@ -126,9 +126,9 @@ async def test_a_vm_moves_to_another_tenant(run: Run) -> None:
     assert both.out.endswith("a is changed, and transferred to tenant lab\n")
 
 
-async def test_a_token_is_delegated(run: Run) -> None:
+async def test_delegated_token_requires_a_tenant(run: Run) -> None:
     create = ("token", "create", "--name", "lead", "--role", "admin", "--delegated")
-    assert "belongs to a token with tenants" in (await run(*create)).err
+    assert "applies only to a token with tenants" in (await run(*create)).err
     assert (await run(*create, "--tenant", "acme")).code == 0
     listed = (await run("token", "list")).out.splitlines()[1]
     assert ("admin (delegated)" in listed, listed.split()[-1]) == (True, "acme")

@@ -1,4 +1,4 @@
-"""Completion, by bash itself: commands, and the names that the daemon has."""
+"""Completion of commands and resource names, tested with a real bash."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ async def vms(cluster: ApiNode) -> None:
 
 @pytest.fixture
 def complete(endpoint: str, tmp_path: Path) -> Complete:
-    """What bash offers after a line that is broken into words as bash breaks them."""
+    """Return bash's completions for a line that is already split into words."""
     program = tmp_path / "blixard"
     program.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m blixard.cli "$@"\n')
     program.chmod(stat.S_IRWXU)
@@ -59,31 +59,33 @@ def complete(endpoint: str, tmp_path: Path) -> Complete:
         )
         out, err = await process.communicate()
         assert err == b""
-        return [one for one in out.decode().splitlines() if one]
+        return [word for word in out.decode().splitlines() if word]
 
     return ask
 
 
-async def test_commands(complete: Complete) -> None:
+async def test_commands_are_completed(complete: Complete) -> None:
     assert await complete("blixard", "vm", "st") == ["start", "stop"]
     assert "doctor" in await complete("blixard", "")
 
 
 @pytest.mark.parametrize("command", ["show", "console"])
-async def test_names_of_vms(command: str, complete: Complete) -> None:
+async def test_vm_names_are_completed(command: str, complete: Complete) -> None:
     assert await complete("blixard", "vm", command, "we") == ["web1", "web2"]
 
 
 @pytest.mark.parametrize("command", ["start", "stop", "restart", "pause", "resume", "delete"])
-async def test_names_of_more_vms(command: str, complete: Complete) -> None:
+async def test_further_vm_names_are_completed(command: str, complete: Complete) -> None:
     assert await complete("blixard", "vm", command, "web1", "db") == ["db1"]
 
 
-async def test_a_new_vm_is_not_offered_the_names_of_others(complete: Complete) -> None:
+async def test_create_does_not_offer_existing_names(complete: Complete) -> None:
     assert await complete("blixard", "vm", "create", "we") == []
 
 
-async def test_snapshots_of_the_vm_named_before(complete: Complete, cluster: ApiNode) -> None:
+async def test_snapshots_of_the_named_vm_are_completed(
+    complete: Complete, cluster: ApiNode
+) -> None:
     for name in ("clean", "later"):
         create = r.CreateVmSnapshotRequest(name="web1", snapshot=name)
         await cluster.node.call("VmService/CreateVmSnapshot", create)
@@ -97,7 +99,9 @@ async def test_snapshots_of_the_vm_named_before(complete: Complete, cluster: Api
     assert await complete("blixard", "vm", "snapshot", "create", "web1", "l") == []
 
 
-async def test_nodes_and_operations(complete: Complete, cluster: ApiNode) -> None:
+async def test_nodes_and_running_operations_are_completed(
+    complete: Complete, cluster: ApiNode
+) -> None:
     await cluster.add_node(2)
     running = Operation(id="0000000b", state=S.TRANSFERRING)
     cluster.answer("ListOperations", r.ListOperationsReply(operations=(running,)))
@@ -106,14 +110,14 @@ async def test_nodes_and_operations(complete: Complete, cluster: ApiNode) -> Non
     assert cluster.request("ListOperations").running
 
 
-async def test_images(complete: Complete) -> None:
+async def test_images_are_completed(complete: Complete) -> None:
     assert await complete("blixard", "vm", "create", "x", "--image", "ti") == ["tiny-debian:1"]
     for command in ("show", "verify", "export", "pin", "delete"):
         assert await complete("blixard", "image", command, "tiny") == ["tiny-debian:1"]
 
 
 @pytest.mark.skipif(not HELPERS.exists(), reason="needs the package bash-completion")
-async def test_after_the_colon_only_the_version_is_left(complete: Complete) -> None:
+async def test_only_the_version_is_completed_after_a_colon(complete: Complete) -> None:
     assert await complete("blixard", "image", "show", "tiny-debian", ":", helpers=True) == ["1"]
 
 
@@ -122,12 +126,12 @@ async def test_an_endpoint_on_the_command_line_wins(complete: Complete, endpoint
     assert await complete(*words, endpoint="unix:///nobody.sock") == ["db1"]
 
 
-async def test_nobody_there_means_no_suggestions(complete: Complete) -> None:
+async def test_unreachable_daemon_gives_no_suggestions(complete: Complete) -> None:
     assert await complete("blixard", "vm", "show", "", endpoint="unix:///nobody.sock") == []
     assert await complete("blixard", "vm", "show", "", endpoint="nonsense") == []
 
 
-async def test_a_daemon_that_does_not_answer_is_not_waited_for(
+async def test_completion_times_out_on_an_unresponsive_daemon(
     complete: Complete, tmp_path: Path
 ) -> None:
     async def hold(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -1,10 +1,10 @@
-"""What to try next follows from the cause of an error, not from its code."""
+"""The hint after an error depends on the error's cause, not only on its code."""
 
 from __future__ import annotations
 
 import pytest
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from tests.cli.conftest import Run
 from tests.support.api_node import ApiNode
 
@@ -22,19 +22,24 @@ FETCH = ("image", "import", "https://images.example/d.qcow2", "--name", "deb", "
         (CREATE, BlixardError(Code.ALREADY_EXISTS, "volume data is there", field="volume")),
     ],
 )
-async def test_what_says_enough_has_no_hint(
+async def test_self_explanatory_errors_have_no_hint(
     run: Run, cluster: ApiNode, arguments: tuple[str, ...], error: BlixardError
 ) -> None:
-    cluster.scripted = [error] * 5  # some are tried again
-    ran = await run(*arguments)
-    assert ran.code and error.message in ran.err
-    assert "hint" not in ran.err
+    cluster.scripted = [error] * 5  # the client retries some codes
+    result = await run(*arguments)
+    assert result.code and error.message in result.err
+    assert "hint" not in result.err
 
 
 @pytest.mark.parametrize(
     ("error", "hint"),
     [
-        (BlixardError(Code.UNAVAILABLE, "not ready: recovering the state"), "blixard status"),
+        (
+            BlixardError(
+                Code.UNAVAILABLE, "not ready: recovering the state", reason=Reason.NOT_READY
+            ),
+            "blixard status",
+        ),
         (
             BlixardError(Code.FAILED_PRECONDITION, "node n2 has not answered", field="node"),
             "blixard cluster status",
@@ -44,12 +49,12 @@ async def test_what_says_enough_has_no_hint(
             "blixard quota list",
         ),
         (
-            BlixardError(Code.PERMISSION_DENIED, "token x lacks y; it takes role admin"),
-            "this token's role may not do that; blixard token create makes one that may",
+            BlixardError(Code.PERMISSION_DENIED, "token x lacks y", reason=Reason.ROLE_REQUIRED),
+            "create a token with the required role: blixard token create",
         ),
     ],
 )
-async def test_the_cause_chooses_the_hint(
+async def test_hint_depends_on_the_cause(
     run: Run, cluster: ApiNode, error: BlixardError, hint: str
 ) -> None:
     cluster.scripted = [error] * 5

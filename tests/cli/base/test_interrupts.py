@@ -1,4 +1,4 @@
-"""Ctrl-C comes between the steps of the loop, and never amid one."""
+"""Ctrl-C is handled between event loop callbacks, never inside a callback."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from blixard.cli.base import interrupts
 
 @pytest.fixture(autouse=True)
 def handler() -> Iterator[None]:
-    """Python's own, as in a command, and the one that was there afterwards."""
+    """Install Python's default SIGINT handler, and check that the test restores it."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     yield
     assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
@@ -26,7 +26,7 @@ def ctrl_c() -> None:
     os.kill(os.getpid(), signal.SIGINT)
 
 
-def test_it_cancels_the_work_which_cleans_up() -> None:
+def test_interrupt_cancels_the_task_and_lets_it_clean_up() -> None:
     steps = []
 
     async def work() -> None:
@@ -43,12 +43,12 @@ def test_it_cancels_the_work_which_cleans_up() -> None:
 
 
 @pytest.mark.parametrize("run", [interrupts.run, asyncio.run])
-def test_a_callback_that_it_comes_amid_is_not_disturbed(run: Any) -> None:
-    complaints: list[object] = []
+def test_interrupt_does_not_disturb_a_running_callback(run: Any) -> None:
+    errors: list[object] = []
 
     async def work() -> None:
         loop = asyncio.get_running_loop()
-        loop.set_exception_handler(lambda _, context: complaints.append(context["exception"]))
+        loop.set_exception_handler(lambda _, context: errors.append(context["exception"]))
         waiter = loop.create_future()
 
         def wake() -> None:
@@ -62,11 +62,11 @@ def test_a_callback_that_it_comes_amid_is_not_disturbed(run: Any) -> None:
 
     with pytest.raises(KeyboardInterrupt):
         run(work())
-    # That of asyncio's own is why there is another.
-    assert bool(complaints) == (run is asyncio.run)
+    # asyncio.run fails this check, which is why interrupts.run exists.
+    assert bool(errors) == (run is asyncio.run)
 
 
-def test_a_second_one_does_not_wait_for_the_end() -> None:
+def test_second_interrupt_does_not_wait_for_cleanup() -> None:
     async def work() -> None:
         ctrl_c()
         try:
@@ -79,7 +79,7 @@ def test_a_second_one_does_not_wait_for_the_end() -> None:
         interrupts.run(work())
 
 
-def test_one_that_is_ignored_stays_ignored() -> None:
+def test_ignored_sigint_stays_ignored() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     ended = []
 
@@ -93,7 +93,7 @@ def test_one_that_is_ignored_stays_ignored() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def test_a_cancellation_of_the_works_own_is_none() -> None:
+def test_cancellation_by_the_task_itself_is_not_an_interrupt() -> None:
     async def work() -> None:
         raise asyncio.CancelledError
 

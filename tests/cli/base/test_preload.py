@@ -1,4 +1,4 @@
-"""The quick import of aiohttp leaves the host's CA certificates to everybody else."""
+"""The fast import of aiohttp does not hide the host's CA certificates from other code."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ print(count(unused), count(ssl.create_default_context()), os.environ["SSL_CERT_F
 """
 
 
-def test_aiohttp_alone_goes_without_them(tmp_path: Path) -> None:
+def test_only_aiohttp_skips_loading_the_ca_certificates(tmp_path: Path) -> None:
     trusted = tmp_path / "trusted.pem"
     trusted.write_bytes(certificates().ca)
     done = subprocess.run(

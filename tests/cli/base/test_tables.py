@@ -1,4 +1,4 @@
-"""Tables to the letter."""
+"""The exact output of tables."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ VMS = (
 )
 
 
-def test_vms() -> None:
+def test_vm_table_layout() -> None:
     assert vm_table(VMS) == (
         " NAME  STATE    NODE   VCPUS  MEMORY   IMAGE             ADDRESS\n"
         " web1  running  demo1  1      128 MiB  tiny-debian:1     10.0.2.15\n"
@@ -33,20 +33,22 @@ def test_vms() -> None:
     )
 
 
-def test_whose_a_vm_is_comes_last_where_there_are_tenants() -> None:
-    """Scripts read the columns before it by their places."""
-    whose = [replace(vm, tenant=name) for vm, name in zip(VMS, ("default", "acme"), strict=True)]
-    assert [line.split()[-1] for line in vm_table(whose).splitlines()] == [
+def test_tenant_column_is_last_and_shown_only_with_tenants() -> None:
+    """Scripts read the earlier columns by position."""
+    with_tenants = [
+        replace(vm, tenant=name) for vm, name in zip(VMS, ("default", "acme"), strict=True)
+    ]
+    assert [line.split()[-1] for line in vm_table(with_tenants).splitlines()] == [
         *("TENANT", "default", "acme")
     ]
     assert vm_table([replace(vm, tenant="default") for vm in VMS]) == vm_table(VMS)
 
 
-def test_no_vms() -> None:
+def test_empty_vm_table_has_only_a_header() -> None:
     assert vm_table(()) == " NAME  STATE  NODE  VCPUS  MEMORY  IMAGE  ADDRESS\n"
 
 
-def test_tokens_tell_whether_they_work() -> None:
+def test_token_table_shows_each_tokens_state() -> None:
     day = 86_400_000
     tokens = (
         Token(id="0123456789ab", name="ci", role=Role.OPERATOR, created_at_ms=day),
@@ -72,10 +74,10 @@ def test_tokens_tell_whether_they_work() -> None:
     assert "active" in token_table(tokens[1:2], 2 * day - 1)
 
 
-def test_a_cell_cannot_steer_the_terminal() -> None:
+def test_control_characters_in_cells_are_replaced() -> None:
     assert table(("A",), [("x\x1b[2J\ny",)]) == " A\n x?[2J?y\n"
     assert pairs([("message", "a\rb")]) == " message  a?b\n"
 
 
-def test_pairs_leave_out_what_is_empty() -> None:
+def test_pairs_omit_empty_values() -> None:
     assert pairs([("a", "1"), ("empty", ""), ("abc", "2")]) == " a    1\n abc  2\n"

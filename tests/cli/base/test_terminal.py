@@ -1,4 +1,4 @@
-"""On a terminal: questions before something is destroyed, and signs of life."""
+"""Terminal behaviour: confirmation prompts and progress indicators."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.api_node import ApiNode
 async def terminal(
     monkeypatch: pytest.MonkeyPatch,
 ) -> AsyncIterator[tuple[int, asyncio.StreamReader]]:
-    """The far side of a terminal that can draw, and what is written to it."""
+    """A pseudo-terminal: the descriptor for the command, and a reader for its output."""
     monkeypatch.setenv("TERM", "xterm")
     outer, inner = pty.openpty()
     reader = asyncio.StreamReader()
@@ -35,7 +35,9 @@ async def terminal(
 
 
 @pytest.mark.parametrize(("answer", "code"), [(b"y\n", 0), (b"n\n", 1), (b"\n", 1)])
-async def test_delete_asks(spawn: Spawn, cluster: ApiNode, answer: bytes, code: int) -> None:
+async def test_delete_asks_for_confirmation(
+    spawn: Spawn, cluster: ApiNode, answer: bytes, code: int
+) -> None:
     await cluster.add_vm("web1", running=False)
     outer, inner = pty.openpty()
     process = await spawn("vm", "delete", "web1", stdin=inner, stderr=inner)
@@ -45,11 +47,11 @@ async def test_delete_asks(spawn: Spawn, cluster: ApiNode, answer: bytes, code: 
     assert process.returncode == code
     assert ("web1" in cluster.vms) is (code != 0)
     assert out == (b"web1 is deleted\n" if code == 0 else b"")
-    assert b"Delete VM and root disk of web1? [y/N]" in os.read(outer, 4096)
+    assert b"Permanently delete VM web1, including the root disk? [y/N]" in os.read(outer, 4096)
     os.close(outer)
 
 
-async def test_a_spinner_comes_when_it_takes_long(
+async def test_spinner_appears_after_a_delay(
     terminal: tuple[int, asyncio.StreamReader], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     inner, reader = terminal
@@ -61,7 +63,7 @@ async def test_a_spinner_comes_when_it_takes_long(
     assert seen
 
 
-async def test_a_spinner_says_what_is_waited_for(
+async def test_spinner_shows_the_current_status(
     terminal: tuple[int, asyncio.StreamReader], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def ask() -> str:
@@ -77,7 +79,7 @@ async def test_a_spinner_says_what_is_waited_for(
 
 
 @pytest.mark.parametrize("quiet", [True, False])
-async def test_nothing_is_drawn_where_nobody_watches(
+async def test_progress_is_not_drawn_without_a_terminal(
     quiet: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(progress, "SPINNER_DELAY_SECONDS", 0.0)
@@ -85,7 +87,7 @@ async def test_nothing_is_drawn_where_nobody_watches(
     with path.open("w") as stderr:
         monkeypatch.setattr(sys, "stderr", stderr)
         with progress.spinner("starting web1", quiet=quiet):
-            await _next_turns()
+            await _wait_for_due_timers()
         with progress.transfer_bar("disk:1", quiet=quiet) as report:
             report(1, 2)
     assert path.read_text() == ""
@@ -105,7 +107,7 @@ async def test_a_bar_shows_bytes_rate_and_time_left(
     assert b"3.0/6.0 MiB" in seen
 
 
-async def _next_turns() -> None:
+async def _wait_for_due_timers() -> None:
     """Return after every timer that was due when this was called."""
     loop = asyncio.get_running_loop()
     done = loop.create_future()
@@ -113,14 +115,14 @@ async def _next_turns() -> None:
     await done
 
 
-async def test_ctrl_c_answers_a_question(spawn: Spawn, cluster: ApiNode) -> None:
+async def test_ctrl_c_aborts_a_confirmation_prompt(spawn: Spawn, cluster: ApiNode) -> None:
     await cluster.add_vm("web1", running=False)
     outer, inner = pty.openpty()
     process = await spawn("vm", "delete", "web1", stdin=inner, stderr=inner)
     os.close(inner)
-    asked = b""
-    while b"[y/N]" not in asked:
-        asked += await asyncio.to_thread(os.read, outer, 4096)
+    prompt = b""
+    while b"[y/N]" not in prompt:
+        prompt += await asyncio.to_thread(os.read, outer, 4096)
     process.send_signal(signal.SIGINT)
     assert await process.wait() == 130
     assert cluster.calls == []

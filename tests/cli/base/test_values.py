@@ -1,4 +1,4 @@
-"""What the command makes of typed values, of files, and of terminals that are not UTF-8."""
+"""How the CLI handles typed values, files, and terminals that do not use UTF-8."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1", "--vcpus", "1", "-
 TEXT = "Büro 東京 \U0001f680"
 
 
-def give(monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
+def set_stdin(monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data)))
 
 
@@ -38,21 +38,30 @@ async def test_typed_values_reach_the_spec(run: Run, cluster: ApiNode) -> None:
     assert spec.disks == (DiskSpec(volume="data", size_mib=1024, read_only=True),)
 
 
-async def test_a_label_with_a_comma_stays_one_and_is_warned_of(run: Run, cluster: ApiNode) -> None:
-    ran = await run(*CREATE, "--label", "a=b,c=d", "--label", "zones=a,b")
+async def test_label_with_a_comma_is_one_value_and_causes_a_warning(
+    run: Run, cluster: ApiNode
+) -> None:
+    result = await run(*CREATE, "--label", "a=b,c=d", "--label", "zones=a,b")
     assert cluster.vms["web1"].spec.labels == {"a": "b,c=d", "zones": "a,b"}
-    assert ran.err == (
-        "blixard: warning: --label: 'a' has the one value 'b,c=d'; --labels takes several\n"
+    assert result.err == (
+        "blixard: warning: --label: 'a' has the single value 'b,c=d'; use --labels for several "
+        "pairs\n"
     )
 
 
-async def test_a_disk_in_place_of_a_text_is_refused_by_its_size(run: Run, tmp_path: Path) -> None:
+async def test_oversized_text_file_is_rejected(run: Run, tmp_path: Path) -> None:
     with (tmp_path / "disk").open("wb") as disk:
         disk.truncate(1 << 40)
-    ran = await run(*CREATE, "--user-data", str(tmp_path / "disk"))
-    assert (ran.code, "1.0 TiB are too much for a text: at most 4 MiB" in ran.err) == (2, True)
-    ran = await run("policy", "check", "/dev/zero")
-    assert (ran.code, "/dev/zero: it is too much for a text" in ran.err) == (2, True)
+    result = await run(*CREATE, "--user-data", str(tmp_path / "disk"))
+    assert (result.code, "1.0 TiB is too large for a text file: at most 4 MiB" in result.err) == (
+        2,
+        True,
+    )
+    result = await run("policy", "check", "/dev/zero")
+    assert (result.code, "/dev/zero: the input is too large for a text file" in result.err) == (
+        2,
+        True,
+    )
 
 
 async def test_keys_a_password_and_packages_become_user_data(
@@ -61,7 +70,7 @@ async def test_keys_a_password_and_packages_become_user_data(
     keys = [public_key(number) for number in range(3)]
     (tmp_path / "keys.pub").write_text("\r\n".join(keys[:2]), encoding="utf-16")
     monkeypatch.setenv("HOME", str(tmp_path))
-    give(monkeypatch, b"hush hush\r\n")
+    set_stdin(monkeypatch, b"hush hush\r\n")
     options = ("--ssh-key=~/keys.pub", "--ssh-key", keys[2], "--password", "-")
     assert (await run(*CREATE, *options, "--packages", "nginx,curl", "--packages", "git")).code == 0
     assert yaml.safe_load(cluster.request("CreateVm").spec.user_data) == {
@@ -72,10 +81,10 @@ async def test_keys_a_password_and_packages_become_user_data(
     }
 
 
-async def test_user_data_goes_with_them(
+async def test_user_data_is_merged_with_first_boot_options(
     run: Run, cluster: ApiNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    give(monkeypatch, b"\xef\xbb\xbf#!/bin/sh\n")
+    set_stdin(monkeypatch, b"\xef\xbb\xbf#!/bin/sh\n")
     await run(*CREATE, "--user-data", "-", "--packages", "git")
     assert cluster.request("CreateVm").spec.user_data == first_boot.user_data(
         "#!/bin/sh\n", [], "", ["git"]
@@ -83,48 +92,48 @@ async def test_user_data_goes_with_them(
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "message"),
     [
-        (("--password", "-", "--user-data", "-"), "another option has read standard input"),
-        (("--password", ""), "--password: it is empty"),
+        (("--password", "-", "--user-data", "-"), "another option has already read standard input"),
+        (("--password", ""), "--password: the password is empty"),
         (("--ssh-key", "nowhere.pub"), "nowhere.pub: No such file"),
         (("--ssh-key", "-----BEGIN OPENSSH PRIVATE KEY-----\nhush"), "this is a private key"),
         (("--user-data", "-", "--packages", "git"), "--user-data: keys, a password and packages"),
         (("--labels", "a=b,c"), "'c' is not KEY=VALUE"),
     ],
 )
-async def test_what_is_refused_makes_no_vm(
+async def test_invalid_options_create_no_vm(
     run: Run,
     cluster: ApiNode,
     monkeypatch: pytest.MonkeyPatch,
     options: tuple[str, ...],
-    said: str,
+    message: str,
 ) -> None:
-    give(monkeypatch, b"hush")
-    ran = await run(*CREATE, *options)
-    assert (ran.code, cluster.vms) == (2, {})
-    assert said in ran.err
-    assert "hush" not in ran.err
+    set_stdin(monkeypatch, b"hush")
+    result = await run(*CREATE, *options)
+    assert (result.code, cluster.vms) == (2, {})
+    assert message in result.err
+    assert "hush" not in result.err
 
 
-async def test_a_terminal_is_asked_twice_and_shows_nothing(spawn: Spawn, cluster: ApiNode) -> None:
-    ours, theirs = pty.openpty()
+async def test_password_prompt_asks_twice_without_echo(spawn: Spawn, cluster: ApiNode) -> None:
+    outer, inner = pty.openpty()
     # Without a controlling terminal, the question goes to standard error.
-    process = await spawn(*CREATE, "--password", "-", stdin=theirs, start_new_session=True)
+    process = await spawn(*CREATE, "--password", "-", stdin=inner, start_new_session=True)
     assert process.stderr is not None
     for question in (b"Password: ", b"Repeat password: "):
         await process.stderr.readuntil(question)
-        os.write(ours, b"hush\n")
+        os.write(outer, b"hush\n")
     assert await process.wait() == 0
-    os.write(theirs, b"end")
-    assert await asyncio.to_thread(os.read, ours, 100) == b"end"
-    os.close(ours)
-    os.close(theirs)
+    os.write(inner, b"end")
+    assert await asyncio.to_thread(os.read, outer, 100) == b"end"
+    os.close(outer)
+    os.close(inner)
     assert passwords.hashed("hush", "web1") in cluster.request("CreateVm").spec.user_data
 
 
 @pytest.mark.parametrize("encoding", ["ascii", "iso-8859-15"])
-async def test_a_terminal_that_lacks_characters(
+async def test_output_is_escaped_on_a_terminal_that_lacks_characters(
     run: Run, cluster: ApiNode, monkeypatch: pytest.MonkeyPatch, encoding: str
 ) -> None:
     await cluster.add_vm("web1", description=TEXT)
@@ -149,20 +158,22 @@ async def test_a_terminal_that_lacks_characters(
         (*CREATE, "--description", "b\udcfcro"),
     ],
 )
-async def test_an_argument_in_another_encoding_is_a_message(
+async def test_argument_that_is_not_utf8_is_reported_as_an_error(
     run: Run, arguments: tuple[str, ...]
 ) -> None:
-    ran = await run(*arguments)
-    assert ran.code in {1, 2}
-    assert ran.err.startswith("blixard: error: ")
-    assert "UTF-8" in ran.err
+    result = await run(*arguments)
+    assert result.code in {1, 2}
+    assert result.err.startswith("blixard: error: ")
+    assert "UTF-8" in result.err
 
 
-async def test_closed_streams(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_commands_work_with_closed_standard_streams(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(sys, "stdin", None)
     monkeypatch.setattr(sys, "stdout", None)
-    with_nobody = [await run(*CREATE), await run("vm", "delete", "web1")]
+    results = [await run(*CREATE), await run("vm", "delete", "web1")]
     sys.stdin.close()
     sys.stdout.close()
-    assert [ran.code for ran in with_nobody] == [0, 2]
-    assert "Nobody is here to ask" in with_nobody[1].err
+    assert [result.code for result in results] == [0, 2]
+    assert "Cannot ask without a terminal" in results[1].err

@@ -1,4 +1,4 @@
-"""What a reply warns of reaches people and programs; against a whole node in this process."""
+"""Warnings in replies reach CLI users and library callers. Uses a complete in-process node."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from blixard.client import AsyncClient
 from blixard.model.vm import VmSpec
 from blixard.transport.http.server import HttpServer
-from tests.cli.conftest import Ran, Run
+from tests.cli.conftest import CommandResult, Run
 from tests.support.clusters.in_process_node import InProcessNode
 
 TABS = "#cloud-config\nusers:\n\t- name: anna\n"
@@ -31,9 +31,8 @@ async def endpoint(tmp_path: Path) -> AsyncIterator[str]:
     await node.stop()
 
 
-def said(ran: Ran) -> str:
-    """The command's last line."""
-    return ran.out.splitlines()[-1]
+def last_line(result: CommandResult) -> str:
+    return result.out.splitlines()[-1]
 
 
 async def test_a_warning_is_a_line_on_standard_error(
@@ -41,25 +40,25 @@ async def test_a_warning_is_a_line_on_standard_error(
 ) -> None:
     data = tmp_path / "user-data"
     data.write_text(TABS)
-    ran = await run("vm", "create", "web1", "--image", "tiny", "--user-data", str(data))
-    assert (ran.code, said(ran)) == (0, "web1 is running on n1")
-    assert ran.err.startswith("blixard: warning: user_data, line 3: ")
-    assert len(ran.err.splitlines()) == 1
+    result = await run("vm", "create", "web1", "--image", "tiny", "--user-data", str(data))
+    assert (result.code, last_line(result)) == (0, "web1 is running on n1")
+    assert result.err.startswith("blixard: warning: user_data, line 3: ")
+    assert len(result.err.splitlines()) == 1
     data.write_text(TABS.replace("\t", "  "))
-    ran = await run("vm", "update", "web1", "--user-data", str(data))
-    assert ran.err == ""
-    assert "web1 is changed\n" in ran.out and "cloud-init clean" in said(ran)
-    ran = await run("vm", "update", "web1", "--user-data", str(data))
-    assert said(ran) == "web1 is unchanged"
+    result = await run("vm", "update", "web1", "--user-data", str(data))
+    assert result.err == ""
+    assert "web1 is changed\n" in result.out and "cloud-init clean" in last_line(result)
+    result = await run("vm", "update", "web1", "--user-data", str(data))
+    assert last_line(result) == "web1 is unchanged"
 
 
-async def test_a_program_gets_warnings_where_it_says_and_in_its_log_otherwise(
+async def test_client_passes_warnings_to_the_callback_or_else_logs_them(
     endpoint: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    spec, heard = VmSpec(name="web1", image="tiny", user_data=TABS), list[str]()
-    async with asyncio.timeout(60), AsyncClient(endpoint, on_warning=heard.append) as client:
+    spec, received = VmSpec(name="web1", image="tiny", user_data=TABS), list[str]()
+    async with asyncio.timeout(60), AsyncClient(endpoint, on_warning=received.append) as client:
         await client.create_vm(spec)
     assert caplog.messages == []
     async with asyncio.timeout(60), AsyncClient(endpoint) as client:
         await client.apply_vm(spec)
-    assert caplog.messages == heard and heard[0].startswith("user_data, line 3: ")
+    assert caplog.messages == received and received[0].startswith("user_data, line 3: ")

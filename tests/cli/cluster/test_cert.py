@@ -33,7 +33,7 @@ def certificate(number: int, *, voter: bool = True) -> r.MemberCertificateReply:
     )
 
 
-async def test_a_certificate_to_the_letter(run: Run, cluster: ApiNode) -> None:
+async def test_cert_show_output(run: Run, cluster: ApiNode) -> None:
     cluster.answer("GetMemberCertificate", certificate(1))
     assert (await run("cert", "show")).out == (
         " member        demo1\n"
@@ -48,13 +48,13 @@ async def test_a_certificate_to_the_letter(run: Run, cluster: ApiNode) -> None:
         "\n"
         f" ca sha256    {'ab' * 32}\n"
         " valid until  2033-05-18 03:33:20 UTC\n"
-        " ca key       on this member\n"
+        " ca key       on this node\n"
     )
     as_json = json.loads((await run("cert", "show", "-o", "json")).out)
     assert (as_json["name"], as_json["ca"]["sha256"]) == ("demo1", "ab" * 32)
 
 
-async def test_all_members_and_who_does_not_answer(run: Run, cluster: ApiNode) -> None:
+async def test_cert_show_all_reports_unreachable_members(run: Run, cluster: ApiNode) -> None:
     certificates = {"demo1": certificate(1), "demo2": certificate(2, voter=False)}
 
     async def get_certificate(call: Call) -> r.MemberCertificateReply:
@@ -65,25 +65,25 @@ async def test_all_members_and_who_does_not_answer(run: Run, cluster: ApiNode) -
     cluster.override("GetMemberCertificate", get_certificate)
     learner = replies.member("demo2", role=MemberRole.LEARNER)
     cluster.answer("ListMembers", replies.members(learner))
-    ran = await run("cert", "show", "--all")
-    assert ran.code == 0
-    assert [line.split()[0] for line in ran.out.splitlines()] == ["NAME", "demo1", "demo2"]
-    assert "never: the CA ends as well" in ran.out.splitlines()[2]
+    result = await run("cert", "show", "--all")
+    assert result.code == 0
+    assert [line.split()[0] for line in result.out.splitlines()] == ["NAME", "demo1", "demo2"]
+    assert "never: the CA expires at the same time" in result.out.splitlines()[2]
 
     unreachable = replies.member("demo3", MemberState.UNREACHABLE)
     cluster.answer("ListMembers", replies.members(learner, unreachable))
-    ran = await run("cert", "show", "--all", "-o", "json")
-    assert [one["name"] for one in json.loads(ran.out)] == ["demo1", "demo2"]
-    assert (ran.code, ran.err) == (1, "demo3 did not answer: cannot reach demo3:7002\n")
+    result = await run("cert", "show", "--all", "-o", "json")
+    assert [load["name"] for load in json.loads(result.out)] == ["demo1", "demo2"]
+    assert (result.code, result.err) == (1, "demo3 did not respond: cannot reach demo3:7002\n")
     assert (await run("cert", "show", "demo1", "--all")).code == 2
 
 
-async def test_renewing(run: Run, cluster: ApiNode) -> None:
+async def test_cert_renew_prints_the_new_certificate(run: Run, cluster: ApiNode) -> None:
     cluster.answer("RenewMemberCertificate", certificate(1))
-    ran = await run("cert", "renew")
-    assert ran.out == "demo1 has a new certificate, valid until 2027-12-28 13:20:00 UTC\n"
-    made = json.loads((await run("cert", "renew", "demo1", "-o", "json")).out)
-    assert (made["certificate"]["serial"], cluster.names()) == (
+    result = await run("cert", "renew")
+    assert result.out == "demo1 has a new certificate, valid until 2027-12-28 13:20:00 UTC\n"
+    created = json.loads((await run("cert", "renew", "demo1", "-o", "json")).out)
+    assert (created["certificate"]["serial"], cluster.names()) == (
         "10",
         ["RenewMemberCertificate"] * 2,
     )

@@ -18,12 +18,12 @@ from tests.support.api_node import ApiNode
 from tests.support.replies import member, members
 
 
-async def test_members_to_the_letter(run: Run, cluster: ApiNode) -> None:
+async def test_cluster_status_output(run: Run, cluster: ApiNode) -> None:
     behind = member("demo3", MemberState.UNREACHABLE, missing_entries=12)
     cluster.answer("ListMembers", members(member("demo2"), behind))
     assert (await run("cluster", "status")).out == (
         " leader         demo1\n"
-        " voters         3; none may fail now\n"
+        " voters         3; one more failure loses quorum\n"
         " feature level  3\n"
         "\n"
         " NAME   ROLE   STATE        BEHIND  CLOCK  ADDRESS     VERSION  JOINED\n"
@@ -44,27 +44,30 @@ async def test_a_wrong_clock_is_shown_with_its_remedy(run: Run, cluster: ApiNode
     out = (await run("cluster", "status")).out
     assert " -6 h " in out
     assert " +0.0 s " in out
-    assert "the clock of demo2 is 6 h behind those of most voters  -> on demo2: timedatectl" in out
+    assert (
+        "the clock of demo2 is 6 h behind the clocks of most voters  -> on demo2: timedatectl"
+        in out
+    )
     assert "demo2 (clock -6 h)" in (await run("status")).out
 
 
-async def test_of_two_clocks_nobody_says_which_is_wrong(run: Run, cluster: ApiNode) -> None:
+async def test_clock_skew_without_a_quorum_blames_neither_node(run: Run, cluster: ApiNode) -> None:
     ahead = member("demo3", clock=MemberClock(ahead_ms=3_600_000))
     cluster.answer("ListMembers", members(member("demo2", clock=MemberClock()), ahead))
     out = (await run("cluster", "status")).out
-    assert "the clock of demo3 is 60 min ahead of that of demo2, and no majority" in out
+    assert "the clock of demo3 is 60 min ahead of the clock of demo2, and no majority" in out
 
 
-async def test_a_cluster_without_a_leader_says_what_it_needs(run: Run, cluster: ApiNode) -> None:
+async def test_status_explains_why_there_is_no_leader(run: Run, cluster: ApiNode) -> None:
     cluster.answer("ListMembers", members(member("demo2"), leader=""))
     out = (await run("cluster", "status")).out
-    assert "nobody: nothing is decided until 2 of 2 voters reach each other" in out
+    assert "none: no quorum until 2 of 2 voters can reach each other" in out
     cluster.answer("ListMembers", members(member("demo2", MemberState.UNREACHABLE), leader=""))
     out = (await run("cluster", "status")).out
-    assert " leader         none that this member reaches: it is cut off, or all others are" in out
+    assert " leader         unknown: this node is partitioned, or all other nodes are down" in out
 
 
-async def test_a_node_is_told_where_others_are(run: Run, cluster: ApiNode) -> None:
+async def test_locate_sets_and_checks_member_addresses(run: Run, cluster: ApiNode) -> None:
     async def locate(call: Call) -> r.LocateMemberReply:
         reachable = call.request.name == "demo2"
         return r.LocateMemberReply(
@@ -75,58 +78,58 @@ async def test_a_node_is_told_where_others_are(run: Run, cluster: ApiNode) -> No
     cluster.answer(
         "ListMembers", members(member("demo2"), member("demo3", MemberState.UNREACHABLE))
     )
-    told = await run("cluster", "locate", "demo2=fd00::2")
-    assert (told.code, told.out) == (0, "demo2 answers at [fd00::2]:7002\n")
-    told = await run("cluster", "locate", "demo2=192.0.2.2:9", "demo3=three")
-    assert told.code == 1
-    assert told.out == (
-        "demo2 answers at 192.0.2.2:9\ndemo3 does not answer yet: cannot reach three:7002\n"
+    reported = await run("cluster", "locate", "demo2=fd00::2")
+    assert (reported.code, reported.out) == (0, "demo2 responds at [fd00::2]:7002\n")
+    reported = await run("cluster", "locate", "demo2=192.0.2.2:9", "demo3=three")
+    assert reported.code == 1
+    assert reported.out == (
+        "demo2 responds at 192.0.2.2:9\ndemo3 does not respond yet: cannot reach three:7002\n"
     )
     assert (await run("cluster", "locate", "demo2")).code == 2
 
 
-async def test_votes_and_leadership(run: Run, cluster: ApiNode) -> None:
+async def test_demote_promote_and_transfer_leadership(run: Run, cluster: ApiNode) -> None:
     await cluster.add_node(2, MemberRole.VOTER)
     # A node completes a demotion at once, so the state before completion is scripted.
     demoted = member("n2", role=MemberRole.LEARNER)
     cluster.answer("SetMemberRole", r.MemberReply(member=demoted))
     cluster.answer("ListMembers", members(demoted))
-    ran = await run("cluster", "demote", "n2")
+    result = await run("cluster", "demote", "n2")
     assert cluster.request("SetMemberRole").role is MemberRole.LEARNER
-    assert ran.out.startswith("n2 is to be a learner; blixard cluster status shows")
+    assert result.out.startswith("n2 will be a learner; blixard cluster status shows")
     assert "voter, to be learner" in (await run("cluster", "status")).out
     cluster.restore("SetMemberRole")
-    assert (await run("cluster", "promote", "n2")).out == "n2 is to be a voter\n"
-    assert (await run("cluster", "transfer", "n2")).out == "n2 leads\n"
+    assert (await run("cluster", "promote", "n2")).out == "n2 will be a voter\n"
+    assert (await run("cluster", "transfer", "n2")).out == "n2 is the leader\n"
     assert cluster.node.log.leader == 2
     cluster.node.log.lead(1)
     unknown = await run("cluster", "promote", "demo9")
     assert (unknown.code, unknown.err.splitlines()[-1]) == (1, "hint: blixard cluster status")
 
 
-async def test_a_member_with_vms_goes_only_with_them(run: Run, cluster: ApiNode) -> None:
+async def test_removing_a_member_with_vms_requires_data_lost(run: Run, cluster: ApiNode) -> None:
     await cluster.add_node(2)
     await cluster.node.apply("web1", image="tiny-debian:1", on_node="n2")
-    assert (await run("cluster", "remove", "n2")).code == 2, "nobody is there to say yes"
-    ran = await run("cluster", "remove", "n2", "--yes")
-    assert (ran.code, "--data-lost gives them up for good" in ran.err) == (1, True)
-    assert "hint: blixard node drain n2 --all moves VMs away" in ran.err
-    ran = await run("cluster", "remove", "n2", "--yes", "--data-lost")
-    assert ran.out.startswith("n2 is removed.")
+    assert (await run("cluster", "remove", "n2")).code == 2, "there is no terminal to confirm on"
+    result = await run("cluster", "remove", "n2", "--yes")
+    assert (result.code, "--data-lost discards that data permanently" in result.err) == (1, True)
+    assert "hint: blixard node drain n2 --all migrates the VMs away" in result.err
+    result = await run("cluster", "remove", "n2", "--yes", "--data-lost")
+    assert result.out.startswith("n2 is removed.")
     assert set(cluster.node.state.members) == {"n1"}
 
 
-async def test_enrolment_tokens(run: Run, cluster: ApiNode) -> None:
+async def test_enrolment_tokens_are_created_listed_and_revoked(run: Run, cluster: ApiNode) -> None:
     cluster.edit("GetClusterStatus", lambda reply: replace(reply, ca_sha256="ab" * 32))
-    ran = await run("cluster", "token", "create")
-    shown = enrolment.parse(ran.out.strip())
-    assert shown.pins("ab" * 32), "it names the cluster's CA"
-    assert shown.secret not in ran.err
-    assert "it makes one host a voter" in ran.err
-    ran = await run("cluster", "token", "create", "--uses", "3", "--ttl", "2d", "-o", "json")
-    assert json.loads(ran.out)["role"] == "agent"
-    asked = cluster.request("CreateEnrolment")
-    assert (asked.uses, asked.ttl_seconds, asked.role) == (3, 172_800, None)
+    result = await run("cluster", "token", "create")
+    shown = enrolment.parse(result.out.strip())
+    assert shown.pins("ab" * 32), "the token pins the cluster's CA"
+    assert shown.secret not in result.err
+    assert "it admits one host as a voter" in result.err
+    result = await run("cluster", "token", "create", "--uses", "3", "--ttl", "2d", "-o", "json")
+    assert json.loads(result.out)["role"] == "agent"
+    requested = cluster.request("CreateEnrolment")
+    assert (requested.uses, requested.ttl_seconds, requested.role) == (3, 172_800, None)
     await run("cluster", "token", "create", "--role", "learner")
     assert cluster.request("CreateEnrolment").role is MemberRole.LEARNER
     assert (await run("cluster", "token", "revoke", shown.id, "--yes")).out == (
@@ -139,15 +142,17 @@ async def test_enrolment_tokens(run: Run, cluster: ApiNode) -> None:
     assert good == [line.split()[0] for line in listed[2:]]
 
 
-async def test_a_backup_is_whole_or_not_there(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
+async def test_state_backup_is_written_atomically(
+    run: Run, cluster: ApiNode, tmp_path: Path
+) -> None:
     file, cluster_id = tmp_path / "state.backup", cluster.node.state.cluster_id
-    ran = await run("cluster", "backup", str(file))
-    assert ran.out.startswith(f"the state is in {file} (")
+    result = await run("cluster", "backup", str(file))
+    assert result.out.startswith(f"the cluster state is saved to {file} (")
     assert (unpack(file.read_bytes()).cluster_id, file.stat().st_mode & 0o077) == (cluster_id, 0)
     again = await run("cluster", "backup", str(file))
-    assert (again.code, "hint: --force replaces it" in again.err) == (1, True)
+    assert (again.code, "hint: --force replaces the file" in again.err) == (1, True)
     cluster.edit("BackupState", lambda part: replace(part, data=part.data[:-1]))
-    ran = await run("cluster", "backup", str(file), "--force")
-    assert (ran.code, "did not arrive as it was sent" in ran.err) == (1, True)
+    result = await run("cluster", "backup", str(file), "--force")
+    assert (result.code, "the backup was corrupted in transit" in result.err) == (1, True)
     assert unpack(file.read_bytes()).cluster_id == cluster_id
     assert list(tmp_path.glob(".state*")) == []

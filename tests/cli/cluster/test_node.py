@@ -1,4 +1,4 @@
-"""``blixard node``, from its arguments to what it prints."""
+"""``blixard node``: requests and output."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def updates(operation: Operation) -> list[r.OperationReply]:
             )
     since_ms = replies.CREATED_MS + 93_000
     done = replace(history[-1], state=OperationState.COMPLETED, since_ms=since_ms)
-    history.append(replace(done, message="all is well"))
+    history.append(replace(done, message="all VMs migrated"))
     return [r.OperationReply(operation=update) for update in history]
 
 
@@ -79,58 +79,62 @@ def script(cluster: ApiNode, method: str, operation: Operation, *warnings: str) 
 DRAINING = plan(OperationKind.DRAIN_NODE, step("web1"), step("web2"), source="demo1")
 
 
-async def test_a_drain_tells_of_each_vm_and_then_of_itself(run: Run, cluster: ApiNode) -> None:
-    script(cluster, "DrainNode", DRAINING, "VM db1 is off, and stays there")
-    ran = await run(*DRAIN, "--reason", "new kernel", "--deadline", "30m", "--at-once", "1")
-    assert ran == (
+async def test_drain_reports_each_vm_and_a_summary(run: Run, cluster: ApiNode) -> None:
+    script(cluster, "DrainNode", DRAINING, "VM db1 is stopped and stays on demo1")
+    result = await run(*DRAIN, "--reason", "new kernel", "--deadline", "30m", "--at-once", "1")
+    assert result == (
         0,
-        "web1 is on demo2\nweb2 is on demo2\ndrain of demo1 is done in 93.0 s: all is well\n",
-        "blixard: warning: VM db1 is off, and stays there\n",
+        "web1 is on demo2\nweb2 is on demo2\ndrain of demo1 is done in 93.0 s: all VMs migrated\n",
+        "blixard: warning: VM db1 is stopped and stays on demo1\n",
     )
-    asked = cluster.calls[0].request
-    assert (asked.reason, asked.deadline_seconds, asked.at_once) == ("new kernel", 1800, 1)
-    assert (asked.unmovable, asked.all_vms, asked.force, asked.dry_run) == (
+    requested = cluster.calls[0].request
+    assert (requested.reason, requested.deadline_seconds, requested.at_once) == (
+        "new kernel",
+        1800,
+        1,
+    )
+    assert (requested.unmovable, requested.all_vms, requested.force, requested.dry_run) == (
         Unmovable.REFUSE,
         *(False, False, False),
     )
 
 
-async def test_a_plan_says_what_would_become_of_each_vm(run: Run, cluster: ApiNode) -> None:
+async def test_plan_shows_the_action_for_each_vm(run: Run, cluster: ApiNode) -> None:
     reason = "no other node has network lan"
     stays = OperationStep(name="web2", way=PlannedWay.LEAVE, reason=reason, state=StepState.DONE)
     operation = plan(OperationKind.DRAIN_NODE, step("web1"), stays, source="demo1")
     script(cluster, "DrainNode", replace(operation, id=""))
-    ran = await run("node", "plan", "demo1")
-    assert ran.out == (
-        "drain of demo1: 1 VM would move, 1.0 GiB, about 90 s; 1 VM would not\n"
-        " VM    HOW            TO     SIZE     WHY\n"
-        " web1  while it runs  demo2  1.0 GiB  -\n"
-        " web2  stays          -      -        no other node has network lan\n"
+    result = await run("node", "plan", "demo1")
+    assert result.out == (
+        "drain of demo1: 1 VM would migrate, 1.0 GiB, about 90 s; 1 VM would not\n"
+        " VM    HOW    TO     SIZE     WHY\n"
+        " web1  live   demo2  1.0 GiB  -\n"
+        " web2  stays  -      -        no other node has network lan\n"
     )
     request = cluster.request("DrainNode")
     assert (request.dry_run, request.unmovable) == (True, Unmovable.LEAVE)
-    message = f"node demo1 cannot be emptied: {reason}"
+    message = f"node demo1 cannot be drained: {reason}"
     cluster.answer("DrainNode", BlixardError(Code.FAILED_PRECONDITION, message, field="unmovable"))
-    ran = await run(*DRAIN, "--dry-run")
+    result = await run(*DRAIN, "--dry-run")
     assert cluster.request("DrainNode").unmovable is Unmovable.REFUSE
-    assert (ran.code, ran.out) == (1, "")
-    assert ran.err == (
-        "blixard: error: unmovable: node demo1 cannot be emptied: no other node has network lan\n"
-        "hint: blixard node plan demo1 shows all of them; --unmovable shut_down or leave goes on "
-        "without those\n"
+    assert (result.code, result.out) == (1, "")
+    assert result.err == (
+        "blixard: error: unmovable: node demo1 cannot be drained: no other node has network lan\n"
+        "hint: blixard node plan demo1 lists all such VMs; --unmovable shut_down or "
+        "--unmovable leave drains the node without migrating them\n"
     )
     script(cluster, "DrainNode", operation)
-    ran = await run(*DRAIN, "--unmovable", "leave", "-o", "json")
+    result = await run(*DRAIN, "--unmovable", "leave", "-o", "json")
     assert cluster.request("DrainNode").unmovable is Unmovable.LEAVE
-    assert [step["state"] for step in json.loads(ran.out)["steps"]] == ["done", "done"]
+    assert [step["state"] for step in json.loads(result.out)["steps"]] == ["done", "done"]
 
 
 async def test_an_empty_node_is_cordoned(run: Run, cluster: ApiNode) -> None:
-    ran = await run("node", "drain", "n1")
-    assert ran.out == "no guest is on n1: it is cordoned\n"
+    result = await run("node", "drain", "n1")
+    assert result.out == "no guest is running on n1: the node is cordoned\n"
 
 
-async def test_a_drain_goes_on_without_its_caller_and_is_taken_up_again(
+async def test_drain_continues_after_ctrl_c_and_can_be_reattached(
     spawn: Spawn, run: Run, cluster: ApiNode
 ) -> None:
     script(cluster, "DrainNode", DRAINING)
@@ -141,18 +145,22 @@ async def test_a_drain_goes_on_without_its_caller_and_is_taken_up_again(
     _, err = await process.communicate()
     assert process.returncode == 130
     assert err.decode() == (
-        "drain of demo1 goes on: blixard operation follow 0000000a shows how far it is, blixard "
-        "operation cancel 0000000a ends it, and has demo1 take VMs again\n"
+        "drain of demo1 is still in progress: blixard operation follow 0000000a shows its "
+        "progress, blixard "
+        "operation cancel 0000000a cancels it and lets demo1 accept VMs again\n"
     )
     cluster.answer("DrainNode", r.PlanReply(operation=DRAINING, changed=False))
-    assert "goes on: blixard operation follow 0000000a" in (await run(*DRAIN, "--detach")).out
+    assert (
+        "is still in progress: blixard operation follow 0000000a"
+        in (await run(*DRAIN, "--detach")).out
+    )
     cluster.answer("FollowOperation", *updates(DRAINING))
-    ran = await run(*DRAIN)
-    assert ran.err == "that is under way already, as operation 0000000a\n"
-    assert ran.out.endswith("drain of demo1 is done in 93.0 s: all is well\n")
+    result = await run(*DRAIN)
+    assert result.err == "already in progress as operation 0000000a\n"
+    assert result.out.endswith("drain of demo1 is done in 93.0 s: all VMs migrated\n")
 
 
-async def test_a_terminal_shows_a_bar_and_a_line_for_each_vm_on_its_way(
+async def test_terminal_shows_a_progress_bar_and_each_migrating_vm(
     spawn: Spawn, cluster: ApiNode
 ) -> None:
     script(cluster, "DrainNode", DRAINING)
@@ -172,15 +180,18 @@ async def test_a_terminal_shows_a_bar_and_a_line_for_each_vm_on_its_way(
     os.close(outer)
 
 
-async def test_vms_return(run: Run, cluster: ApiNode) -> None:
-    ran = await run("node", "return", "n1", "--all")
-    assert ran.out == "no VM is to return to n1\n"
+async def test_node_return_migrates_vms_back(run: Run, cluster: ApiNode) -> None:
+    result = await run("node", "return", "n1", "--all")
+    assert result.out == "no VM needs to return to n1\n"
     assert cluster.calls[0].request.which is Returning.ALL
     script(
         cluster, "ReturnVms", plan(OperationKind.RETURN_VMS, step("web1", "demo1"), target="demo1")
     )
-    ran = await run("node", "return", "demo1")
-    assert ran.out == "web1 is on demo1\nreturn of VMs to demo1 is done in 93.0 s: all is well\n"
+    result = await run("node", "return", "demo1")
+    assert (
+        result.out
+        == "web1 is on demo1\nreturn of VMs to demo1 is done in 93.0 s: all VMs migrated\n"
+    )
 
 
 async def test_nodes_are_cordoned_listed_and_shown(run: Run, cluster: ApiNode) -> None:
@@ -191,19 +202,19 @@ async def test_nodes_are_cordoned_listed_and_shown(run: Run, cluster: ApiNode) -
     # The load depends on the host, and the version on the release.
     fixed = partial(replace, load=replies.NODES.nodes[0].load, version="")
     cluster.edit("ListNodes", lambda reply: replace(reply, nodes=tuple(map(fixed, reply.nodes))))
-    ran = await run("node", "cordon", "n2", "--reason", "fan")
-    assert ran.out == "n2 takes no new VMs, and starts none\n"
+    result = await run("node", "cordon", "n2", "--reason", "fan")
+    assert result.out == "n2 is cordoned: it accepts no new VMs and starts none\n"
     assert (await run("node", "list")).out == (
         " NAME  STATE     VMS  MEMORY            VCPUS    DISK FREE       VERSION  WHY\n"
         " n1    active    0    3 GiB of 7.5 GiB  4 of 64  0 B of 1.0 GiB  -        -\n"
         " n2    cordoned  1    3 GiB of 7.5 GiB  4 of 64  0 B of 1.0 GiB  -        fan\n"
     )
-    ran = await run("node", "show", "n2")
-    assert " state         cordoned\n why           fan\n" in ran.out
+    result = await run("node", "show", "n2")
+    assert " state         cordoned\n why           fan\n" in result.out
     assert (await run("node", "list", "-q")).out == "n1\nn2\n"
-    assert (await run("node", "uncordon", "n2")).out == "n2 takes VMs\n"
-    ran = await run("node", "show", "demo3")
-    assert (ran.code, ran.err.splitlines()[0]) == (
+    assert (await run("node", "uncordon", "n2")).out == "n2 is uncordoned and accepts VMs\n"
+    result = await run("node", "show", "demo3")
+    assert (result.code, result.err.splitlines()[0]) == (
         1,
         "blixard: error: name: there is no node demo3",
     )
@@ -228,34 +239,34 @@ async def test_operations_with_several_vms_are_listed_shown_and_cancelled(
         return r.ListOperationsReply(operations=(DRAINING,) if call.request.node == "demo1" else ())
 
     cluster.override("ListOperations", list_by_node)
-    ran = await run("operation", "show", "demo1")
-    assert " what                 drain of demo1\n" in ran.out
-    assert " web1  while it runs  demo2  1.0 GiB  waiting  -\n" in ran.out
-    ran = await run("operation", "cancel", "0000000a", "--no-wait")
-    assert ran.out == "drain of demo1 is to end\n"
+    result = await run("operation", "show", "demo1")
+    assert " what                 drain of demo1\n" in result.out
+    assert " web1  live  demo2  1.0 GiB  waiting  -\n" in result.out
+    result = await run("operation", "cancel", "0000000a", "--no-wait")
+    assert result.out == "drain of demo1 is being cancelled\n"
 
 
-async def test_the_cluster_is_balanced_when_it_is_said_so(run: Run, cluster: ApiNode) -> None:
-    ran = await run("cluster", "balance")
-    assert (ran.code, cluster.calls) == (2, [])
+async def test_balance_requires_apply_or_dry_run(run: Run, cluster: ApiNode) -> None:
+    result = await run("cluster", "balance")
+    assert (result.code, cluster.calls) == (2, [])
     balancing = plan(OperationKind.BALANCE_CLUSTER, step("web1"))
     script(cluster, "BalanceCluster", replace(balancing, id=""))
-    ran = await run("cluster", "balance", "--dry-run", "--moves", "1")
+    result = await run("cluster", "balance", "--dry-run", "--moves", "1")
     assert cluster.request("BalanceCluster").dry_run
-    assert ran.out == (
-        "balancing: 1 VM would move, 1.0 GiB, about 90 s\n"
-        " VM    HOW            TO     SIZE     WHY\n"
-        " web1  while it runs  demo2  1.0 GiB  -\n"
+    assert result.out == (
+        "rebalance: 1 VM would migrate, 1.0 GiB, about 90 s\n"
+        " VM    HOW   TO     SIZE     WHY\n"
+        " web1  live  demo2  1.0 GiB  -\n"
     )
     script(cluster, "BalanceCluster", balancing)
-    ran = await run("cluster", "balance", "--apply")
-    assert ran.out == "web1 is on demo2\nbalancing is done in 93.0 s: all is well\n"
+    result = await run("cluster", "balance", "--apply")
+    assert result.out == "web1 is on demo2\nrebalance is done in 93.0 s: all VMs migrated\n"
     cluster.restore("BalanceCluster")
-    ran = await run("cluster", "balance", "--apply")
-    assert ran.out == "the load is even: no move would help enough\n"
+    result = await run("cluster", "balance", "--apply")
+    assert result.out == "the cluster is balanced: no migration would improve it enough\n"
 
 
-def test_the_status_of_the_cluster_names_those_that_take_no_vms() -> None:
+def test_status_lists_cordoned_and_drained_nodes() -> None:
     nodes = (
         Node(name="demo1"),
         Node(name="demo2", state=NodeState.DRAINED, reason="new kernel"),
@@ -264,5 +275,5 @@ def test_the_status_of_the_cluster_names_those_that_take_no_vms() -> None:
     shown = cluster_details(
         GetClusterStatusReply(cluster_id="c0ffee", nodes=nodes), HealthCheckReply(healthy=True), ()
     )
-    (line,) = [line for line in shown.splitlines() if "take no VMs" in line]
+    (line,) = [line for line in shown.splitlines() if "not accepting VMs" in line]
     assert line.endswith("  demo2 (drained: new kernel), demo3 (cordoned)")

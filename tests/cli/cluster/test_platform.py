@@ -47,7 +47,7 @@ next: blixard cluster platform --raise
 """
 
 
-async def test_it_shows_what_there_is_and_what_could_be(run: Run, cluster: ApiNode) -> None:
+async def test_current_and_newest_platforms_are_shown(run: Run, cluster: ApiNode) -> None:
     cluster.answer("GetPlatform", REPLY)
     assert await run("cluster", "platform") == (0, SHOWN, "")
     assert cluster.names() == ["GetPlatform"]
@@ -55,31 +55,33 @@ async def test_it_shows_what_there_is_and_what_could_be(run: Run, cluster: ApiNo
     assert json.loads(shown.out)["newest"]["machine"] == "pc-q35-10.0"
 
 
-async def test_before_the_first_vm_there_is_none(run: Run, cluster: ApiNode) -> None:
-    cluster.answer("GetPlatform", r.PlatformReply(why_none="n2 did not say yet what it has"))
+async def test_no_platform_exists_before_the_first_vm(run: Run, cluster: ApiNode) -> None:
+    cluster.answer(
+        "GetPlatform", r.PlatformReply(why_none="n2 has not reported its CPU features yet")
+    )
     shown = await run("cluster", "platform")
-    assert " new VMs   the first one sets the platform\n" in shown.out
-    assert " no other  n2 did not say yet what it has\n" in shown.out
+    assert " new VMs       not set yet: the first VM sets the platform\n" in shown.out
+    assert " cannot raise  n2 has not reported its CPU features yet\n" in shown.out
 
 
-async def test_it_is_raised_or_only_said_what_that_would_do(run: Run, cluster: ApiNode) -> None:
+async def test_raise_and_its_dry_run(run: Run, cluster: ApiNode) -> None:
     cluster.answer("RaisePlatform", replace(REPLY, changed=True))
     dry = await run("cluster", "platform", "--raise", "--dry-run")
     assert " would be  platform 2: pc-q35-10.0" in dry.out
     assert cluster.calls[-1].request == r.RaisePlatformRequest(dry_run=True)
     raised = replace(REPLY, changed=True, current=NEW, newest=None)
     cluster.answer("RaisePlatform", raised)
-    wet = await run("cluster", "platform", "--raise")
-    assert wet.out.startswith(" new VMs  platform 2: pc-q35-10.0")
+    applied = await run("cluster", "platform", "--raise")
+    assert applied.out.startswith(" new VMs  platform 2: pc-q35-10.0")
     assert cluster.calls[-1].request == r.RaisePlatformRequest()
     cluster.answer("RaisePlatform", replace(raised, changed=False))
-    assert "as it was" in (await run("cluster", "platform", "--raise")).err
-    alone = await run("cluster", "platform", "--dry-run")
-    assert alone.code != 0
-    assert "--raise" in alone.err
+    assert "the platform is unchanged" in (await run("cluster", "platform", "--raise")).err
+    without_raise = await run("cluster", "platform", "--dry-run")
+    assert without_raise.code != 0
+    assert "--raise" in without_raise.err
 
 
-async def test_a_vm_takes_up_another_one(run: Run, cluster: ApiNode) -> None:
+async def test_vm_update_requests_the_current_platform(run: Run, cluster: ApiNode) -> None:
     created = await run("vm", "create", "web1", "--image", "tiny-debian:1")
     assert created.code == 0, created.err
     updated = await run("vm", "update", "web1", "--platform", "current")

@@ -38,7 +38,7 @@ STATUS = r.TransportStatusReply(
 )
 
 
-async def test_the_status_to_the_letter(run: Run, cluster: ApiNode) -> None:
+async def test_transport_status_output(run: Run, cluster: ApiNode) -> None:
     cluster.answer("GetTransportStatus", STATUS)
     assert (await run("transport", "status")).out == (
         " member            demo1\n"
@@ -57,7 +57,7 @@ async def test_the_status_to_the_letter(run: Run, cluster: ApiNode) -> None:
     )
 
 
-async def test_the_status_as_json_and_of_nobody(run: Run, cluster: ApiNode) -> None:
+async def test_status_as_json_and_for_an_unknown_node(run: Run, cluster: ApiNode) -> None:
     cluster.answer("GetTransportStatus", STATUS)
     found = json.loads((await run("transport", "status", "demo1", "-o", "json")).out)
     assert (found["mode"], found["links"][1]["state"]) == ("dual", "open")

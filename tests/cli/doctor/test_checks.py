@@ -1,4 +1,4 @@
-"""The judgement of facts: a good host has nothing to do, each fault is found with its remedy."""
+"""The doctor's checks: a healthy host passes, and each fault is reported with its remedy."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def changed(group: str, **fields: object) -> Facts:
     return replace(GOOD, **{group: replace(getattr(GOOD, group), **fields)})
 
 
-def test_a_good_host_has_nothing_to_do() -> None:
+def test_healthy_host_has_no_findings() -> None:
     findings = checks.run_checks(GOOD)
     assert {finding.level for finding in findings} == {Level.OK}
     assert not any(finding.remedy for finding in findings)
@@ -95,7 +95,7 @@ def test_a_good_host_has_nothing_to_do() -> None:
 
 
 @pytest.mark.parametrize(
-    ("facts", "check", "level", "said", "remedy"),
+    ("facts", "check", "level", "message", "remedy"),
     [
         (changed("software", python=(3, 9, 1)), "python", "FAIL", "3.9.1", "3.11"),
         (changed("software", qemu=""), "qemu", "FAIL", "not installed", "qemu-system-x86"),
@@ -273,19 +273,19 @@ def test_a_good_host_has_nothing_to_do() -> None:
         ),
     ],
 )
-def test_each_fault_is_found_alone(
-    facts: Facts, check: str, level: str, said: str, remedy: str
+def test_each_fault_produces_exactly_one_finding(
+    facts: Facts, check: str, level: str, message: str, remedy: str
 ) -> None:
     findings = checks.run_checks(facts)
     (found,) = [finding for finding in findings if finding.level is not Level.OK]
     assert (found.check, found.level) == (check, Level[level])
-    assert said in found.message
+    assert message in found.message
     assert remedy in found.remedy
     assert checks.has_failure(findings) == (level == "FAIL")
     assert format_findings(findings, quiet=True).count("\n") == 1
 
 
-def test_kvm_that_was_asked_for_must_work() -> None:
+def test_kvm_failure_is_fatal_if_kvm_is_required() -> None:
     facts = replace(
         changed("kvm", runs_guest=False),
         wanted=Requirements(backend="libvirt", accelerator="kvm", libvirt_uri="qemu:///system"),
@@ -293,7 +293,7 @@ def test_kvm_that_was_asked_for_must_work() -> None:
     assert [finding.level for finding in checks.check_kvm(facts)] == [Level.FAIL]
 
 
-def test_root_without_libvirt_has_no_excuse() -> None:
+def test_libvirt_failure_is_fatal_for_root() -> None:
     facts = replace(
         changed("software", libvirt="", libvirt_problem="refused"),
         access=replace(GOOD.access, is_root=True),
@@ -314,7 +314,7 @@ def test_the_fake_backend_needs_no_libvirt_and_no_kvm() -> None:
 def test_clocks_that_agree_are_shown_with_their_offsets() -> None:
     members = (Member(name="a", clock=MemberClock()), Member(name="b"))
     findings = checks.run_checks(changed("daemon", members=members))
-    (found,) = [one for one in findings if one.check == "clocks"]
+    (found,) = [finding for finding in findings if finding.check == "clocks"]
     assert (found.level.value, found.message) == ("ok", "a +0.0 s, b unknown")
 
 
@@ -333,16 +333,18 @@ def test_damage_in_a_backup_store_is_a_warning(backups: int, message: str, remed
     assert remedy in finding.remedy
 
 
-def test_each_store_for_backups_has_a_line() -> None:
+def test_each_backup_store_has_a_finding() -> None:
     stores = (
         VmBackupStore(name="nas", path="/mnt/nas", free_bytes=2 << 30),
         VmBackupStore(name="small", path="/srv", free_bytes=1 << 20),
         VmBackupStore(name="usb", path="/media/usb", problem="it is not mounted"),
     )
     found = [
-        one for one in checks.run_checks(changed("daemon", stores=stores)) if one.check == "backups"
+        item
+        for item in checks.run_checks(changed("daemon", stores=stores))
+        if item.check == "backups"
     ]
-    assert [one.level for one in found] == [Level.OK, Level.WARN, Level.WARN]
+    assert [item.level for item in found] == [Level.OK, Level.WARN, Level.WARN]
     assert found[2].message == "it is not mounted"
 
 
@@ -360,7 +362,7 @@ def finding_of(facts: Facts, check: str) -> Finding:
     return found
 
 
-def test_a_daemon_that_emulates_although_kvm_works_is_found() -> None:
+def test_emulation_despite_working_kvm_is_a_warning() -> None:
     emulating = changed("daemon", accelerator="tcg")
     found = finding_of(emulating, "accelerator")
     assert found.level is Level.WARN
@@ -371,10 +373,10 @@ def test_a_daemon_that_emulates_although_kvm_works_is_found() -> None:
 
 
 @pytest.mark.parametrize(("gib", "level"), [(2, Level.WARN), (50, Level.OK)])
-def test_little_space_for_scratch_files_is_found(gib: int, level: Level) -> None:
+def test_low_scratch_space_is_a_warning(gib: int, level: Level) -> None:
     assert finding_of(replace(GOOD, scratch_free_bytes=gib << 30), "scratch").level is level
 
 
-def test_a_port_that_is_not_open_yet_does_not_read_like_a_fault() -> None:
+def test_port_that_opens_on_first_use_is_not_reported_as_a_fault() -> None:
     facts = replace(GOOD, ports=(Port(setting="p2p.bind_address", number=7003),))
     assert finding_of(facts, "port").message == "7003 (p2p.bind_address): free; opened on first use"

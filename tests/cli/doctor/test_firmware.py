@@ -1,4 +1,4 @@
-"""Descriptions of firmware, as packages bring them and administrators override them."""
+"""Firmware descriptors, as packages install them and administrators override them."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ def describe(path: Path, **changes: Any) -> None:
     code = path.parent / "CODE.fd"
     path.parent.mkdir(parents=True, exist_ok=True)
     code.touch()
-    said = {
+    descriptor = {
         "interface-types": ["uefi"],
         "mapping": {"device": "flash", "executable": {"filename": str(code), "format": "raw"}},
         "targets": [{"architecture": "x86_64", "machines": ["pc-q35-*"]}],
         "features": ["acpi-s3"],
     }
-    path.write_text(json.dumps(said | changes))
+    path.write_text(json.dumps(descriptor | changes))
 
 
 def test_plain_uefi_is_found(tmp_path: Path) -> None:
@@ -42,7 +42,7 @@ def test_plain_uefi_is_found(tmp_path: Path) -> None:
         {"targets": None},
     ],
 )
-def test_what_does_not_suit_is_not(tmp_path: Path, changes: dict[str, Any]) -> None:
+def test_unsuitable_firmware_is_ignored(tmp_path: Path, changes: dict[str, Any]) -> None:
     describe(tmp_path / "60-edk2.json", **changes)
     assert not has_uefi([tmp_path])
 

@@ -1,4 +1,4 @@
-"""Gathering on this host, where each fact is known by other means, and the command as a whole."""
+"""Fact gathering on this host, checked against known values, and the complete doctor command."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_listener_of_a_port_and_its_process() -> None:
     assert listeners.ports({"transport.http.bind_address": 0}) == ()
 
 
-def test_sockets_that_do_not_listen_are_no_listeners() -> None:
+def test_only_listening_sockets_are_listeners() -> None:
     table = (
         "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt uid timeout\n"
         "   0: 0100007F:1F41 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 77 1\n"
@@ -65,7 +65,7 @@ def test_sockets_that_do_not_listen_are_no_listeners() -> None:
     assert listeners.listening_inodes([table, table.replace("77", "79")]) == {8001: {"77", "79"}}
 
 
-def test_modes_and_owners(tmp_path: Path) -> None:
+def test_path_facts_have_the_mode_and_owner(tmp_path: Path) -> None:
     path = tmp_path / "x"
     path.touch()
     path.chmod(0o640)
@@ -74,7 +74,7 @@ def test_modes_and_owners(tmp_path: Path) -> None:
     assert gather.path_facts(str(tmp_path / "absent")).mode is None
 
 
-def test_storage_of_a_directory_that_is_not_there_yet(tmp_path: Path) -> None:
+def test_storage_of_a_missing_directory_uses_its_nearest_parent(tmp_path: Path) -> None:
     found = gather.storage(str(tmp_path / "a" / "b"))
     assert found.looked_at == str(tmp_path)
     assert 0 < found.free_bytes <= found.total_bytes
@@ -82,20 +82,20 @@ def test_storage_of_a_directory_that_is_not_there_yet(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_certificate(tmp_path: Path) -> None:
+def test_certificate_facts_have_the_expiry_or_a_problem(tmp_path: Path) -> None:
     assert gather.certificate(str(tmp_path)).not_after is None
-    made = pki.ensure(
+    created = pki.ensure(
         tmp_path / "pki",
         identity=NodeIdentity(cluster_id="c", name="n", number=1),
         names=["h"],
         now=datetime.now(UTC),
     )
-    assert gather.certificate(str(tmp_path)).not_after == made.not_after
+    assert gather.certificate(str(tmp_path)).not_after == created.not_after
     (tmp_path / "pki" / "node.pem").write_text("garbage")
     assert gather.certificate(str(tmp_path)).problem
 
 
-def test_configuration_file(tmp_path: Path) -> None:
+def test_config_facts_report_a_missing_or_invalid_file(tmp_path: Path) -> None:
     path = tmp_path / "b.toml"
     found, settings = gather.config(path)
     assert not found.present
@@ -124,7 +124,7 @@ def test_software_and_membership_of_this_host() -> None:
 
 
 @pytest.mark.libvirt
-def test_libvirt_says_its_version() -> None:
+def test_libvirt_version_is_gathered() -> None:
     found = gather.software("qemu:///system")
     assert found.libvirt_problem == ""
     assert found.libvirt.count(".") == 2
@@ -141,13 +141,13 @@ def config_of(daemon: DaemonProcess, tmp_path: Path) -> Path:
     return path
 
 
-async def test_command_with_a_live_daemon_and_without(
+async def test_doctor_passes_with_a_running_daemon_and_fails_without(
     daemon: DaemonProcess, tmp_path: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("BLIXARD_ENDPOINT")
     config = str(config_of(daemon, tmp_path))
     got = await run("doctor", "--config", config, "--output", "json")
-    by_check = {one["check"]: one for one in json.loads(got.out)}
+    by_check = {load["check"]: load for load in json.loads(got.out)}
     assert by_check["daemon"]["level"] == "ok", got.out
     assert by_check["certificate"]["level"] == "ok"
     assert by_check["socket"]["message"].startswith(str(daemon.run_dir))
@@ -168,7 +168,7 @@ async def test_a_bad_configuration_fails(run: Run, tmp_path: Path) -> None:
     assert "vm.backend" in got.out
 
 
-def test_a_bridge_is_there_when_the_kernel_says_so(tmp_path: Path) -> None:
+def test_bridges_are_detected_from_sysfs(tmp_path: Path) -> None:
     (tmp_path / "br0" / "bridge").mkdir(parents=True)
     (tmp_path / "eth0").mkdir()
     flags = {"networks": "lan=br0,wan=eth0,dmz=br1", "vm.nat_subnet": "10.217.9.0/24"}

@@ -1,4 +1,4 @@
-"""Whether guests' serial logs are bounded."""
+"""The check that guests' serial logs are bounded in size."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from blixard.cli.doctor.facts import GuestLogs, Level
 from blixard.cli.doctor.guest_logs import check_settings, gather
 
 
-def found(tmp_path: Path, *, qemu: str | None = None, virtlogd: str | None = None) -> GuestLogs:
+def gather_with(
+    tmp_path: Path, *, qemu: str | None = None, virtlogd: str | None = None
+) -> GuestLogs:
     paths = tmp_path / "qemu.conf", tmp_path / "virtlogd.conf"
     for path, text in zip(paths, (qemu, virtlogd), strict=True):
         if text is not None:
@@ -18,14 +20,14 @@ def found(tmp_path: Path, *, qemu: str | None = None, virtlogd: str | None = Non
     return gather(*paths, tmp_path / "logrotate")
 
 
-def test_libvirts_defaults_hold_where_nothing_is_set(tmp_path: Path) -> None:
-    assert found(tmp_path) == GuestLogs(handler="logd", max_bytes=2 << 20, max_backups=3)
-    commented = found(tmp_path, qemu='#stdio_handler = "file"\n', virtlogd="# max_size = 0\n")
+def test_libvirt_defaults_apply_when_nothing_is_set(tmp_path: Path) -> None:
+    assert gather_with(tmp_path) == GuestLogs(handler="logd", max_bytes=2 << 20, max_backups=3)
+    commented = gather_with(tmp_path, qemu='#stdio_handler = "file"\n', virtlogd="# max_size = 0\n")
     assert commented == GuestLogs()
 
 
-def test_what_is_set_last_holds(tmp_path: Path) -> None:
-    logs = found(
+def test_last_setting_wins(tmp_path: Path) -> None:
+    logs = gather_with(
         tmp_path,
         qemu='stdio_handler = "logd"\n  stdio_handler="file" # why\n',
         virtlogd="max_size = 1048576\nmax_backups=7\n",
@@ -33,14 +35,14 @@ def test_what_is_set_last_holds(tmp_path: Path) -> None:
     assert logs == GuestLogs(handler="file", max_bytes=1 << 20, max_backups=7)
 
 
-def test_what_cannot_be_read_is_said(tmp_path: Path) -> None:
+def test_unreadable_file_is_a_warning(tmp_path: Path) -> None:
     (tmp_path / "qemu.conf").mkdir()
-    (finding,) = check_settings(found(tmp_path))
+    (finding,) = check_settings(gather_with(tmp_path))
     assert (finding.level, "qemu.conf" in finding.message) == (Level.WARN, True)
 
 
 @pytest.mark.parametrize(
-    ("logs", "level", "said", "remedy"),
+    ("logs", "level", "message", "remedy"),
     [
         (GuestLogs(), Level.OK, "at most 8 MiB", ""),
         (GuestLogs(max_bytes=1 << 20, max_backups=0), Level.OK, "at most 1 MiB", ""),
@@ -49,8 +51,10 @@ def test_what_cannot_be_read_is_said(tmp_path: Path) -> None:
         (GuestLogs(handler="file", logrotate=True), Level.OK, "rotated by", ""),
     ],
 )
-def test_judgement(logs: GuestLogs, level: Level, said: str, remedy: str) -> None:
+def test_finding_depends_on_the_log_settings(
+    logs: GuestLogs, level: Level, message: str, remedy: str
+) -> None:
     (finding,) = check_settings(logs)
     assert finding.level is level
-    assert said in finding.message
+    assert message in finding.message
     assert remedy in finding.remedy and bool(finding.remedy) == bool(remedy)

@@ -1,4 +1,4 @@
-"""``blixard vm exec`` and ``blixard vm cp`` from their arguments to files and exit codes."""
+"""``blixard vm exec`` and ``blixard vm cp``: requests, files and exit codes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def communicate(
     return process.returncode, out, err
 
 
-async def test_streams_are_apart_and_the_exit_code_is_passed_on(spawn: Spawn) -> None:
+async def test_streams_are_separate_and_the_exit_code_is_passed_on(spawn: Spawn) -> None:
     program = ("sh", "-c", "echo out; echo err >&2; exit 7")
     assert await communicate(spawn, "web1", "--", *program) == (7, b"out\n", b"err\n")
 
@@ -40,11 +40,11 @@ async def test_standard_input_is_piped(spawn: Spawn) -> None:
     assert await communicate(spawn, "-n", "web1", "--", "cat", stdin=b"x") == (0, b"", b"")
 
 
-async def test_a_signal_becomes_128_and_its_number(spawn: Spawn) -> None:
+async def test_signal_exit_code_is_128_plus_the_signal_number(spawn: Spawn) -> None:
     assert (await communicate(spawn, "web1", "--", "sh", "-c", "kill -9 $$"))[0] == 137
 
 
-async def test_what_did_not_run_is_255(spawn: Spawn) -> None:
+async def test_exit_code_is_255_if_the_program_did_not_run(spawn: Spawn) -> None:
     code, out, err = await communicate(spawn, "web1", "--", "no-such-program")
     assert (code, out) == (255, b"")
     assert err == b"blixard: error: command: VM web1 has no program 'no-such-program'\n"
@@ -61,10 +61,10 @@ async def test_options_reach_the_request(run: Run, cluster: ApiNode) -> None:
     assert (request.timeout_seconds, request.stdin) == (120, b"")
 
 
-async def test_json_has_it_all(run: Run) -> None:
-    ran = await run("vm", "exec", "-n", "-o", "json", "web1", "--", "sh", "-c", "echo x; exit 2")
-    assert ran.code == 2
-    assert json.loads(ran.out) == {
+async def test_json_output_has_the_complete_result(run: Run) -> None:
+    result = await run("vm", "exec", "-n", "-o", "json", "web1", "--", "sh", "-c", "echo x; exit 2")
+    assert result.code == 2
+    assert json.loads(result.out) == {
         "stdout": "eAo=", "stderr": "", "exited": True, "exit_code": 2, "signal": 0,
         "truncated": False,
     }  # fmt: skip
@@ -81,13 +81,13 @@ async def test_an_interrupt_ends_the_command(spawn: Spawn) -> None:
         assert await process.wait() == 130
 
 
-async def test_a_file_goes_there_and_back(run: Run, tmp_path: Path) -> None:
+async def test_file_is_copied_in_both_directions(run: Run, tmp_path: Path) -> None:
     source = tmp_path / "a file"
     source.write_bytes(b"content" * 100_000)
     source.chmod(0o600)
-    ran = await run("vm", "cp", str(source), "web1:/root/")
-    assert ran.code == 0
-    assert f"{source} is in web1:/root/a file (683.6 KiB, sha256 " in ran.out
+    result = await run("vm", "cp", str(source), "web1:/root/")
+    assert result.code == 0
+    assert f"{source} is copied to web1:/root/a file (683.6 KiB, sha256 " in result.out
     back = tmp_path / "back"
     back.mkdir()
     assert (await run("vm", "cp", "web1:/root/a file", str(back))).code == 0
@@ -108,12 +108,12 @@ async def test_a_mode_is_given_in_octal(run: Run, cluster: ApiNode, tmp_path: Pa
     "words", [("a", "b"), ("web1:/a", "web2:/b"), ("web1:a", "b"), ("./web1:/a", "b")]
 )
 async def test_one_side_must_be_in_a_vm(run: Run, words: tuple[str, str]) -> None:
-    ran = await run("vm", "cp", *words)
-    assert ran.code == 2
-    assert "the other NAME:/PATH in a VM" in ran.err
+    result = await run("vm", "cp", *words)
+    assert result.code == 2
+    assert "the other NAME:/PATH in a VM" in result.err
 
 
-async def test_what_cannot_be_copied(run: Run, tmp_path: Path) -> None:
+async def test_missing_source_is_an_error(run: Run, tmp_path: Path) -> None:
     missing = await run("vm", "cp", "web1:/root/missing", str(tmp_path / "x"))
     assert missing.code == 1
     assert not list(tmp_path.glob("*x*"))
@@ -126,18 +126,18 @@ async def test_the_agent_is_shown(run: Run, cluster: ApiNode) -> None:
     assert re.search(r"^ guest agent +connected$", (await run("vm", "show", "web1")).out, re.M)
 
 
-async def test_a_directory_goes_in_and_comes_out(run: Run, tmp_path: Path) -> None:
+async def test_directory_is_copied_in_both_directions(run: Run, tmp_path: Path) -> None:
     site, out = tmp_path / "site", tmp_path / "out"
     (site / "css").mkdir(parents=True)
     out.mkdir()
     (site / "css" / "main.css").write_text("body")
     (site / "logs").symlink_to("/var/log")
-    ran = await run("vm", "cp", str(site), "web1:/var/")
-    assert (ran.code, "add -r" in ran.err) == (2, True)
-    ran = await run("vm", "cp", "-r", str(site), "web1:/var/")
-    assert ran.out == f"{site} is in web1:/var/site (2 files, 4 B)\n"
-    ran = await run("vm", "cp", "-r", "web1:/var/site/", str(out))
-    assert "left out: 'logs' is a link to '/var/log'" in ran.err
+    result = await run("vm", "cp", str(site), "web1:/var/")
+    assert (result.code, "add -r" in result.err) == (2, True)
+    result = await run("vm", "cp", "-r", str(site), "web1:/var/")
+    assert result.out == f"{site} is copied to web1:/var/site (2 files, 4 B)\n"
+    result = await run("vm", "cp", "-r", "web1:/var/site/", str(out))
+    assert "skipped: 'logs' is a link to '/var/log'" in result.err
     assert (await run("vm", "cp", "-r", "web1:/var/site/css/.", str(out))).code == 0
     assert (await run("vm", "cp", "-r", "web1:/var/site/css/main.css", str(out / "one"))).code == 0
     found = sorted(str(path.relative_to(out)) for path in out.rglob("*"))

@@ -1,4 +1,4 @@
-"""``blixard image import`` and ``delete``: what the command itself reads and sends."""
+"""``blixard image import`` and ``delete``: the input that the CLI reads and sends."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ def no_download(cluster: ApiNode) -> None:
     cluster.answer("FetchVmImage", *replies.IMPORT_PROGRESS)
 
 
-async def test_a_list_beside_the_command(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
+async def test_checksum_is_read_from_a_local_list(
+    run: Run, cluster: ApiNode, tmp_path: Path
+) -> None:
     sums = tmp_path / "SHA256SUMS"
     sums.write_text(f"{B}  other.raw\r\n{A.upper()} *x 1.raw\r\n", encoding="utf-16")
     assert (await run("image", "import", URL, *NAMED, "--checksum", str(sums))).code == 0
@@ -30,12 +32,12 @@ async def test_a_list_beside_the_command(run: Run, cluster: ApiNode, tmp_path: P
     assert "there is no file" in missing.err
 
 
-async def test_a_daemon_that_passes_over_a_sha512_is_found_out(run: Run) -> None:
-    ran = await run("image", "import", URL, *NAMED, "--checksum", A + B)
-    assert ran.code == 1 and "too old to check a SHA-512" in ran.err
+async def test_daemon_that_ignores_a_sha512_is_detected(run: Run) -> None:
+    result = await run("image", "import", URL, *NAMED, "--checksum", A + B)
+    assert result.code == 1 and "too old to verify a SHA-512" in result.err
 
 
-async def test_a_login(
+async def test_credentials_and_headers_reach_the_request(
     run: Run, cluster: ApiNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("BLIXARD_SOURCE_PASSWORD", raising=False)
@@ -51,7 +53,7 @@ async def test_a_login(
     assert sent.headers == {"X-Key": "k:1", "Accept": "*/*"}
 
 
-async def test_standard_input(spawn: Spawn, cluster: ApiNode) -> None:
+async def test_image_is_imported_from_standard_input(spawn: Spawn, cluster: ApiNode) -> None:
     content = bytes(range(256)) * 5000
     process = await spawn("image", "import", "-", *NAMED)
     _, errors = await process.communicate(content)
@@ -59,13 +61,13 @@ async def test_standard_input(spawn: Spawn, cluster: ApiNode) -> None:
     assert cluster.images["x", "1"].sha256 == hashlib.sha256(content).hexdigest()
 
 
-async def test_one_that_cannot_go_does_not_keep_the_others(run: Run, cluster: ApiNode) -> None:
+async def test_delete_continues_after_an_unknown_image(run: Run, cluster: ApiNode) -> None:
     for version in "23":
         await cluster.add_image("tiny-debian", version)
-    ran = await run("image", "delete", "tiny-debian:2", "none:1", "tiny-debian:3", "--yes")
-    assert (ran.code != 0, ran.out) == (
+    result = await run("image", "delete", "tiny-debian:2", "none:1", "tiny-debian:3", "--yes")
+    assert (result.code != 0, result.out) == (
         True,
         "tiny-debian:2 is deleted\ntiny-debian:3 is deleted\n",
     )
-    assert "none:1" in ran.err
+    assert "none:1" in result.err
     assert list(cluster.images) == [("tiny-debian", "1")]

@@ -1,4 +1,4 @@
-"""``blixard vm migrate`` and ``blixard operation``, from their arguments to what they print."""
+"""``blixard vm migrate`` and ``blixard operation``: requests and output."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from msgspec.structs import replace
 
 from blixard.cli.views.operations import format_progress
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import Operation, OperationState, Progress
 from blixard.services.base.call import Call
 from tests.cli.conftest import Run, Spawn
 from tests.support import replies
 from tests.support.api_node import STALL, ApiNode
 
-MOVE = ("vm", "migrate", "web1")
-MOVED = "web1 moved from demo1 to demo2 in 14.3 s; its guest stood still for 0.12 s\n"
+MIGRATE = ("vm", "migrate", "web1")
+MIGRATED = "web1 migrated from demo1 to demo2 in 14.3 s; downtime 0.12 s\n"
 MIGRATIONS = {
     "web1": replies.migration("web1", "0000000a"),
     "web2": replies.migration("web2", "0000000b"),
@@ -52,93 +52,102 @@ async def vms(cluster: ApiNode) -> None:
         await cluster.add_vm(name, running=False)
 
 
-async def test_a_move_is_watched_to_its_end(run: Run, cluster: ApiNode) -> None:
-    ran = await run(*MOVE, "--to", "demo2", "--live", "--force", "--limit", "1GiB")
-    assert ran == (0, MOVED, "")
+async def test_migration_is_followed_to_completion(run: Run, cluster: ApiNode) -> None:
+    result = await run(*MIGRATE, "--to", "demo2", "--live", "--force", "--limit", "1GiB")
+    assert result == (0, MIGRATED, "")
     assert cluster.names() == ["MigrateVm", "FollowOperation"]
-    asked = cluster.calls[0].request
-    assert (asked.vm_name, asked.target_node_id, asked.mib_per_second) == ("web1", "demo2", 1024)
-    assert (asked.live_migration, asked.force, asked.offline, asked.dry_run) == (
+    requested = cluster.calls[0].request
+    assert (requested.vm_name, requested.target_node_id, requested.mib_per_second) == (
+        "web1",
+        "demo2",
+        1024,
+    )
+    assert (requested.live_migration, requested.force, requested.offline, requested.dry_run) == (
         *(True, True),
         *(False, False),
     )
 
 
-async def test_a_dry_run_says_how_much_and_how_long(run: Run, cluster: ApiNode) -> None:
+async def test_dry_run_estimates_size_and_duration(run: Run, cluster: ApiNode) -> None:
     progress = Progress(bytes_total=1200 << 20, bytes_per_second=90 << 20)
     estimate = replace(
         WEB1, id="", progress=progress, seconds_left=14, notes=("open connections end",)
     )
     cluster.answer("MigrateVm", r.MigrateVmReply(operation=estimate))
-    ran = await run(*MOVE, "--dry-run")
-    assert ran.out == (
-        "web1 would move from demo1 to demo2, while it runs: 1.2 GiB, about 14 s\n"
+    result = await run(*MIGRATE, "--dry-run")
+    assert result.out == (
+        "web1 would migrate from demo1 to demo2, live: 1.2 GiB, about 14 s\n"
         "  open connections end\n"
     )
     assert cluster.request("MigrateVm").dry_run
-    ran = await run(*MOVE, "--dry-run", "-o", "json")
-    assert json.loads(ran.out)["seconds_left"] == 14
+    result = await run(*MIGRATE, "--dry-run", "-o", "json")
+    assert json.loads(result.out)["seconds_left"] == 14
 
 
 @pytest.mark.usefixtures("vms")
-async def test_several_go_side_by_side(run: Run, cluster: ApiNode) -> None:
-    ran = await run("vm", "migrate", "web2", "web1", "--no-wait")
-    assert (ran.code, len(ran.out.splitlines())) == (0, 2)
-    assert ran.out.startswith("web2 is on its way from demo1 to demo2: blixard operation follow 00")
+async def test_several_vms_migrate_concurrently(run: Run, cluster: ApiNode) -> None:
+    result = await run("vm", "migrate", "web2", "web1", "--no-wait")
+    assert (result.code, len(result.out.splitlines())) == (0, 2)
+    assert result.out.startswith(
+        "web2 is migrating from demo1 to demo2: blixard operation follow 00"
+    )
     several = json.loads((await run("vm", "migrate", "web3", "web1", "-o", "json")).out)
-    assert [one["state"] for one in several] == ["completed", "completed"]
+    assert [item["state"] for item in several] == ["completed", "completed"]
 
 
 @pytest.mark.usefixtures("vms")
-async def test_no_migration_starts_if_an_argument_is_no_vm(run: Run, cluster: ApiNode) -> None:
-    ran = await run("vm", "migrate", "web2", "wbe1", "web1", "--no-wait")
-    assert (ran.code, ran.out) == (1, "")
-    assert ran.err.endswith("there is no VM wbe1\nhint: did you mean web1? (blixard vm list)\n")
-    ran = await run("vm", "migrate", "web1", "n1")
-    assert ran.code == 1 and "n1 is a node: write --to n1" in ran.err
+async def test_no_migration_starts_if_a_name_is_unknown(run: Run, cluster: ApiNode) -> None:
+    result = await run("vm", "migrate", "web2", "wbe1", "web1", "--no-wait")
+    assert (result.code, result.out) == (1, "")
+    assert result.err.endswith("there is no VM wbe1\nhint: did you mean web1? (blixard vm list)\n")
+    result = await run("vm", "migrate", "web1", "n1")
+    assert result.code == 1 and "n1 is a node: use --to n1" in result.err
     assert "MigrateVm" not in cluster.names()
 
 
-async def test_a_move_that_fails_says_where_the_vm_is(run: Run, cluster: ApiNode) -> None:
-    failed = replies.ended(WEB1, OperationState.FAILED, "no room on demo2")
+async def test_failed_migration_reports_where_the_vm_is(run: Run, cluster: ApiNode) -> None:
+    failed = replies.ended(WEB1, OperationState.FAILED, "not enough memory on demo2")
     cluster.answer("FollowOperation", *UPDATES[:-1], r.OperationReply(operation=failed))
-    assert await run(*MOVE) == (
+    assert await run(*MIGRATE) == (
         1,
         "",
-        "blixard: error: web1 stays on demo1, its move to demo2 failed: no room on demo2\n",
+        "blixard: error: web1 stays on demo1: the migration to demo2 failed: not enough memory on "
+        "demo2\n",
     )
 
 
 @pytest.mark.parametrize(
-    ("refusal", "hint"),
+    ("reason", "hint"),
     [
         (
-            "VM web1 is on its way from a to b: wait for operation 0000000c, or cancel it",
-            "blixard operation follow 0000000c",
+            Reason.VM_MIGRATING,
+            "blixard operation follow web1",
         ),
         (
-            "VM web1 can move offline alone, not while it runs: it has 2 snapshots",
-            "blixard vm migrate web1 --offline shuts it down, moves it and starts it",
+            Reason.OFFLINE_ONLY,
+            "blixard vm migrate web1 --offline shuts the VM down, migrates it and starts it again",
         ),
-        ("the guests leave 5 MiB; force overrides that", "--force moves it all the same"),
+        (Reason.FORCE_REQUIRED, "--force overrides this check"),
     ],
 )
-async def test_refusals_say_what_next(run: Run, cluster: ApiNode, refusal: str, hint: str) -> None:
-    cluster.scripted = [BlixardError(Code.FAILED_PRECONDITION, refusal, field="name")]
-    ran = await run(*MOVE)
-    assert ran.err.splitlines()[1] == f"hint: {hint}"
+async def test_refusal_has_a_hint(run: Run, cluster: ApiNode, reason: Reason, hint: str) -> None:
+    cluster.scripted = [
+        BlixardError(Code.FAILED_PRECONDITION, "refused", field="name", reason=reason)
+    ]
+    result = await run(*MIGRATE)
+    assert result.err.splitlines()[1] == f"hint: {hint}"
 
 
-async def test_ctrl_c_ends_the_watching_alone(spawn: Spawn, cluster: ApiNode) -> None:
+async def test_ctrl_c_stops_following_but_not_the_migration(spawn: Spawn, cluster: ApiNode) -> None:
     cluster.answer("FollowOperation", *UPDATES[:2], STALL)
-    process = await spawn(*MOVE)
+    process = await spawn(*MIGRATE)
     await cluster.held.wait()
     process.send_signal(signal.SIGINT)
     out, err = await process.communicate()
     assert (process.returncode, out) == (130, b"")
     assert err.decode() == (
-        "web1 is still on its way to demo2: blixard operation follow 0000000a shows how far it is, "
-        "blixard operation cancel 0000000a keeps it on demo1\n"
+        "web1 is still migrating to demo2: blixard operation follow 0000000a shows the progress, "
+        "blixard operation cancel 0000000a keeps the VM on demo1\n"
     )
     assert "CancelOperation" not in cluster.names()
 
@@ -146,7 +155,7 @@ async def test_ctrl_c_ends_the_watching_alone(spawn: Spawn, cluster: ApiNode) ->
 async def test_a_terminal_shows_a_bar(spawn: Spawn, cluster: ApiNode) -> None:
     cluster.answer("FollowOperation", *UPDATES[:2], STALL)
     outer, inner = pty.openpty()
-    process = await spawn(*MOVE, stdin=inner, stderr=inner)
+    process = await spawn(*MIGRATE, stdin=inner, stderr=inner)
     os.close(inner)
     seen = b""
     while b"10 s left" not in seen:
@@ -159,19 +168,22 @@ async def test_a_terminal_shows_a_bar(spawn: Spawn, cluster: ApiNode) -> None:
     os.close(outer)
 
 
-async def test_patience_ends(run: Run, cluster: ApiNode) -> None:
+async def test_timeout_stops_following_the_migration(run: Run, cluster: ApiNode) -> None:
     cluster.answer("FollowOperation", *UPDATES[:2], STALL)
-    ran = await run(*MOVE, "--timeout", "1s")
-    assert ran.code == 1
-    assert "after 1 s web1 is still on its way to demo2: blixard operation follow" in ran.err
+    result = await run(*MIGRATE, "--timeout", "1s")
+    assert result.code == 1
+    assert (
+        "timed out after 1 s; web1 is still migrating to demo2: blixard operation follow"
+        in result.err
+    )
 
 
-async def test_list_and_show_to_the_letter(run: Run, cluster: ApiNode) -> None:
+async def test_operation_list_and_show_output(run: Run, cluster: ApiNode) -> None:
     running, completed = MIGRATIONS["web2"], replies.ended(WEB1)
     cluster.answer("ListOperations", r.ListOperationsReply(operations=(running, completed)))
     cluster.answer("GetOperation", r.OperationReply(operation=completed))
-    ran = await run("operation", "list")
-    assert ran.out == (
+    result = await run("operation", "list")
+    assert result.out == (
         " ID        VM    FROM   TO     STATE      COPIED  LEFT  BEGUN                    MESSAGE\n"
         " 0000000b  web2  demo1  demo2  preparing  -       -     2027-01-15 08:00:00 UTC  -\n"
         " 0000000a  web1  demo1  demo2  completed  -       -     2027-01-15 08:00:00 UTC  -\n"
@@ -182,76 +194,76 @@ async def test_list_and_show_to_the_letter(run: Run, cluster: ApiNode) -> None:
     cluster.answer("ListOperations", r.ListOperationsReply(operations=(completed,)))
     assert (await run("operation", "list", "--vm", "web1", "-q")).out == "0000000a\n"
     assert cluster.request("ListOperations").vm_name == "web1"
-    ran = await run("operation", "show", "web1")
+    result = await run("operation", "show", "web1")
     assert cluster.request("GetOperation").id == "0000000a"
-    assert ran.out == (
-        " id                 0000000a\n"
-        " vm                 web1\n"
-        " from               demo1\n"
-        " to                 demo2\n"
-        " how                while it runs\n"
-        " state              completed\n"
-        " copied             1.2 GiB of 1.2 GiB\n"
-        " guest stood still  120 ms\n"
-        " asked for by       unix root\n"
-        " begun              2027-01-15 08:00:00 UTC\n"
-        " ended              2027-01-15 08:00:14 UTC\n"
+    assert result.out == (
+        " id            0000000a\n"
+        " vm            web1\n"
+        " from          demo1\n"
+        " to            demo2\n"
+        " how           live\n"
+        " state         completed\n"
+        " copied        1.2 GiB of 1.2 GiB\n"
+        " downtime      120 ms\n"
+        " requested by  unix root\n"
+        " begun         2027-01-15 08:00:00 UTC\n"
+        " ended         2027-01-15 08:00:14 UTC\n"
     )
 
 
-async def test_follow_tells_each_step(run: Run, cluster: ApiNode) -> None:
+async def test_follow_prints_each_phase(run: Run, cluster: ApiNode) -> None:
     cluster.answer("ListOperations", r.ListOperationsReply(operations=(WEB1,)))
     cluster.answer("GetOperation", UPDATES[0])
-    ran = await run("operation", "follow", "web1")
-    assert ran.out.splitlines() == [
+    result = await run("operation", "follow", "web1")
+    assert result.out.splitlines() == [
         "web1 from demo1 to demo2: preparing",
         "web1 from demo1 to demo2: transferring (copies disks)",
         "web1 from demo1 to demo2: switching",
         "web1 from demo1 to demo2: completing",
-        MOVED.rstrip(),
+        MIGRATED.rstrip(),
     ]
 
 
 def script_cancel(cluster: ApiNode, operation: Operation) -> None:
     cancelling = replace(operation, cancelling=True)
-    cancelled = replies.ended(cancelling, OperationState.CANCELLED, "cancelled by order")
+    cancelled = replies.ended(cancelling, OperationState.CANCELLED, "cancelled on request")
     cluster.answer("CancelOperation", r.OperationReply(operation=cancelling))
     cluster.answer("GetOperation", r.OperationReply(operation=cancelled))
 
 
-async def test_cancel_waits_until_all_is_as_before(run: Run, cluster: ApiNode) -> None:
+async def test_cancel_waits_for_the_rollback(run: Run, cluster: ApiNode) -> None:
     script_cancel(cluster, WEB1)
     assert await run("operation", "cancel", "0000000a") == (0, "web1 stays on demo1\n", "")
     cluster.scripted = [BlixardError(Code.FAILED_PRECONDITION, "it has ended", field="id")]
-    ran = await run("operation", "cancel", "0000000a")
-    assert (ran.code, ran.out) == (1, "")
+    result = await run("operation", "cancel", "0000000a")
+    assert (result.code, result.out) == (1, "")
     cluster.restore("CancelOperation")
-    ran = await run("operation", "cancel", "0000000f")
-    assert ran.err == (
+    result = await run("operation", "cancel", "0000000f")
+    assert result.err == (
         "blixard: error: id: there is no operation 0000000f\nhint: blixard operation list\n"
     )
 
 
-async def test_resolve_asks_what_nobody_else_can_know(run: Run, cluster: ApiNode) -> None:
+async def test_resolve_requires_host_is_off_and_confirmation(run: Run, cluster: ApiNode) -> None:
     cluster.answer("ResolveOperation", UPDATES[-2])
     assert (await run("operation", "resolve", "0000000a", "--yes")).code == 2
-    ran = await run("operation", "resolve", "0000000a", "--host-is-off")
-    assert ran.code == 2
-    assert "two copies of the VM run" in ran.err
+    result = await run("operation", "resolve", "0000000a", "--host-is-off")
+    assert result.code == 2
+    assert "the VM will run twice (split brain)" in result.err
     assert not cluster.calls
-    ran = await run("operation", "resolve", "0000000a", "--host-is-off", "--yes")
-    assert (ran.code, ran.out) == (0, "web1 runs on demo2\n")
+    result = await run("operation", "resolve", "0000000a", "--host-is-off", "--yes")
+    assert (result.code, result.out) == (0, "web1 runs on demo2\n")
     assert cluster.calls[0].request.host_is_off
 
 
-def test_the_picture_has_phase_bytes_rate_and_time() -> None:
+def test_progress_line_has_phase_bytes_rate_and_time() -> None:
     assert format_progress([UPDATES[1].operation]) == (
         "web1 → demo2  ██████░░░░░░░░░░░░░░░░░░  25 %  "
         "copies disks, 300.0 MiB of 1.2 GiB, 90.0 MiB/s, 10 s left"
     )
 
 
-async def test_a_stream_that_breaks_is_taken_up_again(run: Run, cluster: ApiNode) -> None:
+async def test_broken_stream_is_resumed(run: Run, cluster: ApiNode) -> None:
     async def follow(call: Call) -> AsyncIterator[r.OperationReply]:
         for update in UPDATES[:2]:
             yield update
@@ -259,11 +271,11 @@ async def test_a_stream_that_breaks_is_taken_up_again(run: Run, cluster: ApiNode
         raise BlixardError(Code.UNAVAILABLE, "demo1 stops")
 
     cluster.override("FollowOperation", follow)
-    assert (await run(*MOVE)).out == MOVED
+    assert (await run(*MIGRATE)).out == MIGRATED
     assert cluster.names() == ["MigrateVm", "FollowOperation", "FollowOperation"]
 
 
-async def test_cancel_says_which_node_it_waits_for(run: Run, cluster: ApiNode) -> None:
+async def test_cancel_reports_the_node_that_it_waits_for(run: Run, cluster: ApiNode) -> None:
     script_cancel(cluster, replace(WEB1, waits_for="demo1", message="waits for demo1"))
-    ran = await run("operation", "cancel", "0000000a")
-    assert "to be cancelled (waits for demo1)" in ran.err
+    result = await run("operation", "cancel", "0000000a")
+    assert "to be cancelled (waits for demo1)" in result.err

@@ -1,4 +1,4 @@
-"""Copies on other nodes: from the options to the spec, and from the status to what is printed."""
+"""VM replication: how options reach the spec, and how the status is displayed."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ def report(cluster: ApiNode, **status: Any) -> None:
     cluster.answer("GetVmStatus", r.VmReply(vm=vm))
 
 
-async def test_an_update_changes_what_it_names_alone(run: Run, cluster: ApiNode) -> None:
+async def test_update_changes_only_the_given_replication_options(
+    run: Run, cluster: ApiNode
+) -> None:
     await run(*CREATE, "--copy-every", "5m")
     assert cluster.vms["web1"].spec.protect == Protect(copies=1, every_seconds=300)
     await run("vm", "update", "web1", "--copies", "2")
@@ -58,7 +60,7 @@ async def test_damage_is_shown(run: Run, cluster: ApiNode) -> None:
     assert "demo2: damaged" in shown
 
 
-async def test_copies_are_shown_with_their_age(run: Run, cluster: ApiNode) -> None:
+async def test_replicas_are_shown_with_their_lag(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--copies", "2", "--copy-every", "1m")
     report(cluster, protection=None)
     assert "COPY" not in (await run("vm", "list")).out
@@ -73,6 +75,6 @@ async def test_copies_are_shown_with_their_age(run: Run, cluster: ApiNode) -> No
     report(cluster, protection=seen)
     assert "9 min on demo2 (late)" in (await run("vm", "list")).out
     shown = (await run("vm", "show", "web1")).out
-    assert "2 copies, every 60 s" in shown
-    assert "demo2: 9 min old (late), 1.0 GiB; demo3: not whole yet" in shown
+    assert "2 replicas, every 60 s" in shown
+    assert "demo2: 9 min old (late), 1.0 GiB; demo3: not complete yet" in shown
     assert "demo3: its disk is full" in shown

@@ -1,4 +1,4 @@
-"""``blixard vm clone`` and ``blixard vm rename``, from their arguments to what they ask for."""
+"""``blixard vm clone`` and ``blixard vm rename``: requests and output."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.api_node import ApiNode
 CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1")
 
 
-async def test_a_clone_is_waited_for_and_stays_off(run: Run, cluster: ApiNode) -> None:
+async def test_clone_is_awaited_and_stays_stopped(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
     await run("vm", "stop", "web1")
     cluster.calls.clear()
@@ -24,11 +24,11 @@ async def test_a_clone_is_waited_for_and_stays_off(run: Run, cluster: ApiNode) -
     )
 
 
-async def test_what_is_to_differ_is_asked_for(run: Run, cluster: ApiNode) -> None:
+async def test_clone_options_reach_the_request(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--no-start")
     options = ("--vcpus", "4", "--memory", "2GiB", "--label", "a=b", "--start", "--no-wait")
-    ran = await run("vm", "clone", "web1", "web2", *options)
-    assert ran.code == 0
+    result = await run("vm", "clone", "web1", "web2", *options)
+    assert result.code == 0
     assert cluster.names()[-1] == "CloneVm"
     assert cluster.calls[-1].request == r.CloneVmRequest(
         name="web1",
@@ -38,37 +38,39 @@ async def test_what_is_to_differ_is_asked_for(run: Run, cluster: ApiNode) -> Non
     )
 
 
-async def test_rename(run: Run, cluster: ApiNode) -> None:
+async def test_rename_changes_the_name(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
-    assert await run("vm", "rename", "web1", "shop") == (0, "web1 is shop now\n", "")
+    assert await run("vm", "rename", "web1", "shop") == (0, "web1 is renamed to shop\n", "")
     assert list(cluster.vms) == ["shop"]
-    ran = await run("vm", "rename", "web1", "shop")
-    assert ran.code == 1
-    assert "there is no VM web1" in ran.err
+    result = await run("vm", "rename", "web1", "shop")
+    assert result.code == 1
+    assert "there is no VM web1" in result.err
 
 
-async def test_bad_names_are_refused_here(run: Run, cluster: ApiNode) -> None:
+async def test_invalid_names_are_rejected_before_any_call(run: Run, cluster: ApiNode) -> None:
     for command in ("clone", "rename"):
-        ran = await run("vm", command, "web1", "a" * 10_000)
-        assert ran.code in {1, 2}
-        assert "63" in ran.err and len(ran.err) < 1000
+        result = await run("vm", command, "web1", "a" * 10_000)
+        assert result.code in {1, 2}
+        assert "63" in result.err and len(result.err) < 1000
     assert cluster.names() == []
 
 
 @pytest.mark.parametrize("command", ["clone", "rename"])
-async def test_a_taken_name_is_the_one_to_look_at(run: Run, cluster: ApiNode, command: str) -> None:
+async def test_name_conflict_hints_at_the_existing_vm(
+    run: Run, cluster: ApiNode, command: str
+) -> None:
     await run(*CREATE)
-    taken = BlixardError(Code.ALREADY_EXISTS, "VM web2 exists already", field="new_name")
+    taken = BlixardError(Code.ALREADY_EXISTS, "VM web2 already exists", field="new_name")
     cluster.scripted.append(taken)
     assert (await run("vm", command, "web1", "web2")).err.endswith("hint: blixard vm show web2\n")
 
 
-async def test_the_help_says_how_long_a_clone_is_waited_for(run: Run) -> None:
-    assert "Default: 1h." in (await run("vm", "clone", "--help")).out
-    assert "A new VM's default: 1." in " ".join((await run("vm", "update", "--help")).out.split())
+async def test_help_states_the_defaults(run: Run) -> None:
+    assert "Default: 1h." in " ".join((await run("vm", "clone", "--help")).out.split())
+    assert "Default for a new VM: 1." in " ".join((await run("vm", "update", "--help")).out.split())
 
 
-async def test_a_snapshot_and_the_root_disk_alone(run: Run, cluster: ApiNode) -> None:
+async def test_clone_from_a_snapshot_without_volumes(run: Run, cluster: ApiNode) -> None:
     await run("vm", "create", "web1", "--image", "tiny-debian:1")
     await run("vm", "clone", "web1", "web2", "--snapshot", "s1", "--no-volumes", "--no-wait")
     request = cluster.request("CloneVm")

@@ -1,4 +1,4 @@
-"""``blixard vm`` from its arguments to what it asks for and what it prints."""
+"""``blixard vm``: requests and output."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def test_create_waits_until_the_vm_runs(run: Run, cluster: ApiNode) -> Non
     assert cluster.names() == ["CreateVm", "WaitVm"]
 
 
-async def test_list_to_the_letter(run: Run) -> None:
+async def test_vm_list_output(run: Run) -> None:
     await run(*CREATE)
     assert (await run("vm", "list")).out == (
         " NAME  STATE    NODE  VCPUS  MEMORY   IMAGE          ADDRESS\n"
@@ -35,8 +35,10 @@ async def test_every_option_reaches_the_spec(run: Run, cluster: ApiNode, tmp_pat
     data = tmp_path / "user-data"
     data.write_text("#cloud-config\n")
     options = ("--disk", "20GiB", "--label", "role=web", "--label", "stage=prod")
-    ran = await run(*CREATE, *options, "--user-data", str(data), "--hostname", "www", "--no-start")
-    assert ran.out == "web1 is stopped on n1\n"
+    result = await run(
+        *CREATE, *options, "--user-data", str(data), "--hostname", "www", "--no-start"
+    )
+    assert result.out == "web1 is stopped on n1\n"
     request = cluster.calls[0].request
     assert request.spec == VmSpec(
         name="web1",
@@ -85,45 +87,47 @@ async def test_pause_resume_restart_and_reset(run: Run, cluster: ApiNode) -> Non
     assert cluster.calls[-1].request.force
     await cluster.node.wait("web1", WaitCondition.RUNNING)
     await run("vm", "pause", "web1", "--no-wait")
-    ran = await run("vm", "wait", "web1", "--for", "paused")
-    assert ran.out == "web1 is paused on n1\n"
+    result = await run("vm", "wait", "web1", "--for", "paused")
+    assert result.out == "web1 is paused on n1\n"
 
 
-async def test_delete_without_a_terminal_wants_yes(run: Run, cluster: ApiNode) -> None:
+async def test_delete_without_a_terminal_requires_yes(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
-    ran = await run("vm", "delete", "web1")
-    assert (ran.code, ran.out) == (2, "")
-    assert "--yes" in ran.err
+    result = await run("vm", "delete", "web1")
+    assert (result.code, result.out) == (2, "")
+    assert "--yes" in result.err
     assert "DeleteVm" not in cluster.names()
 
 
-async def test_update_sends_what_was_given_and_no_more(run: Run, cluster: ApiNode) -> None:
+async def test_update_sends_only_the_given_options(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--label", "a=b")
-    ran = await run("vm", "update", "web1", "--memory", "1G", "--description", "")
-    assert ran.out == "web1 is changed; restart it to apply the change\n"
+    result = await run("vm", "update", "web1", "--memory", "1G", "--description", "")
+    assert result.out == "web1 is changed; restart it to apply the change\n"
     assert set(cluster.calls[-1].request.update_mask) == {"memory_mib", "description"}
     await run("vm", "restart", "web1")
     assert (await run("vm", "update", "web1", "--no-labels")).out == "web1 is changed\n"
     assert cluster.vms["web1"].spec.labels == {}
     assert (await run("vm", "update", "web1", "--disk", "40GiB")).out == "web1 is changed\n"
     assert cluster.vms["web1"].spec.disk_mib == 40960
-    assert (await run("vm", "update", "web1", "--disk", "40GiB")).out == "web1 is as it was\n"
+    assert (await run("vm", "update", "web1", "--disk", "40GiB")).out == "web1 is unchanged\n"
     assert (await run("vm", "update", "web1")).code == 2
 
 
 async def test_wait_takes_several_conditions(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--no-wait")
-    ran = await run("vm", "wait", "web1", "--for", "running", "--for", "address", "--timeout", "9s")
-    assert ran.out == "web1 is running on n1\n"
+    result = await run(
+        "vm", "wait", "web1", "--for", "running", "--for", "address", "--timeout", "9s"
+    )
+    assert result.out == "web1 is running on n1\n"
     request = cluster.calls[-1].request
     assert [condition.value for condition in request.conditions] == ["running", "address"]
     assert request.timeout_seconds == 9
-    ran = await run("vm", "wait", "web1", "--console-text", "booted")
-    assert ran.out == "web1 is running on n1: fake guest web1 booted\n"
+    result = await run("vm", "wait", "web1", "--console-text", "booted")
+    assert result.out == "web1 is running on n1: fake guest web1 booted\n"
 
 
 @pytest.mark.parametrize("words", [("vm", "console"), ("console",)])
-async def test_the_console_can_be_cut_to_its_tail(run: Run, words: tuple[str, ...]) -> None:
+async def test_console_prints_the_log_or_its_tail(run: Run, words: tuple[str, ...]) -> None:
     await run(*CREATE)
     assert (await run(*words, "web1")).out.encode() == BOOT_LOG
     assert (await run(*words, "web1", "--tail", "7")).out.encode() == BOOT_LOG[-7:]
@@ -132,7 +136,7 @@ async def test_the_console_can_be_cut_to_its_tail(run: Run, words: tuple[str, ..
     )
 
 
-async def test_json_and_yaml_in_front_and_behind(run: Run) -> None:
+async def test_output_option_works_before_and_after_the_command(run: Run) -> None:
     await run(*CREATE)
     for before, after in ((("-o", "json"), ()), ((), ("--output", "json"))):
         found = json.loads((await run(*before, "vm", "list", *after)).out)
@@ -143,7 +147,7 @@ async def test_json_and_yaml_in_front_and_behind(run: Run) -> None:
     assert started["spec"]["memory_mib"] == 128
 
 
-async def test_show_to_the_letter(run: Run, cluster: ApiNode) -> None:
+async def test_vm_show_output(run: Run, cluster: ApiNode) -> None:
     vm = Vm(
         uuid="6c1f6e0e-0000-4000-8000-000000000001",
         spec=VmSpec(name="web1", vcpus=1, memory_mib=128, labels={"b": "2", "a": "1"}),
@@ -171,13 +175,13 @@ async def test_show_to_the_letter(run: Run, cluster: ApiNode) -> None:
     ("field", "hint"),
     [
         ("spec.nics[0].network", "blixard network list"),
-        ("spec.disks[0].volume", "blixard volume list; --volume NAME,size=SIZE makes a new one"),
+        ("spec.disks[0].volume", "blixard volume list; --volume NAME,size=SIZE creates a volume"),
         ("spec.cdrom", "blixard image list"),
         ("on_node", "blixard cluster status"),
         ("domain", "blixard vm adopt --list"),
     ],
 )
-async def test_what_is_not_there_is_looked_for_among_its_kind(
+async def test_not_found_hint_lists_the_right_kind_of_resource(
     run: Run, cluster: ApiNode, field: str, hint: str
 ) -> None:
     await run(*CREATE)
@@ -185,7 +189,7 @@ async def test_what_is_not_there_is_looked_for_among_its_kind(
     assert (await run("vm", "update", "web1", "--vcpus", "2")).err.endswith(f"\nhint: {hint}\n")
 
 
-async def test_a_taken_address_is_not_the_vms(run: Run, cluster: ApiNode) -> None:
+async def test_mac_conflict_has_no_vm_hint(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
     taken = BlixardError(Code.ALREADY_EXISTS, "db1 has it", field="spec.nics[0].mac")
     cluster.scripted.append(taken)
@@ -232,13 +236,14 @@ async def test_a_taken_address_is_not_the_vms(run: Run, cluster: ApiNode) -> Non
         (
             CREATE,
             1,
-            "blixard: error: spec.name: VM web1 exists already\nhint: blixard vm show web1\n",
+            "blixard: error: spec.name: VM web1 already exists\nhint: blixard vm show web1\n",
         ),
         (
             ("vm", "create", "web2", "--image", "tiny-debian:1", "--memory", "2GB"),
             2,
-            "blixard: error: Invalid value for '--memory': '2GB' could count in 1000s or in "
-            "1024s: write GiB, as in 2GiB\nhint: blixard vm create --help\n",
+            "blixard: error: Invalid value for '--memory': '2GB' is ambiguous (powers of 1000 or "
+            "of "
+            "1024): write GiB, as in 2GiB\nhint: blixard vm create --help\n",
         ),
         (
             ("vm", "create", "web2"),
@@ -254,7 +259,7 @@ async def test_a_taken_address_is_not_the_vms(run: Run, cluster: ApiNode) -> Non
         (("vm",), 2, "blixard: error: Missing command.\nhint: blixard vm --help\n"),
     ],
 )
-async def test_errors_say_what_to_do(
+async def test_errors_have_a_message_and_a_hint(
     run: Run, arguments: tuple[str, ...], code: int, error: str
 ) -> None:
     await run(*CREATE)
@@ -272,8 +277,10 @@ async def test_errors_say_what_to_do(
         (Code.INVALID_ARGUMENT, 1),
     ],
 )
-async def test_exit_codes(run: Run, cluster: ApiNode, code: Code, exit_code: int) -> None:
+async def test_error_code_determines_the_exit_code(
+    run: Run, cluster: ApiNode, code: Code, exit_code: int
+) -> None:
     cluster.scripted = [BlixardError(code, "as scripted")] * 9
-    ran = await run("vm", "stop", "web1")
-    assert (ran.code, ran.out) == (exit_code, "")
-    assert ran.err.startswith("blixard: error: as scripted\n")
+    result = await run("vm", "stop", "web1")
+    assert (result.code, result.out) == (exit_code, "")
+    assert result.err.startswith("blixard: error: as scripted\n")

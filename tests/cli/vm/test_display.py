@@ -27,16 +27,16 @@ async def vm(cluster: ApiNode) -> None:
     await cluster.add_vm("blind")
 
 
-async def listening(process: asyncio.subprocess.Process) -> str:
-    """The address that the command says it listens at."""
+async def read_listen_address(process: asyncio.subprocess.Process) -> str:
+    """Return the address that the command reports it is listening on."""
     assert process.stdout is not None
-    said = b""
+    output = b""
     async with asyncio.timeout(SECONDS):
-        while not said.endswith(b"}\n"):
+        while not output.endswith(b"}\n"):
             line = await process.stdout.readline()
             assert line, await process.stderr.read()  # type: ignore[union-attr]
-            said += line
-    found: str = json.loads(said)["listen"]
+            output += line
+    found: str = json.loads(output)["listen"]
     return found
 
 
@@ -47,7 +47,7 @@ async def connect(address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWri
     return await asyncio.open_connection(host.strip("[]"), int(port))
 
 
-async def look(address: str) -> tuple[asyncio.StreamWriter, asyncio.StreamReader]:
+async def open_viewer(address: str) -> tuple[asyncio.StreamWriter, asyncio.StreamReader]:
     reader, writer = await connect(address)
 
     async def write(data: bytes) -> None:
@@ -63,19 +63,19 @@ async def look(address: str) -> tuple[asyncio.StreamWriter, asyncio.StreamReader
 
 
 @pytest.mark.parametrize("listen", [(), ("--listen", "127.0.0.1:0"), ("--listen", "[::1]:0")])
-async def test_viewers_come_and_go_until_it_is_ended(
+async def test_viewers_are_served_until_interrupted(
     spawn: Spawn, cluster: ApiNode, listen: tuple[str, ...]
 ) -> None:
     process = await spawn("vm", "display", "web1", "--output", "json", *listen)
-    address = await listening(process)
-    (first, _), (second, rest) = await look(address), await look(address)
+    address = await read_listen_address(process)
+    (first, _), (second, rest) = await open_viewer(address), await open_viewer(address)
     first.close()
     async with asyncio.timeout(SECONDS):
-        await cluster.cancelled.wait()  # the daemon's call of the first has ended
+        await cluster.cancelled.wait()  # the daemon's call for the first viewer has ended
     process.send_signal(signal.SIGINT)
     _, errors = await asyncio.wait_for(process.communicate(), SECONDS)
     assert process.returncode == 0, errors
-    assert b"no longer served" in errors
+    assert b"Stopped serving the display of web1" in errors
     assert b"Traceback" not in errors
     async with asyncio.timeout(SECONDS):
         assert await rest.read() == b""
@@ -86,40 +86,40 @@ async def test_viewers_come_and_go_until_it_is_ended(
         assert not Path(address.removeprefix("unix:")).parent.exists()
 
 
-async def test_the_socket_is_for_its_owner_alone(spawn: Spawn, tmp_path: Path) -> None:
+async def test_socket_is_accessible_only_to_its_owner(spawn: Spawn, tmp_path: Path) -> None:
     path = tmp_path / "screen"
     process = await spawn("vm", "display", "web1", "-o", "json", "--listen", f"unix:{path}")
-    assert await listening(process) == f"unix:{path}"
+    assert await read_listen_address(process) == f"unix:{path}"
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     process.send_signal(signal.SIGTERM)
     await asyncio.wait_for(process.communicate(), SECONDS)
     assert not path.exists()
 
 
-async def test_a_viewer_that_talks_nonsense_is_hung_up_on_alone(spawn: Spawn) -> None:
+async def test_invalid_viewer_is_disconnected_without_affecting_others(spawn: Spawn) -> None:
     process = await spawn("vm", "display", "web1", "--output", "json")
-    address = await listening(process)
+    address = await read_listen_address(process)
     reader, writer = await connect(address)
     writer.write(b"GET / HTTP/1.1\r\n\r\n")
     async with asyncio.timeout(SECONDS):
-        assert b"003.008 alone" in await reader.read()
+        assert b"supports only RFB 003.008" in await reader.read()
     writer.close()
-    (other, _) = await look(address)
+    (other, _) = await open_viewer(address)
     other.close()
     process.send_signal(signal.SIGINT)
     await asyncio.wait_for(process.communicate(), SECONDS)
     assert process.returncode == 0
 
 
-async def test_what_cannot_be_shown_is_refused_before_anything_listens(run: Run) -> None:
+async def test_vm_without_a_display_is_rejected_before_listening(run: Run) -> None:
     done = await run("vm", "display", "blind")
     assert done.code == 1
-    assert "blind has no screen" in done.err
+    assert "blind has no graphical display" in done.err
     assert "blixard vm update blind --graphics vnc" in done.err
     assert (await run("vm", "display", "nobody")).code == 1
 
 
-async def test_an_address_that_is_taken_is_left_alone(run: Run, tmp_path: Path) -> None:
+async def test_existing_path_is_not_overwritten(run: Run, tmp_path: Path) -> None:
     taken = tmp_path / "taken"
     taken.write_text("mine")
     done = await run("vm", "display", "web1", "--listen", f"unix:{taken}")
@@ -128,7 +128,7 @@ async def test_an_address_that_is_taken_is_left_alone(run: Run, tmp_path: Path) 
     assert taken.read_text() == "mine"
 
 
-def test_addresses() -> None:
+def test_listen_addresses_are_parsed() -> None:
     assert parse_listen_address("", "web1") == UnixAddress("", "web1")
     assert parse_listen_address("unix:a b", "web1") == UnixAddress("a b", "web1")
     assert parse_listen_address("127.9.9.9:1", "web1") == TcpAddress("127.9.9.9", 1)
@@ -143,16 +143,16 @@ def test_addresses() -> None:
         "[2001:db8::1]:5901",
     ],
 )
-def test_what_is_not_of_this_machine_alone_is_refused(text: str) -> None:
+def test_invalid_and_non_loopback_addresses_are_rejected(text: str) -> None:
     with pytest.raises(typer.BadParameter):
         parse_listen_address(text, "web1")
 
 
-def test_others_cannot_connect_even_for_a_moment(tmp_path: Path) -> None:
+def test_socket_is_private_from_its_creation(tmp_path: Path) -> None:
     before = os.umask(0)
     try:
         with UnixAddress(str(tmp_path / "s"), "web1").listener():
             assert stat.S_IMODE((tmp_path / "s").stat().st_mode) == 0o600
-        assert os.umask(0) == 0, "the umask is as it was"
+        assert os.umask(0) == 0, "the umask is restored"
     finally:
         os.umask(before)

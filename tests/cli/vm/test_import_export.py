@@ -1,4 +1,4 @@
-"""``blixard vm export`` and ``blixard vm import``, from their arguments to files."""
+"""``blixard vm export`` and ``blixard vm import``: requests and files."""
 
 from __future__ import annotations
 
@@ -51,25 +51,29 @@ async def test_export_writes_a_file(run: Run, cluster: ApiNode, tmp_path: Path) 
     await run(*CREATE)
     cluster.answer("ExportVm", *archive_parts())
     file = tmp_path / "web1.tar"
-    assert await run("vm", "export", "web1", str(file)) == (0, f"web1 is in {file} (4.9 KiB)\n", "")
+    assert await run("vm", "export", "web1", str(file)) == (
+        0,
+        f"web1 is exported to {file} (4.9 KiB)\n",
+        "",
+    )
     assert file.read_bytes() == CONTENT
     again = await run("vm", "export", "web1", str(file))
-    assert again.code == 1 and again.err.endswith("exists\nhint: --force replaces it\n")
+    assert again.code == 1 and again.err.endswith("exists\nhint: --force replaces the file\n")
     forced = await run("vm", "export", "web1", str(file), "--force", "-o", "json")
     assert json.loads(forced.out) == {"name": "web1", "file": str(file), "size_bytes": 5008}
 
 
-async def test_what_is_damaged_or_cut_on_the_way_is_not_kept(
+async def test_corrupt_or_truncated_export_is_not_kept(
     run: Run, cluster: ApiNode, tmp_path: Path
 ) -> None:
     await run(*CREATE)
-    there = tmp_path / "there"
-    there.mkdir()
+    directory = tmp_path / "there"
+    directory.mkdir()
     for parts in (archive_parts("0" * 64), archive_parts()[:-1]):
         cluster.answer("ExportVm", *parts)
-        ran = await run("vm", "export", "web1", str(there / "x"))
-        assert ran.code == 1 and "export it again" in ran.err
-        assert list(there.iterdir()) == []
+        result = await run("vm", "export", "web1", str(directory / "x"))
+        assert result.code == 1 and "export it again" in result.err
+        assert list(directory.iterdir()) == []
 
 
 async def test_import_sends_the_file(
@@ -77,8 +81,8 @@ async def test_import_sends_the_file(
 ) -> None:
     file = tmp_path / "web1.tar"
     file.write_bytes(CONTENT)
-    ran = await run("vm", "import", str(file))
-    assert (ran.code, ran.out, ran.err) == (0, "archived is stopped on n1\n", "")
+    result = await run("vm", "import", str(file))
+    assert (result.code, result.out, result.err) == (0, "archived is stopped on n1\n", "")
     assert received == [CONTENT]
     assert cluster.calls[0].request == r.ImportVmRequest(power=Power.STOPPED)
     options = ("--name", "web2", "--memory", "1GiB", "--hostname", "www", "--start")
@@ -96,15 +100,17 @@ async def test_import_names_the_root_disk(run: Run, cluster: ApiNode, tmp_path: 
     conf.write_text("name: two\nsata0: local:a\nsata1: local:b\n")
     assert (await run("vm", "import", str(conf), "--root-disk", "sata1")).code == 0
     assert cluster.calls[0].request == r.ImportVmRequest(power=Power.STOPPED, root_disk="sata1")
-    ran = await run("vm", "import", str(conf), "--root-disk", "sata2")
-    assert ran.code == 1 and "give one of sata0, sata1" in ran.err
+    result = await run("vm", "import", str(conf), "--root-disk", "sata2")
+    assert result.code == 1 and "give one of sata0, sata1" in result.err
 
 
-async def test_what_cannot_be_sent_is_said_here(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
+async def test_invalid_import_is_rejected_before_any_call(
+    run: Run, cluster: ApiNode, tmp_path: Path
+) -> None:
     assert (await run("vm", "import", str(tmp_path / "none"))).code == 1
     file = tmp_path / "web1.tar"
     file.write_bytes(CONTENT)
     for options in (("--name", "a" * 10_000), ("--vcpus", "0"), ("--hostname", "-")):
-        ran = await run("vm", "import", str(file), *options)
-        assert ran.code in {1, 2} and len(ran.err) < 1000
+        result = await run("vm", "import", str(file), *options)
+        assert result.code in {1, 2} and len(result.err) < 1000
     assert cluster.names() == []

@@ -1,4 +1,4 @@
-"""``blixard network``, and the option that connects a VM."""
+"""``blixard network``, and the VM option ``--nic``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.api_node import ApiNode
 CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1", "--no-start", "--no-wait")
 
 
-async def test_networks_to_the_letter(run: Run, cluster: ApiNode) -> None:
+async def test_network_list_output(run: Run, cluster: ApiNode) -> None:
     cluster.answer("ListNodes", replies.NODES)
     assert (await run("network", "list")).out == (
         " NAME  KIND                       NODES\n"
@@ -25,8 +25,8 @@ async def test_networks_to_the_letter(run: Run, cluster: ApiNode) -> None:
         " lan   bridge                     demo1, demo2\n"
     )
     assert (await run("network", "list", "-q")).out == "user\nnat\ndmz\nlan\n"
-    told = json.loads((await run("network", "list", "-o", "json")).out)
-    assert told[2] == {"name": "dmz", "kind": "bridge", "nodes": ["demo2"]}
+    reported = json.loads((await run("network", "list", "-o", "json")).out)
+    assert reported[2] == {"name": "dmz", "kind": "bridge", "nodes": ["demo2"]}
 
 
 async def test_interfaces_reach_the_spec_in_order(run: Run, cluster: ApiNode) -> None:
@@ -52,29 +52,29 @@ async def test_interfaces_reach_the_spec_in_order(run: Run, cluster: ApiNode) ->
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        (("--nic", "nat"), "'nat': write network=NAME,mac=MAC"),
-        (("--nic", "bridge=br0"), "'bridge=br0': write network=NAME,mac=MAC"),
+        (("--nic", "nat"), "'nat': use one or more of network=NAME,mac=MAC"),
+        (("--nic", "bridge=br0"), "'bridge=br0': use one or more of network=NAME,mac=MAC"),
         (("--nic", "mac=53:54:00:12:34:56"), "nics[0].mac"),
         (("--nic", "network=br/0"), "nics[0].network"),
         (("--nic", "network=nat,address=192.168.147.256"), "nics[0].address"),
-        (("--nic", "network=lan,address=192.168.147.10"), "only nat is"),
+        (("--nic", "network=lan,address=192.168.147.10"), "assigns addresses only on network nat"),
         (("--nic", "network=nat,forward=2222"), "HOST_PORT:GUEST_PORT"),
-        (("--nic", "network=nat,forward=5353:53/udp"), "only TCP"),
+        (("--nic", "network=nat,forward=5353:53/udp"), "Only TCP"),
         (("--nic", "network=nat,forward=22:2222"), "1024 to 65535"),
-        (("--nic", "forward=2222:22"), "on network nat, not user"),
-        (("--nic", "network=nat", "--no-nics"), "not together with --nic"),
+        (("--nic", "forward=2222:22"), "on network nat, not on network user"),
+        (("--nic", "network=nat", "--no-nics"), "cannot be combined with --nic"),
     ],
 )
-async def test_what_is_no_interface_is_refused_before_any_call(
+async def test_invalid_nic_is_rejected_before_any_call(
     run: Run, cluster: ApiNode, options: tuple[str, ...], message: str
 ) -> None:
-    ran = await run("vm", "update", "web1", *options)
-    assert ran.code != 0
-    assert message in ran.err
+    result = await run("vm", "update", "web1", *options)
+    assert result.code != 0
+    assert message in result.err
     assert cluster.calls == []
 
 
-async def test_forwards_are_asked_for_and_shown(run: Run, cluster: ApiNode) -> None:
+async def test_forwards_reach_the_spec_and_are_shown(run: Run, cluster: ApiNode) -> None:
     nat = "network=nat,forward=2222:22,forward=[::1]:8080:80/tcp"
     assert (await run(*CREATE, "--nic", nat)).code == 0
     assert cluster.calls[0].request.spec.nics[0].forwards == (

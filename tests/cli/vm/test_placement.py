@@ -1,4 +1,4 @@
-"""Which node a VM gets: from the options to what is asked for and what is printed."""
+"""VM placement options: requests and output."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def test_rules_reach_the_spec_and_are_shown(run: Run, cluster: ApiNode) ->
         assert line in shown
 
 
-async def test_an_update_changes_what_it_names_alone(run: Run, cluster: ApiNode) -> None:
+async def test_update_changes_only_the_given_placement_rules(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, *RULES)
     changed = await run("vm", "update", "web1", "--apart", "other")
     assert changed.out == "web1 is changed\n"
@@ -61,14 +61,14 @@ async def test_an_update_changes_what_it_names_alone(run: Run, cluster: ApiNode)
     assert (await run("vm", "update", "web1", "--home", "*")).out == "web1 is changed\n"
 
 
-async def test_a_dry_run_to_the_letter(run: Run, cluster: ApiNode) -> None:
+async def test_dry_run_output(run: Run, cluster: ApiNode) -> None:
     await cluster.add_node(2)
     await run("node", "cordon", "n2")
-    rehearsal = await cluster.node.apply(image="tiny-debian:1", dry_run=True)
-    reason = rehearsal.nodes[1].reason
+    dry_run_reply = await cluster.node.apply(image="tiny-debian:1", dry_run=True)
+    reason = dry_run_reply.nodes[1].reason
     assert "cordoned" in reason
-    ran = await run(*CREATE, "--dry-run", "--no-start")
-    assert ran.out == (
+    result = await run(*CREATE, "--dry-run", "--no-start")
+    assert result.out == (
         "web1 would be created on n1\n"
         " NODE  VERDICT  REASON\n"
         " n1    chosen   7.5 GiB of memory free, 0 VMs\n"
@@ -76,8 +76,8 @@ async def test_a_dry_run_to_the_letter(run: Run, cluster: ApiNode) -> None:
     )
     request = cluster.calls[-1].request
     assert (request.dry_run, request.state) == (True, DesiredState.STOPPED)
-    said = json.loads((await run(*CREATE, "--dry-run", "-o", "json")).out)
-    assert said["nodes"][1] == {"node": "n2", "verdict": "refused", "reason": reason}
+    output = json.loads((await run(*CREATE, "--dry-run", "-o", "json")).out)
+    assert output["nodes"][1] == {"node": "n2", "verdict": "refused", "reason": reason}
     await run(*CREATE)
-    ran = await run(*CREATE, "--dry-run")
-    assert (ran.code, "VM web1 exists already" in ran.err) == (1, True)
+    result = await run(*CREATE, "--dry-run")
+    assert (result.code, "VM web1 already exists" in result.err) == (1, True)

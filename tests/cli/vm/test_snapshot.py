@@ -1,4 +1,4 @@
-"""``blixard vm snapshot`` from its arguments to what it asks for and what it prints."""
+"""``blixard vm snapshot``: requests and output."""
 
 from __future__ import annotations
 
@@ -24,31 +24,35 @@ async def vm(run: Run, cluster: ApiNode) -> None:
 
 
 async def test_create_waits_until_it_is_ready(run: Run, cluster: ApiNode) -> None:
-    ran = await run(*TAKE, "--description", "as installed", "--timeout", "90s")
-    assert ran == (0, "snapshot clean of web1 is ready, with the guest's memory\n", "")
+    result = await run(*TAKE, "--description", "as installed", "--timeout", "90s")
+    assert result == (0, "snapshot clean of web1 is ready, with the guest's memory\n", "")
     assert cluster.names() == ["CreateVmSnapshot", "WaitVmSnapshot"]
-    asked, waited = (call.request for call in cluster.calls)
-    assert (asked.name, asked.snapshot, asked.description) == ("web1", "clean", "as installed")
+    requested, waited = (call.request for call in cluster.calls)
+    assert (requested.name, requested.snapshot, requested.description) == (
+        "web1",
+        "clean",
+        "as installed",
+    )
     assert (waited.snapshot, waited.timeout_seconds) == ("clean", 90)
 
 
-async def test_no_wait(run: Run, cluster: ApiNode) -> None:
-    ran = await run(*TAKE, "--no-wait")
-    assert ran.out == "snapshot clean of web1 is creating\n"
+async def test_no_wait_returns_while_the_operation_is_pending(run: Run, cluster: ApiNode) -> None:
+    result = await run(*TAKE, "--no-wait")
+    assert result.out == "snapshot clean of web1 is creating\n"
     assert cluster.names() == ["CreateVmSnapshot"]
     wait = r.WaitVmSnapshotRequest(name="web1", snapshot="clean", timeout_seconds=60)
     await cluster.node.call("VmService/WaitVmSnapshot", wait)
     # The revert stays pending for as long as the hypervisor is unavailable.
     cluster.node.fail = lambda operation, uuid: BlixardError(Code.UNAVAILABLE, "no hypervisor")
-    ran = await run(*SNAPSHOT, "revert", "web1", "clean", "--no-wait", "--yes")
-    assert ran.out == "web1 is being reverted to clean\n"
-    ran = await run(*SNAPSHOT, "list", "web1")
-    assert ran.err == "web1 is being reverted to clean\n"
-    ran = await run("vm", "show", "web1")
-    assert " snapshots     clean\n reverting to  clean\n" in ran.out
+    result = await run(*SNAPSHOT, "revert", "web1", "clean", "--no-wait", "--yes")
+    assert result.out == "web1 is being reverted to clean\n"
+    result = await run(*SNAPSHOT, "list", "web1")
+    assert result.err == "web1 is being reverted to clean\n"
+    result = await run("vm", "show", "web1")
+    assert " snapshots     clean\n reverting to  clean\n" in result.out
 
 
-async def test_list_to_the_letter(run: Run, cluster: ApiNode) -> None:
+async def test_snapshot_list_output(run: Run, cluster: ApiNode) -> None:
     later = VmSnapshot(name="later", created_at_ms=1_800_000_000_000)
     clean = replace(
         later,
@@ -60,15 +64,15 @@ async def test_list_to_the_letter(run: Run, cluster: ApiNode) -> None:
         disk_mib=2048,
     )
     cluster.answer("ListVmSnapshots", r.ListVmSnapshotsReply(snapshots=(clean, later)))
-    ran = await run(*SNAPSHOT, "list", "web1")
-    assert ran.out == (
+    result = await run(*SNAPSHOT, "list", "web1")
+    assert result.out == (
         " NAME   STATE     VM                    DISK   CREATED                  DESCRIPTION\n"
         " clean  ready     running, with memory  2 GiB  2027-01-15 08:00:00 UTC  as installed\n"
         " later  creating  stopped               -      2027-01-15 08:00:00 UTC  -\n"
     )
     assert (await run(*SNAPSHOT, "list", "web1", "-q")).out == "clean\nlater\n"
     found = json.loads((await run(*SNAPSHOT, "list", "web1", "-o", "json")).out)
-    assert [(one["name"], one["state"], one["memory"]) for one in found] == [
+    assert [(item["name"], item["state"], item["memory"]) for item in found] == [
         ("clean", "ready", True),
         ("later", "creating", False),
     ]
@@ -83,49 +87,51 @@ async def test_list_to_the_letter(run: Run, cluster: ApiNode) -> None:
         (("--power", "stopped"), Power.STOPPED),
     ],
 )
-async def test_revert(
+async def test_revert_sets_the_requested_power_state(
     run: Run, cluster: ApiNode, words: tuple[str, ...], power: Power | None
 ) -> None:
     await run(*TAKE)
     cluster.calls.clear()
-    ran = await run(*SNAPSHOT, "revert", "web1", "clean", "--yes", *words)
+    result = await run(*SNAPSHOT, "revert", "web1", "clean", "--yes", *words)
     state = "stopped" if power is Power.STOPPED else "running"
-    assert ran == (0, f"web1 is reverted to clean; web1 is {state} on n1\n", "")
+    assert result == (0, f"web1 is reverted to clean; web1 is {state} on n1\n", "")
     assert cluster.names() == ["RevertVmSnapshot", "WaitVmSnapshot"]
     assert cluster.calls[0].request.power is power
 
 
-async def test_delete(run: Run, cluster: ApiNode) -> None:
+async def test_delete_removes_the_snapshot(run: Run, cluster: ApiNode) -> None:
     await run(*TAKE)
-    ran = await run(*SNAPSHOT, "delete", "web1", "clean", "--yes", "-o", "json")
-    assert json.loads(ran.out)["snapshots"] == []
+    result = await run(*SNAPSHOT, "delete", "web1", "clean", "--yes", "-o", "json")
+    assert json.loads(result.out)["snapshots"] == []
     await run(*TAKE)
-    ran = await run(*SNAPSHOT, "delete", "web1", "clean", "--yes")
-    assert ran == (0, "snapshot clean of web1 is deleted\n", "")
+    result = await run(*SNAPSHOT, "delete", "web1", "clean", "--yes")
+    assert result == (0, "snapshot clean of web1 is deleted\n", "")
 
 
 @pytest.mark.parametrize("action", ["delete", "revert"])
-async def test_what_destroys_something_asks(run: Run, cluster: ApiNode, action: str) -> None:
-    ran = await run(*SNAPSHOT, action, "web1", "clean")
-    assert ran.code == 2
-    assert ran.err.endswith("? Nobody is here to ask\nhint: --yes says yes\n")
+async def test_destructive_commands_ask_for_confirmation(
+    run: Run, cluster: ApiNode, action: str
+) -> None:
+    result = await run(*SNAPSHOT, action, "web1", "clean")
+    assert result.code == 2
+    assert result.err.endswith("? Cannot ask without a terminal\nhint: add --yes to confirm\n")
     assert cluster.calls == []
 
 
-async def test_an_unknown_snapshot(run: Run) -> None:
-    ran = await run(*SNAPSHOT, "delete", "web1", "clean", "--yes")
-    assert ran.code == 1
-    assert ran.err.endswith("hint: blixard vm snapshot list web1\n")
+async def test_unknown_snapshot_hints_at_the_list(run: Run) -> None:
+    result = await run(*SNAPSHOT, "delete", "web1", "clean", "--yes")
+    assert result.code == 1
+    assert result.err.endswith("hint: blixard vm snapshot list web1\n")
 
 
-async def test_one_that_could_not_be_taken(run: Run, cluster: ApiNode) -> None:
+async def test_failed_snapshot_is_an_error(run: Run, cluster: ApiNode) -> None:
     cluster.scripted = [BlixardError(Code.RESOURCE_EXHAUSTED, "no space left", field="snapshot")]
-    ran = await run(*TAKE)
-    assert (ran.code, ran.out) == (1, "")
-    assert "no space left" in ran.err
+    result = await run(*TAKE)
+    assert (result.code, result.out) == (1, "")
+    assert "no space left" in result.err
 
 
 async def test_every_command_has_an_example(run: Run) -> None:
     for action in ("create", "list", "delete", "revert"):
-        ran = await run(*SNAPSHOT, action, "--help")
-        assert f"blixard vm snapshot {action} web1" in " ".join(ran.out.split())
+        result = await run(*SNAPSHOT, action, "--help")
+        assert f"blixard vm snapshot {action} web1" in " ".join(result.out.split())

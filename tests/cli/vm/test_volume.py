@@ -1,4 +1,4 @@
-"""``blixard volume``, and the volumes and the disc of ``blixard vm``."""
+"""``blixard volume``, and the volume and CD-ROM options of ``blixard vm``."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CREATE = ("volume", "create", "data", "--size", "10GiB")
 VM = ("vm", "create", "web1", "--image", "tiny-debian:1")
 
 
-async def test_create_waits_until_the_volume_is_there(run: Run, cluster: ApiNode) -> None:
+async def test_create_waits_until_the_volume_is_ready(run: Run, cluster: ApiNode) -> None:
     assert await run(*CREATE) == (0, "data is ready on n1, 10 GiB\n", "")
     assert cluster.names() == ["CreateVolume", "GetVolume"]
     assert cluster.calls[0].request.size_mib == 10240
@@ -30,15 +30,15 @@ async def test_no_wait_does_not_wait(run: Run, cluster: ApiNode) -> None:
     assert cluster.names() == ["CreateVolume"]
 
 
-async def test_a_volume_that_cannot_be_made_is_an_error(run: Run, cluster: ApiNode) -> None:
+async def test_failed_volume_creation_is_an_error(run: Run, cluster: ApiNode) -> None:
     failed = Volume(name="data", state=VolumeState.FAILED, message="no space left")
     cluster.answer("GetVolume", r.VolumeReply(volume=failed))
-    ran = await run(*CREATE)
-    assert (ran.code, ran.out) == (1, "")
-    assert "no space left" in ran.err
+    result = await run(*CREATE)
+    assert (result.code, result.out) == (1, "")
+    assert "no space left" in result.err
 
 
-async def test_list_and_show_to_the_letter(run: Run, cluster: ApiNode) -> None:
+async def test_volume_list_and_show_output(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
     await cluster.add_vm("web1", running=False, disks=(DiskSpec(volume="data"),))
     await cluster.add_vm("web2", running=False)
@@ -73,15 +73,15 @@ async def test_resize_and_delete(run: Run, cluster: ApiNode) -> None:
     )
     assert (await run("volume", "delete", "data", "--yes")).out == "data is deleted\n"
     assert not cluster.node.state.volumes
-    ran = await run("volume", "show", "data")
-    assert ran.code != 0
-    assert "no volume data" in ran.err
+    result = await run("volume", "show", "data")
+    assert result.code != 0
+    assert "no volume data" in result.err
 
 
-async def test_delete_without_waiting_says_so(run: Run) -> None:
+async def test_delete_without_waiting_reports_the_pending_deletion(run: Run) -> None:
     await run(*CREATE)
-    ran = await run("volume", "delete", "data", "--yes", "--no-wait")
-    assert ran.out == "data is being deleted\n"
+    result = await run("volume", "delete", "data", "--yes", "--no-wait")
+    assert result.out == "data is being deleted\n"
 
 
 async def test_a_vm_gets_volumes_and_a_disc(run: Run, cluster: ApiNode) -> None:
@@ -112,7 +112,7 @@ async def test_update_replaces_detaches_and_ejects(run: Run, cluster: ApiNode) -
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "message"),
     [
         (("--volume", "data,size=x"), "'x' is not a size"),
         (("--volume", "data,fast"), "neither size=SIZE nor read-only"),
@@ -120,16 +120,16 @@ async def test_update_replaces_detaches_and_ejects(run: Run, cluster: ApiNode) -
         (("--cdrom", "a b"), "'a b' is not valid"),
     ],
 )
-async def test_what_makes_no_sense_is_named(
-    run: Run, cluster: ApiNode, options: tuple[str, ...], said: str
+async def test_invalid_volume_options_are_rejected_before_any_call(
+    run: Run, cluster: ApiNode, options: tuple[str, ...], message: str
 ) -> None:
-    ran = await run(*VM, *options)
-    assert ran.code != 0
-    assert said in ran.err
+    result = await run(*VM, *options)
+    assert result.code != 0
+    assert message in result.err
     assert cluster.calls == []
 
 
-async def test_volumes_and_none_do_not_go_together(run: Run, cluster: ApiNode) -> None:
-    ran = await run("vm", "update", "web1", "--volume", "data", "--no-volumes")
-    assert ran.code == 2
+async def test_volume_conflicts_with_no_volumes(run: Run, cluster: ApiNode) -> None:
+    result = await run("vm", "update", "web1", "--volume", "data", "--no-volumes")
+    assert result.code == 2
     assert cluster.calls == []

@@ -73,8 +73,8 @@ _MODULES: dict[str, Task] = {
     "volume": _volume.ensure,
     "volume_info": lambda client, params, _check: _volume.info(client, params),
 }
-# A guest refuses to release a disk as many times as the file named by its UUID says.
-_RELUCTANT_GUESTS = """
+# A guest refuses to release a disk N times. N is read from the file named after its UUID.
+_SLOW_DETACH_PRELUDE = """
 import functools, pathlib
 from blixard.hypervisor.fake import domains
 def keeps(uuid):
@@ -87,10 +87,10 @@ domains.Faults = functools.partial(domains.Faults, keeps_disks=keeps)
 
 
 def result_of(
-    module: str, *, check: bool = False, fails: bool = False, **given: Any
+    module: str, *, check: bool = False, fails: bool = False, **arguments: Any
 ) -> dict[str, Any]:
-    """The result of a task, which must fail if and only if `fails`."""
-    params = options(getattr(_argspec, module.upper()), **given)
+    """Run a module and return its result. Asserts that it fails if and only if `fails` is set."""
+    params = options(getattr(_argspec, module.upper()), **arguments)
     with closing(client_for(params)) as client:
         try:
             result = _MODULES[module](client, params, check)
@@ -104,7 +104,7 @@ def result_of(
 def daemon() -> Iterator[DaemonProcess]:
     with scratch_directory() as root:
         store = {"backup.stores": f"nas={root}/nas"}
-        prelude = _RELUCTANT_GUESTS.format(root=str(root))
+        prelude = _SLOW_DETACH_PRELUDE.format(root=str(root))
         process = DaemonProcess(root, settings=store, prelude=prelude)
         with closing(process):
             process.start()

@@ -33,7 +33,7 @@ def test_a_token_works_until_it_is_replaced_or_revoked(task: Task, remote: Task)
     remote("vm_info", fails=True, token=second["secret"])
 
 
-def test_the_diff_of_a_token_has_its_lifetime(task: Task) -> None:
+def test_token_diff_shows_the_lifetime(task: Task) -> None:
     token = partial(task, "token", name="timed", role="viewer", ttl="36h")
     planned = token(check=True)["diff"]["after"]
     created = token()
@@ -66,18 +66,20 @@ def test_tokens_policies_and_quotas_are_listed(task: Task) -> None:
     assert task("quota", tenant="listed")["quota"] == quota
 
 
-def test_a_secret_in_a_file(task: Task, remote: Task, tmp_path: Path) -> None:
+def test_token_secret_is_written_to_a_private_file(
+    task: Task, remote: Task, tmp_path: Path
+) -> None:
     file = tmp_path / "new" / "token"
-    given = {"name": "filed", "role": "admin", "dest": str(file)}
-    assert "cannot write" in task("token", fails=True, **given)["msg"]
+    options = {"name": "filed", "role": "admin", "dest": str(file)}
+    assert "cannot write" in task("token", fails=True, **options)["msg"]
     file.parent.mkdir()
-    assert task("token", **given)["secret"] is None
+    assert task("token", **options)["secret"] is None
     assert file.stat().st_mode & 0o777 == 0o600
-    assert not remote("token", token=file.read_text(), **given)["changed"]
-    own = remote("token", fails=True, token=file.read_text(), regenerate="always", **given)
+    assert not remote("token", token=file.read_text(), **options)["changed"]
+    own = remote("token", fails=True, token=file.read_text(), regenerate="always", **options)
     assert "cannot replace itself" in own["msg"]
     file.unlink()
-    assert task("token", regenerate="if_different", **given)["changed"] and file.exists()
+    assert task("token", regenerate="if_different", **options)["changed"] and file.exists()
 
 
 def test_a_policy_applies_until_it_is_removed(task: Task, remote: Task) -> None:
@@ -94,7 +96,7 @@ def test_a_policy_applies_until_it_is_removed(task: Task, remote: Task) -> None:
     guest("vm_exec", argv=["true"])
 
 
-def test_an_own_quota_is_told_from_the_default_one(task: Task) -> None:
+def test_tenant_quota_is_distinguished_from_the_default_quota(task: Task) -> None:
     quota = partial(task, "quota", tenant="team")
     quota(tenant="*", vms=5)
     assert not quota(check=True, state="absent")["changed"]
@@ -107,7 +109,7 @@ def test_an_own_quota_is_told_from_the_default_one(task: Task) -> None:
     task("vm", name="a", tenant="team", **SMALL)
 
 
-def test_the_audit_log_tells_who_was_refused(task: Task, remote: Task) -> None:
+def test_audit_log_records_denied_callers(task: Task, remote: Task) -> None:
     secret = task("token", name="curious", role="viewer")["secret"]
     for name in "ab":
         remote("vm", fails=True, token=secret, name=name, **SMALL)
@@ -122,7 +124,7 @@ def test_the_audit_log_tells_who_was_refused(task: Task, remote: Task) -> None:
     assert audit(fails=True, since="lately")["msg"].startswith("since: ")
 
 
-def test_a_broken_audit_log_fails_the_task(daemons: Daemons) -> None:
+def test_a_corrupt_audit_log_fails_the_task(daemons: Daemons) -> None:
     daemon = daemons()
     daemon.start()
     task = partial(result_of, endpoint=daemon.endpoint)
@@ -131,4 +133,4 @@ def test_a_broken_audit_log_fails_the_task(daemons: Daemons) -> None:
     for file in (daemon.data_dir / "audit").rglob("*"):
         if file.is_file():
             file.write_bytes(file.read_bytes().replace(b"acme", b"emca"))
-    assert "the audit log is broken" in task("audit_info", fails=True, verify=True)["msg"]
+    assert "the audit log is corrupt" in task("audit_info", fails=True, verify=True)["msg"]

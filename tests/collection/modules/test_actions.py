@@ -1,4 +1,4 @@
-"""What the action plugins add, in one run of ansible-playbook."""
+"""The features of the action plugins, checked in one run of ansible-playbook."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ from tests.support.programs.daemon import DaemonProcess
 
 
 @pytest.mark.slow
+@pytest.mark.smoke
 @pytest.mark.usefixtures("task")
-def test_options_files_and_secrets(daemon: DaemonProcess, play: Play, tmp_path: Path) -> None:
+def test_action_plugins_handle_options_files_and_secrets(
+    daemon: DaemonProcess, play: Play, tmp_path: Path
+) -> None:
     for name in ("one.raw", "two.raw"):
         (tmp_path / name).write_bytes(os.urandom(2**20))
     (tmp_path / "password").write_text("open")
@@ -30,9 +33,9 @@ def test_options_files_and_secrets(daemon: DaemonProcess, play: Play, tmp_path: 
         ANSIBLE_ASYNC_DIR=str(tmp_path),
         SECRET="hush-hush",
     )
-    said = done.stdout + done.stderr
+    output = done.stdout + done.stderr
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr
-    assert "hush-hush" not in said and "blx_" not in said.replace(f"{os.sep}blx_", "")
-    assert "+++ after: vm a" in said
-    assert said.count("images.example/a.raw") >= 2, "the rest of a URL is shown"
-    assert said.count(f"PUT {tmp_path}/one.raw") == 1, "content that the cluster has is not sent"
+    assert "hush-hush" not in output and "blx_" not in output.replace(f"{os.sep}blx_", "")
+    assert "+++ after: vm a" in output
+    assert output.count("images.example/a.raw") >= 2, "the non-secret part of a URL is shown"
+    assert output.count(f"PUT {tmp_path}/one.raw") == 1, "content that the cluster has is not sent"

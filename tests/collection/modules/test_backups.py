@@ -16,10 +16,10 @@ from tests.support.programs.daemon import DaemonProcess
 
 @pytest.fixture
 def backup(task: Task) -> Task:
-    """The module, with a store that is empty."""
+    """The backup module, with an empty store."""
     run = partial(task, "backup")
     run(state="initialized")
-    run(state="absent", backup=[one["id"] for one in task("backup_info")["backups"]])
+    run(state="absent", backup=[backup["id"] for backup in task("backup_info")["backups"]])
     return run
 
 
@@ -30,24 +30,24 @@ def test_backups_are_taken_once_verified_and_deleted(task: Task, backup: Task) -
         task("vm", name=name, labels={"tier": tier}, **SMALL)
     first = backup(name="web1")["backups"]
     planned = backup(labels={"tier": "web"}, max_age="1h", check=True)
-    assert planned["diff"]["after"] == f"web1: {first[0]['id']}\nweb2: a new one\n"
+    assert planned["diff"]["after"] == f"web1: {first[0]['id']}\nweb2: (new backup)\n"
     assert task("backup_info")["backups"] == first
     assert backup(labels={"tier": "web"}, max_age="1h")["taken"] == planned["taken"] == ["web2"]
     assert backup(all=True, max_age="1h")["taken"] == ["db1"]
     assert not backup(all=True, max_age="1h")["changed"]
     assert backup(name="web1", max_age="0")["changed"]
-    assert backup(name="web1", state="verified")["msg"] == "2 backups whole"
+    assert backup(name="web1", state="verified")["msg"] == "2 backups verified"
 
     task("vm", name="db1", state="absent")
     task("vm", name="db1", **SMALL)
-    assert backup(all=True, max_age="1h")["taken"] == ["db1"], "it is another VM"
+    assert backup(all=True, max_age="1h")["taken"] == ["db1"], "the recreated VM has a new UUID"
 
     delete = partial(backup, state="absent", backup=[first[0]["id"]])
     assert [delete(check=on)["changed"] for on in (True, False, True, False)] == [1, 1, 0, 0]
     failed = backup(all=True, store="tape", fails=True)
     assert set(failed["failures"]) == {"web1", "web2", "db1"}
     assert "has no effect" in delete(max_age="30d", fails=True)["msg"]
-    assert "which VMs" in backup(name="", fails=True)["msg"]
+    assert "select the VMs" in backup(name="", fails=True)["msg"]
     assert backup(name="later", check=True)["changed"]
 
 
@@ -72,7 +72,7 @@ def test_a_vm_is_restored_once_unless_it_is_replaced(task: Task, backup: Task) -
     assert restore(new_name="web2", check=True)["restored"] == taken
     assert names(task) == ["web1"]
     assert [restore(new_name="web2")["changed"] for _ in range(2)] == [True, False]
-    assert "takes it that a task before" in restore(replace=True, check=True)["warnings"][0]
+    assert "assumes that an earlier task" in restore(replace=True, check=True)["warnings"][0]
     restore(replace=True, fails=True)
     task("vm", name="web1", state="stopped", labels={"since": "then"})
     vm = restore(replace=True, start=True)["vm"]
@@ -80,14 +80,14 @@ def test_a_vm_is_restored_once_unless_it_is_replaced(task: Task, backup: Task) -
 
 
 @pytest.mark.usefixtures("backup")
-def test_a_schedule_is_declared(task: Task) -> None:
+def test_schedule_is_created_updated_and_deleted_idempotently(task: Task) -> None:
     schedule = partial(task, "backup_schedule", name="nightly")
-    wanted = {"all": True, "at": ["9pm"], "weekdays": ["Sunday"], "keep": {"daily": 7}}
+    expected = {"all": True, "at": ["9pm"], "weekdays": ["Sunday"], "keep": {"daily": 7}}
     assert schedule(state="pruned", check=True)["changed"]
-    planned = schedule(check=True, **wanted)
-    assert schedule(**wanted)["diff"] == planned["diff"]
+    planned = schedule(check=True, **expected)
+    assert schedule(**expected)["diff"] == planned["diff"]
     assert 'at: ["21:00"]' in planned["diff"]["after"]
-    assert not schedule(**wanted)["changed"] and not schedule()["changed"]
+    assert not schedule(**expected)["changed"] and not schedule()["changed"]
     assert schedule(paused=True)["schedule"]["spec"]["keep"]["daily"] == 7
     assert not schedule(state="pruned")["changed"]
     assert schedule(at=[870], fails=True)["msg"].startswith("at: 870 is a number")
@@ -98,26 +98,30 @@ def test_a_schedule_is_declared(task: Task) -> None:
 
 
 @pytest.mark.usefixtures("backup")
-def test_the_command(task: Task, daemon: DaemonProcess, capfd: pytest.CaptureFixture[str]) -> None:
+def test_schedule_command_sets_shows_prunes_and_deletes(
+    task: Task, daemon: DaemonProcess, capfd: pytest.CaptureFixture[str]
+) -> None:
     def run(words: str, code: int = 0) -> str:
         arguments = ["--endpoint", daemon.endpoint, "vm", "backup", "schedule", *words.split()]
         assert main(arguments) == code
         return " ".join("".join(capfd.readouterr()).split())
 
     task("vm", name="web1", **SMALL)
-    said = run("set n --vm web1,web2 --at 9pm --weekdays weekend --keep-daily 7 --pause")
-    assert "there is no VM web2 yet" in said and "when sat,sun 21:00 UTC" in said
+    output = run("set n --vm web1,web2 --at 9pm --weekdays weekend --keep-daily 7 --pause")
+    assert "there is no VM web2 yet" in output and "when sat,sun 21:00 UTC" in output
     assert "keeps last 2, daily 7" in run("set n --keep-last 2")
-    assert "is as it was" in run("set n --keep-last 2")
+    assert "is unchanged" in run("set n --keep-last 2")
     assert "when every 90m" in run("set n --every 1.5h --dry-run")
     assert "21:00 UTC paused 1 paused, 1 missing" in run("list")
     assert "web2 - missing" in run("show n")
     assert "0 of 0 backups would be removed" in run("prune n --dry-run")
-    assert "its backups stay" in run("delete n --yes")
+    assert "its backups are kept" in run("delete n --yes")
     assert "blixard vm backup schedule list" in run("show n", 1)
 
 
-def test_a_namesakes_backup_is_refused_in_check_mode_too(task: Task, backup: Task) -> None:
+def test_backup_of_a_deleted_vm_with_the_same_name_is_refused_in_check_mode(
+    task: Task, backup: Task
+) -> None:
     task("vm", name="twin", **SMALL)
     old = backup(name="twin")["backups"][0]["id"]
     task("vm", name="twin", state="absent")
@@ -131,7 +135,7 @@ def test_a_namesakes_backup_is_refused_in_check_mode_too(task: Task, backup: Tas
 
 @pytest.fixture
 def command(daemon: DaemonProcess, capfd: pytest.CaptureFixture[str]) -> Callable[..., str]:
-    """Run ``blixard`` without a terminal; its output, with single spaces between the words."""
+    """Run ``blixard`` without a terminal, and return its output with whitespace collapsed."""
 
     def run(words: str, code: int = 0) -> str:
         assert main(["--endpoint", daemon.endpoint, *words.split()]) == code
@@ -154,11 +158,11 @@ def test_the_command_names_the_backup_that_it_restores(
     assert old["id"] in command(f"{replace} --yes", 1)
     own = backup(name="twin")["backups"][0]["id"]
     assert f"would be restored from backup {own}" in command(f"{replace} --dry-run")
-    assert f"VM twin with those of backup {own} of twin for good?" in command(replace, 2)
+    assert f"VM twin with backup {own} of twin?" in command(replace, 2)
     assert f"twin is restored from backup {own}" in command(f"{replace} --yes")
 
 
-def test_a_copy_without_the_label_of_a_set_survives_its_purge(
+def test_restored_vm_without_the_selector_label_survives_a_purge(
     task: Task, backup: Task, command: Callable[..., str]
 ) -> None:
     declare = partial(
@@ -176,7 +180,9 @@ def test_a_copy_without_the_label_of_a_set_survives_its_purge(
     assert sorted(names(task)) == ["bare", "books1", "rescue"]
 
 
-def test_check_mode_before_a_first_run(task: Task, backup: Task) -> None:
+def test_check_mode_warns_when_the_vm_or_backup_does_not_exist_yet(
+    task: Task, backup: Task
+) -> None:
     selectors: list[dict[str, Any]] = [
         {"name": "fresh1"},
         {"labels": {"set": "fresh"}},
@@ -185,7 +191,7 @@ def test_check_mode_before_a_first_run(task: Task, backup: Task) -> None:
     for selector in selectors:
         planned = backup(check=True, **selector)
         assert planned["changed"] and planned["warnings"]
-        assert "a new one" in planned["diff"]["after"]
+        assert "(new backup)" in planned["diff"]["after"]
     for vm_exists in (False, True):
         if vm_exists:
             task("vm", name="fresh1", **SMALL)
@@ -238,7 +244,7 @@ def test_a_disk_is_restored_once(task: Task, backup: Task, command: Callable[...
     assert (planned["restored"], planned["diff"]) == (taken, restore()["diff"])
     assert not restore()["changed"]
     assert restore(new_volume="other", disk="log", fails=True)["error"]["field"] == "disk"
-    said = command(f"vm backup restore-disk web1 {taken} --to second")
-    assert f"from the root disk in backup {taken}" in said
+    output = command(f"vm backup restore-disk web1 {taken} --to second")
+    assert f"from the root disk in backup {taken}" in output
     for name in ("rescue", "second"):
         assert task("volume", name=name, state="absent")["changed"]

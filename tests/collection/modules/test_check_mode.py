@@ -1,4 +1,4 @@
-"""Diffs in check mode, also where an earlier task would have created something."""
+"""Diffs in check mode, including for resources that an earlier task would have created."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from tests.collection.modules.conftest import SMALL, Task
 
 
 def test_a_new_vm_whose_image_is_missing_has_a_diff(task: Task) -> None:
-    given = {"image": "later:1", "memory": "1GiB", "labels": {"a": "b"}, "state": "running"}
-    result = task("vm", check=True, name="new", user_data="#!/bin/sh\necho hush", **given)
+    options = {"image": "later:1", "memory": "1GiB", "labels": {"a": "b"}, "state": "running"}
+    result = task("vm", check=True, name="new", user_data="#!/bin/sh\necho hush", **options)
     assert "later:1" in result["warnings"][0]
     assert result["diff"]["before"] == ""
     assert result["diff"]["after"].splitlines() == [
@@ -20,7 +20,7 @@ def test_a_new_vm_whose_image_is_missing_has_a_diff(task: Task) -> None:
         'user_data: "(hidden)"',
         'power: "running"',
     ]
-    (diff,) = task("vms", check=True, vms=[{"name": "new", **given}])["diff"]
+    (diff,) = task("vms", check=True, vms=[{"name": "new", **options}])["diff"]
     assert 'image: "later:1"' in diff["after"]
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from tests.collection.modules.conftest import SMALL, Task
 
 
-def test_a_running_vm_is_cloned_once_and_a_snapshot_is_asked_for(task: Task) -> None:
+def test_cloning_is_idempotent_and_requires_an_existing_snapshot(task: Task) -> None:
     task("vm", name="a", state="started", disks=[{"volume": "a-data", "size": "1MiB"}], **SMALL)
-    made = task("vm", name="b", clone_of="a")
-    assert [disk["volume"] for disk in made["vm"]["spec"]["disks"]] == ["b-data"]
+    created = task("vm", name="b", clone_of="a")
+    assert [disk["volume"] for disk in created["vm"]["spec"]["disks"]] == ["b-data"]
     assert not task("vm", name="b", clone_of="a")["changed"]
     failed = task("vm", fails=True, name="d", clone_of="a", from_snapshot="s2")
     assert "has no snapshot s2" in failed["msg"]

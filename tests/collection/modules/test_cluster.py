@@ -35,38 +35,38 @@ def test_an_operation_that_does_not_complete_fails_the_task(api: ApiServer, stat
 
 
 @pytest.mark.parametrize("why", ["", "no room"])
-def test_balancing_succeeds_only_if_every_vm_moves(api: ApiServer, why: str) -> None:
-    """Scripted, because the fake hypervisor cannot move a running guest to another process."""
+def test_balancing_succeeds_only_if_every_vm_migrates(api: ApiServer, why: str) -> None:
+    """The API is scripted, because fake guests cannot migrate between processes."""
     for rules in RULES.values():
         api.script(rules.read, reply({"rules": dict.fromkeys(rules.fields.values(), 1)}))
     begun = {"changed": True, "warnings": [], "operation": plan("preparing")}
     api.script("ClusterService/BalanceCluster", reply(begun))
     api.script(GET, reply({"operation": plan(failed=why, message=why)}))
     result = result_of("cluster", fails=bool(why), balance=True, endpoint=api.endpoint)
-    assert result["msg"].endswith(why or "2 VMs moved")
+    assert result["msg"].endswith(why or "2 VMs migrated")
     assert result["operation"]["state"] == "completed"
 
 
 @pytest.mark.slow
-async def test_two_nodes_get_a_platform_a_plan_and_a_drain() -> None:
+async def test_platform_balance_and_drain_work_on_two_nodes() -> None:
     with scratch_directory() as root:
         async with Cluster(root, size=1, agents=1) as cluster:
             task = partial(result_of, endpoint=cluster.endpoint("n1"))
-            await asyncio.to_thread(balance, task, root / "tiny.raw")
+            await asyncio.to_thread(exercise_cluster, task, root / "tiny.raw")
 
 
-def balance(task: Task, disk: Path) -> None:
+def exercise_cluster(task: Task, disk: Path) -> None:
     disk.write_bytes(bytes(2**20))
     task("image", name="tiny", path=str(disk), pinned=["all"])
     checks = (True, False, False)
     raised = [task("cluster", raise_platform=True, check=check) for check in checks]
-    assert [one["changed"] for one in raised] == [True, True, False]
+    assert [item["changed"] for item in raised] == [True, True, False]
     assert raised[0]["diff"] == raised[1]["diff"]
     assert not task("cluster", balance=True)["changed"]
     vms = [{"name": name} for name in "ab"]
     task("vms", vms=vms, defaults={**SMALL, "memory": 1024, "state": "started", "node": "n1"})
     task("vms", vms=vms, defaults={"node": "*"})
-    assert task("cluster", balance=True, check=True)["msg"] == "1 VM would move"
+    assert task("cluster", balance=True, check=True)["msg"] == "1 VM would migrate"
     task("node", name="a1", state="cordoned")
     drain = task("node", name="n1", state="drained", unmovable="shut_down", wait=False)["operation"]
     assert task("operation_wait", id=drain["id"])["operation"]["state"] == "completed"

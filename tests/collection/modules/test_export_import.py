@@ -17,13 +17,13 @@ from tests.support.vm.archives import pack_tar
 from tests.support.vm.ovf import disk_item, ovf_text
 
 
-def test_a_vm_goes_into_an_archive_and_comes_out(task: Task, tmp_path: Path) -> None:
+def test_vm_export_and_import_round_trip(task: Task, tmp_path: Path) -> None:
     archive = tmp_path / "wéb.tar"
     export = partial(task, "vm_export", name="a", dest=str(archive))
-    assert export(check=True)["warnings"], "an earlier task may make it"
+    assert export(check=True)["warnings"], "an earlier task may create the VM"
     task("vm", name="a", state="started", **SMALL)
     assert export(fails=True)["error"]["code"] == "failed_precondition"
-    assert export(check=True)["warnings"], "or stop it"
+    assert export(check=True)["warnings"], "an earlier task may stop the VM"
     task("vm", name="a", state="stopped")
     assert export(check=True)["changed"] and not list(tmp_path.iterdir())
     assert [export()["changed"] for _ in range(2)] == [True, False]
@@ -35,18 +35,18 @@ def test_a_vm_goes_into_an_archive_and_comes_out(task: Task, tmp_path: Path) -> 
     assert not export(force=False)["changed"]
     assert '"memory_mib": 96' in export()["diff"]["after"]
     os.truncate(archive, archive.stat().st_size - 1)
-    assert export()["changed"], "one that was cut off is written again"
+    assert export()["changed"], "a truncated archive is rewritten"
 
-    bring = partial(task, "vm_import", name="b", path=str(archive), vcpus=2, start=True)
-    assert bring(check=True)["changed"] and names(task) == ["a"]
-    made = bring(networks=["nat"])["vm"]
-    assert [nic["network"] for nic in made["spec"]["nics"]] == ["nat"]
-    assert (made["spec"]["memory_mib"], made["spec"]["vcpus"]) == (96, 2)
-    assert made["status"]["state"] == "running"
-    assert not bring()["changed"]
+    import_vm = partial(task, "vm_import", name="b", path=str(archive), vcpus=2, start=True)
+    assert import_vm(check=True)["changed"] and names(task) == ["a"]
+    created = import_vm(networks=["nat"])["vm"]
+    assert [nic["network"] for nic in created["spec"]["nics"]] == ["nat"]
+    assert (created["spec"]["memory_mib"], created["spec"]["vcpus"]) == (96, 2)
+    assert created["status"]["state"] == "running"
+    assert not import_vm()["changed"]
     archive.write_text("<html>")
     task("vm_import", fails=True, name="c", path=str(archive))
-    assert export()["changed"], "and so is some other file"
+    assert export()["changed"], "an unrelated file is overwritten"
 
 
 def test_an_ova_is_imported_with_another_root_disk(task: Task, tmp_path: Path) -> None:
@@ -54,11 +54,11 @@ def test_an_ova_is_imported_with_another_root_disk(task: Task, tmp_path: Path) -
     disks = (("d1.img", b"one".ljust(1 << 20)), ("d2.img", b"two".ljust(2 << 20)))
     description = ovf_text(disk_item("d2", 1), disks=("d2",)).encode()
     ova.write_bytes(gzip.compress(pack_tar(("two.ovf", description), *disks)))
-    made = task("vm_import", name="two", path=str(ova), root_disk="d2")["vm"]["spec"]
-    assert (made["disk_mib"], [disk["size_mib"] for disk in made["disks"]]) == (2, [1])
+    created = task("vm_import", name="two", path=str(ova), root_disk="d2")["vm"]["spec"]
+    assert (created["disk_mib"], [disk["size_mib"] for disk in created["disks"]]) == (2, [1])
 
 
-def test_an_image_is_written_with_its_holes(task: Task, tmp_path: Path) -> None:
+def test_image_export_writes_a_sparse_file(task: Task, tmp_path: Path) -> None:
     source, dest = tmp_path / "source.raw", tmp_path / "dest.raw"
     source.write_bytes(bytes(4 << 20) + os.urandom(1 << 16) + bytes(4 << 20))
     export = partial(task, "image_export", name="holey", dest=str(dest))
@@ -83,12 +83,12 @@ def test_a_damaged_download_leaves_the_old_file(api: ApiServer, tmp_path: Path) 
     assert [file.read_text() for file in tmp_path.iterdir()] == ["old"]
 
 
-def test_a_backup_has_the_state(task: Task, tmp_path: Path) -> None:
+def test_cluster_backup_contains_the_state(task: Task, tmp_path: Path) -> None:
     dest = tmp_path / "state.backup"
     backup = partial(task, "cluster_backup", dest=str(dest))
     assert backup(check=True)["changed"] and not dest.exists()
     backup()
-    # The node's own reports change the state too, but not between every two calls.
+    # The node's status reports also change the state, but not between every pair of calls.
     assert not all(backup()["changed"] for _ in range(10))
     task("vm", name="a", **SMALL)
     assert not backup(force=False)["changed"]

@@ -1,4 +1,4 @@
-"""ssh_keys, password and packages: against a daemon, and as ansible-playbook hands them on."""
+"""The options ssh_keys, password and packages, against a daemon and through ansible-playbook."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tests.collection.modules.conftest import SMALL, Task
 from tests.support.ssh.public_keys import public_key
 
 ANNA, BEN = public_key(1), public_key(2, "Ben, at home")
-OWN = "#cloud-config\ntimezone: UTC\n"
-BOOK = f"""\
+USER_DATA = "#cloud-config\ntimezone: UTC\n"
+PLAYBOOK = f"""\
 - hosts: all
   gather_facts: false
   tasks:
@@ -40,37 +40,37 @@ BOOK = f"""\
 """
 
 
-def test_the_same_options_change_nothing_and_others_do(task: Task) -> None:
-    given = {"name": "a", "ssh_keys": [ANNA], "password": "hush", "packages": ["nginx"], **SMALL}
-    assert task("vm", **given)["changed"]
-    assert not task("vm", **given)["changed"]
+def test_first_boot_options_are_idempotent(task: Task) -> None:
+    options = {"name": "a", "ssh_keys": [ANNA], "password": "hush", "packages": ["nginx"], **SMALL}
+    assert task("vm", **options)["changed"]
+    assert not task("vm", **options)["changed"]
     same = by_command("a", None, [ANNA], "hush", ["nginx"])
     assert not task("vm", name="a", user_data=same)["changed"]
     assert not task("vm", name="a", ssh_keys=[], packages=[])["changed"]
-    for other in ({"password": "shush"}, {"ssh_keys": [BEN]}, {"user_data": OWN}):
-        result = task("vm", check=True, **{**given, **other})
+    for other in ({"password": "shush"}, {"ssh_keys": [BEN]}, {"user_data": USER_DATA}):
+        result = task("vm", check=True, **{**options, **other})
         assert result["changed"]
         assert "hush" not in str(result)
         assert "$6$" not in str(result)
 
 
-def test_what_is_wrong_names_its_option(task: Task) -> None:
+def test_errors_and_warnings_name_the_option(task: Task) -> None:
     failed = task("vm", fails=True, name="a", ssh_keys=[ANNA, ANNA[:40]], **SMALL)
-    assert failed["msg"].startswith("ssh_keys[1]: line 1: the key is cut")
-    own = f"{OWN}users: [ben]\n"
+    assert failed["msg"].startswith("ssh_keys[1]: line 1: the key is truncated")
+    own = f"{USER_DATA}users: [ben]\n"
     (warning,) = task("vm", check=True, name="a", ssh_keys=[ANNA], user_data=own, **SMALL)[
         "warnings"
     ]
     assert warning.startswith("user_data, line 3: ")
 
 
-def test_a_playbook_sends_what_the_command_would_and_shows_no_password(
+def test_playbook_sends_the_same_user_data_as_the_cli_and_hides_the_password(
     api: ApiServer, play: Play, tmp_path: Path
 ) -> None:
     api.script("VmService/ApplyVm", reply(applied(False, vm())))
     (tmp_path / "anna.pub").write_text(f"{ANNA}\r\n", encoding="utf-16")
-    (tmp_path / "user-data").write_text(OWN, encoding="utf-8-sig")
-    (tmp_path / "book.yml").write_text(BOOK)
+    (tmp_path / "user-data").write_text(USER_DATA, encoding="utf-8-sig")
+    (tmp_path / "book.yml").write_text(PLAYBOOK)
     kept = tmp_path / "remote"
     done = play(
         tmp_path / "book.yml",
@@ -82,20 +82,20 @@ def test_a_playbook_sends_what_the_command_would_and_shows_no_password(
         ANSIBLE_REMOTE_TEMP=str(kept),
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    expected = by_command("web1", OWN, [ANNA, BEN], "hush hush", ["nginx,curl"])
+    expected = by_command("web1", USER_DATA, [ANNA, BEN], "hush hush", ["nginx,curl"])
     requests = api.of("VmService/ApplyVm")
-    assert [one["spec"]["user_data"] for one in requests] == [expected] * 2
-    assert {(one["spec"]["memory_mib"], one["stop_timeout_seconds"]) for one in requests} == {
-        (2048, 90)
-    }
+    assert [request["spec"]["user_data"] for request in requests] == [expected] * 2
+    assert {
+        (request["spec"]["memory_mib"], request["stop_timeout_seconds"]) for request in requests
+    } == {(2048, 90)}
     (module,) = (file.read_text() for file in kept.rglob("AnsiballZ_*"))
     assert "$6$rounds" in module
-    # With its space: the module is base64, in which four letters occur by chance.
+    # Search with the space: the module is base64, where four letters can occur by chance.
     assert "hush hush" not in module + done.stdout + done.stderr
     assert "$6$rounds" not in done.stdout + done.stderr
 
 
-def nowhere(option: str, path: str) -> str:
+def missing_file(option: str, path: str) -> str:
     raise ApiError("invalid_argument", f"no file {path}", field=option)
 
 
@@ -104,7 +104,7 @@ def test_a_default_password_is_hashed_for_each_vm() -> None:
         "defaults": {"password": "hush", "ssh_keys": BEN},
         "vms": [{"name": "a"}, {"name": "b"}],
     }
-    assert prepare_vms_logins(args, nowhere) == {
+    assert prepare_vms_logins(args, missing_file) == {
         "defaults": {"ssh_keys": [BEN]},
         "vms": [{"name": name, "password": hashed("hush", name)} for name in "ab"],
     }
@@ -113,9 +113,12 @@ def test_a_default_password_is_hashed_for_each_vm() -> None:
 @pytest.mark.parametrize("written", ["0123", "yes", "1.10", "2026-01-01", "\u201chush\u201d"])
 def test_a_password_that_yaml_changes_is_refused(written: str) -> None:
     with pytest.raises(ApiError, match=r"password: .*quote"):
-        prepare_vm_login({"name": "a", **yaml.safe_load(f"password: {written}")}, nowhere)
+        prepare_vm_login({"name": "a", **yaml.safe_load(f"password: {written}")}, missing_file)
 
 
-def test_a_vm_is_deleted_without_its_keys_file() -> None:
+def test_deleting_a_vm_does_not_need_its_key_file() -> None:
     gone = {"name": "a", "state": "absent"}
-    assert prepare_vm_login({**gone, "ssh_keys": ["gone.pub"], "password": "hush"}, nowhere) == gone
+    assert (
+        prepare_vm_login({**gone, "ssh_keys": ["gone.pub"], "password": "hush"}, missing_file)
+        == gone
+    )

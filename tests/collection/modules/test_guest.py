@@ -27,12 +27,12 @@ def test_a_failed_program_returns_its_output(guest: Task) -> None:
 
 
 def test_check_mode_assumes_that_the_vm_will_run(task: Task) -> None:
-    for module, given in {
+    for module, options in {
         "vm_exec": {"shell": "echo"},
         "vm_copy": {"content": "", "dest": "/a"},
     }.items():
-        assert "is not running" in task(module, check=True, name="later", **given)["warnings"][0]
-        assert task(module, fails=True, name="later", **given)["error"]["code"] == "not_found"
+        assert "is not running" in task(module, check=True, name="later", **options)["warnings"][0]
+        assert task(module, fails=True, name="later", **options)["error"]["code"] == "not_found"
 
 
 def test_a_file_is_copied_only_if_it_differs(guest: Task) -> None:
@@ -47,7 +47,7 @@ def test_a_file_is_copied_only_if_it_differs(guest: Task) -> None:
     assert copy(fails=True, content="", dest="/etc")["msg"].startswith("dest: ")
 
 
-def test_a_file_comes_back_whole_and_never_setuid(guest: Task, tmp_path: Path) -> None:
+def test_fetched_file_is_complete_and_never_setuid(guest: Task, tmp_path: Path) -> None:
     source, back = tmp_path / "source", tmp_path / "back"
     source.write_bytes(os.urandom(200_000))
     guest("vm_copy", src=str(source), dest="/bin/tool", mode="4777")

@@ -21,7 +21,7 @@ def task(cluster: Cluster) -> Task:
     return partial(result_of, endpoint=cluster.endpoints["node1"])
 
 
-async def test_a_member_changes_its_role_leads_and_leaves(task: Task) -> None:
+async def test_member_changes_role_becomes_leader_and_is_removed(task: Task) -> None:
     def play() -> None:
         member = partial(task, "member", name="node3")
         assert member(check=True, role="learner")["changed"] and not member()["changed"]
@@ -31,7 +31,7 @@ async def test_a_member_changes_its_role_leads_and_leaves(task: Task) -> None:
         assert member(role="voter", leader=True)["member"]["leads"]
         assert not member(role="voter", leader=True)["changed"]
         gone = partial(task, "member", name="node2", state="absent")
-        assert [gone(check=one)["changed"] for one in (True, False, False)] == [True, True, False]
+        assert [gone(check=item)["changed"] for item in (True, False, False)] == [True, True, False]
         task("member", fails=True, name="node2")
 
     await asyncio.to_thread(play)
@@ -53,7 +53,8 @@ async def test_a_drain_is_cancelled(task: Task, cluster: Cluster, tmp_path: Path
         assert operation(state="cancelled")["operation"]["state"] == "cancelled"
         assert not operation(state="cancelled")["changed"]
 
-    cluster.backend("node1").faults.ignores_power_button = lambda uuid: True  # so it lasts
+    # Keeps the drain running.
+    cluster.backend("node1").faults.ignores_power_button = lambda uuid: True
     await asyncio.to_thread(cancel, partial(task, "operation", id=await asyncio.to_thread(begin)))
 
 
@@ -62,19 +63,19 @@ async def test_a_domain_is_adopted_once(task: Task, cluster: Cluster, tmp_path: 
     disk.write_bytes(b"somebody's data" * 1000)
     cluster.backend("node1").foreign_domains += (
         ForeignDomain(name="legacy", uuid="u", vcpus=2, memory_mib=48, disk_path=str(disk)),
-        ForeignDomain(name="busy", uuid="b", problem="it is on: shut it down first"),
+        ForeignDomain(name="busy", uuid="b", problem="it is running: shut it down first"),
     )
 
     def play() -> None:
-        assert {one["name"] for one in task("domain_info")["domains"]} == {"legacy", "busy"}
+        assert {domain["name"] for domain in task("domain_info")["domains"]} == {"legacy", "busy"}
         adopt = partial(task, "vm_adopt", domain="legacy", name="a", memory="64MiB", start=True)
         assert adopt(check=True)["changed"] and not task("vm_info")["vms"]
-        made = adopt()["vm"]
-        assert (made["spec"]["vcpus"], made["spec"]["memory_mib"]) == (2, 64)
-        assert made["status"]["state"] == "running" and not adopt()["changed"]
+        created = adopt()["vm"]
+        assert (created["spec"]["vcpus"], created["spec"]["memory_mib"]) == (2, 64)
+        assert created["status"]["state"] == "running" and not adopt()["changed"]
         assert "shut it down" in adopt(domain="busy", name="b", check=True)["warnings"][0]
         assert "shut it down" in adopt(domain="busy", name="b", fails=True)["msg"]
-        assert "not made by Blixard" in adopt(state="discarded", fails=True)["msg"]
+        assert "not created by Blixard" in adopt(state="discarded", fails=True)["msg"]
         assert not adopt(domain="gone", state="discarded")["changed"]
 
     await asyncio.to_thread(play)

@@ -1,4 +1,4 @@
-"""What users expect of blixard_vm, and often miss in other collections."""
+"""The module blixard_vm: idempotence, check mode, waiting, volumes and replication."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from tests.support.programs.daemon import DaemonProcess
 
 def test_one_task_creates_updates_and_then_changes_nothing(task: Task) -> None:
     results = [task("vm", name="a", vcpus=count, **SMALL) for count in (1, 1, 2, 2)]
-    assert [one["changed"] for one in results] == [True, False, True, False]
-    assert [one["vm"]["spec"]["vcpus"] for one in results] == [1, 1, 2, 2]
-    assert len({one["vm"]["uuid"] for one in results}) == len(names(task)) == 1
+    assert [result["changed"] for result in results] == [True, False, True, False]
+    assert [result["vm"]["spec"]["vcpus"] for result in results] == [1, 1, 2, 2]
+    assert len({result["vm"]["uuid"] for result in results}) == len(names(task)) == 1
 
 
-def test_what_cannot_change_fails_and_names_the_option(task: Task) -> None:
+def test_invalid_change_fails_and_names_the_option(task: Task) -> None:
     task("vm", name="a", disk=8, **SMALL)
     result = task("vm", fails=True, name="a", disk=4)
     assert result["msg"].startswith("disk: ")
@@ -21,10 +21,10 @@ def test_what_cannot_change_fails_and_names_the_option(task: Task) -> None:
     assert "_mib" not in task("vm", fails=True, name="a", memory=256, max_memory=128)["msg"]
 
 
-def test_the_clusters_defaults_are_no_change_in_check_mode(task: Task) -> None:
-    given = {"name": "a", "image": "tiny", "nics": [{"network": "nat"}], "user_data": "#!/bin/sh"}
-    assert task("vm", **given)["vm"]["spec"]["nics"][0]["mac"]
-    assert not task("vm", check=True, **given)["changed"]
+def test_cluster_defaults_are_not_a_change_in_check_mode(task: Task) -> None:
+    options = {"name": "a", "image": "tiny", "nics": [{"network": "nat"}], "user_data": "#!/bin/sh"}
+    assert task("vm", **options)["vm"]["spec"]["nics"][0]["mac"]
+    assert not task("vm", check=True, **options)["changed"]
 
 
 def test_cloud_init_can_be_added_to_an_existing_vm(task: Task) -> None:
@@ -32,7 +32,7 @@ def test_cloud_init_can_be_added_to_an_existing_vm(task: Task) -> None:
     assert task("vm", name="a", user_data="#cloud-config\n{}")["vm"]["user_data_sha256"]
 
 
-def test_a_task_returns_when_address_and_state_are_there(task: Task) -> None:
+def test_task_waits_for_the_address_and_the_state(task: Task) -> None:
     started = task("vm", name="a", state="started", wait_for=["address"], **SMALL)
     assert started["vm"]["status"]["addresses"]
     assert task("vm", name="a", state="stopped")["vm"]["status"]["state"] == "stopped"
@@ -41,15 +41,15 @@ def test_a_task_returns_when_address_and_state_are_there(task: Task) -> None:
 
 
 def test_check_mode_returns_the_planned_vm(task: Task) -> None:
-    given = {"name": "a", "tenant": "acme", "user_data": "#!/bin/sh\n# hush"}
-    planned = task("vm", check=True, **given, **SMALL)["vm"]
-    outline = task("vm", check=True, **given, image="later:1")["vm"]
-    made = task("vm", **given, **SMALL)["vm"]
+    options = {"name": "a", "tenant": "acme", "user_data": "#!/bin/sh\n# hush"}
+    planned = task("vm", check=True, **options, **SMALL)["vm"]
+    outline = task("vm", check=True, **options, image="later:1")["vm"]
+    created = task("vm", **options, **SMALL)["vm"]
     for key in ("spec", "node", "tenant", "image_sha256"):
-        assert planned[key] == made[key]
+        assert planned[key] == created[key]
     assert planned["uuid"] == "" and "hush" not in str([planned, outline])
-    assert outline.keys() == made.keys()
-    assert all(outline[part].keys() == made[part].keys() for part in ("spec", "status"))
+    assert outline.keys() == created.keys()
+    assert all(outline[part].keys() == created[part].keys() for part in ("spec", "status"))
 
 
 def test_a_detached_volume_can_be_deleted_at_once(task: Task, daemon: DaemonProcess) -> None:
@@ -59,7 +59,9 @@ def test_a_detached_volume_can_be_deleted_at_once(task: Task, daemon: DaemonProc
     assert task("volume", name="slow", state="absent")["changed"]
 
 
-def test_a_volume_that_the_guest_keeps_is_a_warning(task: Task, daemon: DaemonProcess) -> None:
+def test_volume_that_the_guest_does_not_release_causes_a_warning(
+    task: Task, daemon: DaemonProcess
+) -> None:
     vm = task("vm", name="a", state="started", disks=[{"volume": "kept", "size": 8}], **SMALL)["vm"]
     (daemon.root / vm["uuid"]).write_text("1000")
     assert "may still hold" in task("vm", name="a", disks=[], wait_timeout=0.1)["warnings"][0]
@@ -70,15 +72,15 @@ def test_a_volume_that_the_guest_keeps_is_a_warning(task: Task, daemon: DaemonPr
 def test_volumes_are_listed_by_their_vm(task: Task) -> None:
     task("vm", name="a", disks=[{"volume": "its", "size": 1}], **SMALL)
     task("volume", name="spare", size=1)
-    assert [one["name"] for one in task("volume_info", vm="a")["volumes"]] == ["its"]
-    assert [one["name"] for one in task("volume_info", name="spare")["volumes"]] == ["spare"]
+    assert [volume["name"] for volume in task("volume_info", vm="a")["volumes"]] == ["its"]
+    assert [volume["name"] for volume in task("volume_info", name="spare")["volumes"]] == ["spare"]
 
 
-def test_protect_is_set_once_and_says_what_keeps_a_copy_from_coming(task: Task) -> None:
+def test_protect_is_idempotent_and_reports_why_there_is_no_replica(task: Task) -> None:
     vm = task("vm", name="a", protect={"copies": 1, "every": "1m"}, **SMALL)["vm"]
     assert vm["spec"]["protect"] == {"copies": 1, "every_seconds": 60}
     assert vm["status"]["protection"]["late"]
-    assert vm["status"]["protection"]["message"] == "no other node can keep a copy"
+    assert vm["status"]["protection"]["message"] == "no other node can store a replica"
     assert not task("vm", name="a", protect={"every": 60})["changed"]
     assert task("vm", fails=True, name="a", protect={"every": "2d"})["msg"].startswith(
         "protect.every: "

@@ -14,7 +14,7 @@ from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
 @pytest.fixture(scope="module")
 def daemon() -> Iterator[DaemonProcess]:
-    """Node n1 with web1, which has an address, and db1, which takes no connections."""
+    """Node n1 with web1, which has an address, and db1, which accepts no inbound connections."""
     with scratch_directory() as root:
         daemon = DaemonProcess(root)
         try:
@@ -51,7 +51,7 @@ def small_disk(directory: Path, fill: bytes = b"d") -> Path:
 
 
 def damage_an_image(daemon: DaemonProcess, name: str = "rotten") -> None:
-    """Change the stored bytes of a new image, and have the daemon find that."""
+    """Corrupt the stored bytes of a new image, and make the daemon detect the corruption."""
     with Client(daemon.endpoint) as client:
         client.upload_image(small_disk(daemon.root, name.encode()), name, "1")
         sha256 = client.image(name).sha256

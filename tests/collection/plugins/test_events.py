@@ -31,13 +31,13 @@ SECONDS = 120
 
 
 class Received:
-    """Stands where the rules' queue does."""
+    """Replaces the event queue of ansible-rulebook."""
 
     def __init__(self) -> None:
         self.queue: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
 
     async def until(self, **wanted: object) -> list[dict[str, Any]]:
-        """The next events, up to one that has these values."""
+        """Return the next events, up to and including the first that has these values."""
         events: list[dict[str, Any]] = []
         while not events or not wanted.items() <= events[-1].items():
             events.append((await self.queue.get())["blixard"])
@@ -45,7 +45,7 @@ class Received:
 
 
 @asynccontextmanager
-async def running(daemon: DaemonProcess, **options: object) -> AsyncIterator[Received]:
+async def running_source(daemon: DaemonProcess, **options: object) -> AsyncIterator[Received]:
     received, args = Received(), {"endpoint": daemon.endpoint, "interval": 0.1, **options}
     async with asyncio.timeout(SECONDS), asyncio.TaskGroup() as group:
         task = group.create_task(SOURCE["main"](received.queue, args))
@@ -53,9 +53,9 @@ async def running(daemon: DaemonProcess, **options: object) -> AsyncIterator[Rec
         task.cancel()
 
 
-async def soon(holds: Callable[[], bool]) -> None:
-    while not holds():
-        await asyncio.sleep(0.05)  # neither a file nor a log announces a change
+async def wait_until(condition: Callable[[], bool]) -> None:
+    while not condition():
+        await asyncio.sleep(0.05)  # polling: files and logs send no notifications
 
 
 async def make_volumes(daemon: DaemonProcess, *names: str) -> None:
@@ -65,53 +65,64 @@ async def make_volumes(daemon: DaemonProcess, *names: str) -> None:
 
 
 @pytest.mark.slow
-async def test_nothing_is_lost_or_repeated_over_restarts(
+async def test_no_event_is_lost_or_repeated_across_restarts(
     daemon: DaemonProcess, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     file = tmp_path / "state" / "index"
-    async with running(daemon, types=["change"], index_file=str(file)) as received:
-        await soon(file.exists)
+    async with running_source(daemon, types=["change"], index_file=str(file)) as received:
+        await wait_until(file.exists)
         await make_volumes(daemon, "a")
         (first,) = await received.until(resource="volume/a")
-        await soon(lambda: _position.load(file) == (first["cluster"], first["index"]))
+        await wait_until(lambda: _position.load(file) == (first["cluster"], first["index"]))
     await make_volumes(daemon, "b", "c")
-    async with running(daemon, types=["change"], index_file=str(file), after_index=0) as received:
-        assert [one["name"] for one in await received.until(name="c")] == ["b", "c"]
+    async with running_source(
+        daemon, types=["change"], index_file=str(file), after_index=0
+    ) as received:
+        assert [item["name"] for item in await received.until(name="c")] == ["b", "c"]
         daemon.kill()
-        await soon(lambda: "does not answer" in caplog.text)
+        await wait_until(lambda: "the cluster is unreachable" in caplog.text)
         await asyncio.to_thread(daemon.start)
         await make_volumes(daemon, "d")
         events = await received.until(name="d")
-        assert [one["name"] for one in events if one["kind"] == "volume"] == ["d"]
+        assert [event["name"] for event in events if event["kind"] == "volume"] == ["d"]
 
 
 @pytest.mark.slow
-async def test_a_backlog_comes_without_pauses(
+async def test_backlog_is_delivered_without_waiting_for_the_interval(
     daemon: DaemonProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(_watcher, "BATCH", 2)
     async with AsyncClient(daemon.endpoint) as client:
-        indexes = [one.index async for one in client.audit_events() if one.code == "ok"]
-    async with running(daemon, types=["change"], after_index=indexes[0], interval=3600) as received:
-        assert [one["index"] for one in await received.until(index=indexes[-1])] == indexes[1:]
+        indexes = [event.index async for event in client.audit_events() if event.code == "ok"]
+    async with running_source(
+        daemon, types=["change"], after_index=indexes[0], interval=3600
+    ) as received:
+        assert [item["index"] for item in await received.until(index=indexes[-1])] == indexes[1:]
 
 
 @pytest.mark.slow
-async def test_an_index_of_another_cluster_is_given_up(
+async def test_index_from_another_cluster_is_discarded(
     daemon: DaemonProcess, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     _position.save(tmp_path / "index", _position.Position("another", 1))
-    async with running(daemon, types=["change"], index_file=str(tmp_path / "index")) as received:
-        await soon(lambda: "from another cluster" in caplog.text)
+    async with running_source(
+        daemon, types=["change"], index_file=str(tmp_path / "index")
+    ) as received:
+        await wait_until(lambda: "from another cluster" in caplog.text)
         await make_volumes(daemon, "new")
         assert len(await received.until(name="new")) == 1
 
 
 @pytest.mark.slow
-async def test_states_and_a_damaged_image(daemon: DaemonProcess, tmp_path: Path) -> None:
+async def test_state_changes_and_image_damage_produce_events(
+    daemon: DaemonProcess, tmp_path: Path
+) -> None:
     file = tmp_path / "index"
-    async with running(daemon, index_file=str(file)) as got, AsyncClient(daemon.endpoint) as client:
-        await soon(file.exists)
+    async with (
+        running_source(daemon, index_file=str(file)) as got,
+        AsyncClient(daemon.endpoint) as client,
+    ):
+        await wait_until(file.exists)
         assert got.queue.empty()
         await client.pause_vm("web1")
         await got.until(type="vm_state", name="web1", previous="running", state="paused")
@@ -129,7 +140,7 @@ async def test_states_and_a_damaged_image(daemon: DaemonProcess, tmp_path: Path)
 
 
 @pytest.mark.slow
-async def test_a_token_without_the_right_ends_the_source(daemon: DaemonProcess) -> None:
+async def test_token_without_permission_stops_the_source(daemon: DaemonProcess) -> None:
     async with AsyncClient(daemon.endpoint) as client:
         token = await client.create_token("looker", Role.VIEWER)
     args = {"endpoint": daemon.https_endpoint, "ca_file": daemon.ca_file, "token": token}
@@ -148,7 +159,9 @@ async def test_a_token_without_the_right_ends_the_source(daemon: DaemonProcess) 
         {"index_file": __file__},
     ],
 )
-async def test_a_wrong_option_is_named(wrong: dict[str, object], tmp_path: Path) -> None:
+async def test_invalid_option_is_named_in_the_error(
+    wrong: dict[str, object], tmp_path: Path
+) -> None:
     args = {"endpoint": f"unix://{tmp_path}/none", **wrong}
     with pytest.raises(ValueError, match=next(iter(wrong))):
         await asyncio.wait_for(SOURCE["main"](asyncio.Queue(), args), 5)
@@ -160,7 +173,7 @@ def test_the_documentation_has_every_option_and_type() -> None:
     assert tuple(options["types"]["choices"]) == _events.TYPES
 
 
-def test_an_io_error_is_a_failed_disk_once_and_a_full_disk_is_none() -> None:
+def test_io_error_is_reported_once_and_a_full_disk_is_not_a_disk_failure() -> None:
     libvirt = pytest.importorskip("libvirt")
     from blixard.hypervisor.libvirt.domain.states import disk_error_reason
 
@@ -170,21 +183,23 @@ def test_an_io_error_is_a_failed_disk_once_and_a_full_disk_is_none() -> None:
     broken, full = libvirt.VIR_DOMAIN_DISK_ERROR_UNSPEC, libvirt.VIR_DOMAIN_DISK_ERROR_NO_SPACE
     (event,) = _events.vm_events(None, paused(broken))
     assert (event["type"], event["node"], event["cause"]) == ("disk_failed", "n1", "io_error")
-    assert not list(_events.vm_events(paused(broken), paused(broken, "n2"))), "it was moved away"
+    assert not list(_events.vm_events(paused(broken), paused(broken, "n2"))), (
+        "a migration does not repeat the event"
+    )
     assert not list(_events.vm_events(None, paused(full)))
 
 
-def test_the_first_look_reports_unreachable_nodes() -> None:
+def test_first_poll_reports_unreachable_nodes() -> None:
     nodes = [{"name": f"n{ms}", "state": "active", "silent_since_ms": ms} for ms in (0, 1)]
     (event,) = _events.node_events(None, _events.node_states(nodes))
     assert (event["node"], event["state"]) == ("n1", "unreachable")
 
 
-def test_records_that_a_node_lacks_are_a_gap() -> None:
+def test_missing_audit_records_produce_a_gap_event() -> None:
     (event,) = _events.record_events(asdict(audit.gap_event(ClusterState(), 3, 9)))
     assert (event["type"], event["entries"]) == ("gap", "3-9")
 
 
 def test_a_program_in_a_guest_cannot_pose_as_a_failed_disk() -> None:
     record = AuditEvent(resource="vm/web1", fields=("copy=damaged",), code="ok")
-    assert [one["type"] for one in _events.record_events(asdict(record))] == ["change"]
+    assert [item["type"] for item in _events.record_events(asdict(record))] == ["change"]

@@ -28,14 +28,14 @@ CACHE = {"cache": True, "cache_plugin": "jsonfile", "cache_connection": "cache"}
 
 
 def source(directory: Path, name: str = "test", **options: object) -> None:
-    """An inventory file in a directory that is not the working directory."""
+    """Write an inventory file to a directory other than the working directory."""
     (directory / "inventory").mkdir(exist_ok=True)
     text = yaml.safe_dump({"plugin": "blixard.core.blixard", "retries": 0, **options})
     (directory / "inventory" / f"{name}.blixard.yml").write_text(text)
 
 
-class Listed:
-    """What ansible-inventory makes of the files that `source` wrote."""
+class Inventory:
+    """The output of ansible-inventory for the files that `source` wrote."""
 
     def __init__(self, directory: Path, *arguments: str, **environment: str) -> None:
         sources = sorted(f"--inventory={path}" for path in directory.glob("inventory/*.yml"))
@@ -49,14 +49,14 @@ class Listed:
             check=True,
         )
         print(done.stderr)
-        found = json.loads(done.stdout, object_hook=lambda one: one.get("__ansible_unsafe", one))
+        found = json.loads(done.stdout, object_hook=lambda obj: obj.get("__ansible_unsafe", obj))
         self.hosts: dict[str, Any] = found.pop("_meta")["hostvars"]
         self.groups = {name: sorted(group.get("hosts", ())) for name, group in found.items()}
         self.warnings = " ".join(done.stderr.split())
 
 
 def calls(daemon: DaemonProcess, token: str) -> Counter[str]:
-    """How often the daemon has answered each method."""
+    """Return the daemon's request count for each method."""
     context = ssl.create_default_context(cafile=daemon.ca_file)
     connection = HTTPSConnection(daemon.ready["https"], context=context)
     connection.request("GET", "/metrics", headers={"Authorization": f"Bearer {token}"})
@@ -72,15 +72,15 @@ def test_address_is_filled_in_and_no_connection_is_forced(
     daemon: DaemonProcess, client: Client, tmp_path: Path
 ) -> None:
     source(tmp_path, endpoint=daemon.endpoint)
-    listed = Listed(tmp_path)
+    inventory = Inventory(tmp_path)
     (web,) = client.list_vms(labels={"tier": "web"})
-    assert listed.hosts["web1"]["ansible_host"] == web.status.addresses[0]
-    assert listed.hosts["web1"].keys() == {"blixard", "ansible_host"}
-    assert listed.hosts["db1"].keys() == {"blixard"}
-    assert listed.groups.keys() == {"all", "ungrouped"}
+    assert inventory.hosts["web1"]["ansible_host"] == web.status.addresses[0]
+    assert inventory.hosts["web1"].keys() == {"blixard", "ansible_host"}
+    assert inventory.hosts["db1"].keys() == {"blixard"}
+    assert inventory.groups.keys() == {"all", "ungrouped"}
 
 
-def test_templates_and_relative_paths(
+def test_options_accept_templates_and_relative_paths(
     daemon: DaemonProcess, client: Client, tmp_path: Path
 ) -> None:
     token = client.create_token("templates", Role.VIEWER)
@@ -96,16 +96,16 @@ def test_templates_and_relative_paths(
     source(tmp_path, "c", node="{{ nowhere }}", **options)
     beside = shutil.copy(daemon.ca_file, tmp_path / "inventory" / "ca.pem")
     shutil.copy(daemon.ca_file, tmp_path / "in-cwd.pem")
-    listed = Listed(tmp_path, "-e", "tier=db", WHERE=daemon.https_endpoint, SECRET=token)
-    assert listed.hosts.keys() == {"db1", "web1"}
-    assert "ansible_connection" not in listed.hosts["web1"]
-    del listed.hosts["db1"]["blixard"], listed.hosts["db1"]["tier"]
-    assert listed.hosts["db1"] == {
+    inventory = Inventory(tmp_path, "-e", "tier=db", WHERE=daemon.https_endpoint, SECRET=token)
+    assert inventory.hosts.keys() == {"db1", "web1"}
+    assert "ansible_connection" not in inventory.hosts["web1"]
+    del inventory.hosts["db1"]["blixard"], inventory.hosts["db1"]["tier"]
+    assert inventory.hosts["db1"] == {
         "ansible_connection": "blixard.core.guest",
         "ansible_blixard_endpoint": [daemon.https_endpoint],
         "ansible_blixard_ca_file": str(beside),
     }
-    assert "blixard: node: 'nowhere' is undefined" in listed.warnings
+    assert "blixard: node: 'nowhere' is undefined" in inventory.warnings
 
 
 def test_nodes_are_hosts_and_no_call_is_made_per_vm_or_node(
@@ -124,30 +124,30 @@ def test_nodes_are_hosts_and_no_call_is_made_per_vm_or_node(
         node_keyed_groups=[{"key": "blixard_node.state", "prefix": "nodes"}],
     )
     before = calls(daemon, token)
-    listed = Listed(tmp_path)
+    inventory = Inventory(tmp_path)
     assert calls(daemon, token) - before == {"ListVms": 1, "ListNodes": 1, "ListMembers": 1}
-    groups, node = listed.groups, listed.hosts["n1"]
+    groups, node = inventory.groups, inventory.hosts["n1"]
     assert groups["blixard"] == groups["leader"] == groups["nodes_active"] == ["n1"]
     assert groups["blixard_vms"] == ["db1", "web1"]
     assert (node["ansible_host"], node["ansible_user"]) == ("127.0.0.1", "admin")
-    assert "VM n1 is left out" in listed.warnings
-    assert listed.hosts["web1"]["ansible_host"] == "web1.example"
+    assert "VM n1 is left out" in inventory.warnings
+    assert inventory.hosts["web1"]["ansible_host"] == "web1.example"
 
 
-def test_one_call_and_none_with_a_fresh_cache(
+def test_fresh_cache_avoids_api_calls(
     daemon: DaemonProcess, client: Client, tmp_path: Path
 ) -> None:
     token = client.create_token("fresh", Role.METRICS)
     source(tmp_path, endpoint=daemon.endpoint, labels={"tier": "{{ tier }}"}, **CACHE)
     before = calls(daemon, token)
     for _ in range(2):
-        assert Listed(tmp_path, "-e", "tier=web").hosts.keys() == {"web1"}
+        assert Inventory(tmp_path, "-e", "tier=web").hosts.keys() == {"web1"}
         assert calls(daemon, token) - before == {"ListVms": 1}
-    assert Listed(tmp_path, "-e", "tier=db").hosts.keys() == {"db1"}
+    assert Inventory(tmp_path, "-e", "tier=db").hosts.keys() == {"db1"}
     assert any((tmp_path / "inventory" / "cache").iterdir())
 
 
-def test_an_expired_cache_serves_only_while_the_cluster_is_away(
+def test_expired_cache_is_used_only_while_the_cluster_is_unreachable(
     daemon: DaemonProcess, client: Client, tmp_path: Path
 ) -> None:
     socket = tmp_path / "s"
@@ -160,13 +160,13 @@ def test_an_expired_cache_serves_only_while_the_cluster_is_away(
     }
     for name, options in cases.items():
         source(tmp_path, name, groups={name: "true"}, cache_timeout=1, **CACHE, **options)
-    first = Listed(tmp_path)
+    first = Inventory(tmp_path)
     assert first.groups.keys() >= cases.keys()
     socket.unlink()
-    client.revoke_token(next(one.id for one in client.tokens() if one.name == "revoked"))
-    time.sleep(1)  # the cache's age is what is tested
-    second = Listed(tmp_path)
+    client.revoke_token(next(token.id for token in client.tokens() if token.name == "revoked"))
+    time.sleep(1)  # let the cache expire
+    second = Inventory(tmp_path)
     assert second.groups.keys() & cases.keys() == {"away"}
     assert second.hosts == first.hosts
     assert "using the cached inventory" in second.warnings
-    assert Listed(tmp_path, "--flush-cache").hosts == {}
+    assert Inventory(tmp_path, "--flush-cache").hosts == {}

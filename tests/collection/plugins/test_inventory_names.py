@@ -10,30 +10,30 @@ from blixard.client import Client
 from blixard.model.vm import Power, VmSpec
 from tests.collection.conftest import Play
 from tests.collection.modules.conftest import result_of
-from tests.collection.plugins.test_inventory_live import Listed, source
+from tests.collection.plugins.test_inventory_live import Inventory, source
 from tests.support.programs.daemon import DaemonProcess
 
 pytestmark = pytest.mark.slow
 
 # The keyed group "db" is created only after the VM of that name has been added.
-TAKEN = ("all", "ungrouped", "localhost", "blixard", "db", "stopped", "static", "n1")
+RESERVED_NAMES = ("all", "ungrouped", "localhost", "blixard", "db", "stopped", "static", "n1")
 ACME = {"shop1": {"alias": "shop"}, "shop2": {"alias": "shop"}, "shop3": {"alias": "{{ 1 }}"}}
 
 
 @pytest.fixture(scope="module", autouse=True)
 def vms(daemon: DaemonProcess) -> None:
     with Client(daemon.endpoint) as client:
-        for name in TAKEN:
+        for name in RESERVED_NAMES:
             client.create_vm(VmSpec(name=name, image="disk:1"), power=Power.STOPPED)
     image = {"name": "common", "tenant": "shared", "path": str(daemon.root / "disk.raw")}
     result_of("image", endpoint=daemon.endpoint, **image)
     for name, labels in ACME.items():
-        given = {"name": name, "image": "common:1", "tenant": "acme", "labels": labels}
-        result_of("vm", endpoint=daemon.endpoint, **given)
+        options = {"name": name, "image": "common:1", "tenant": "acme", "labels": labels}
+        result_of("vm", endpoint=daemon.endpoint, **options)
 
 
 @pytest.mark.parametrize("nodes_file", ["b-before", "d-after"])
-def test_a_vm_with_a_name_that_is_taken_is_left_out(
+def test_vm_with_a_conflicting_name_is_skipped(
     nodes_file: str, daemon: DaemonProcess, tmp_path: Path
 ) -> None:
     source(tmp_path, nodes_file, endpoint=daemon.endpoint, include=["nodes"])
@@ -47,16 +47,18 @@ def test_a_vm_with_a_name_that_is_taken_is_left_out(
         groups={"stopped": "blixard.power == 'stopped'"},
         keyed_groups=[{"key": "blixard.spec.labels.tier", "separator": ""}],
     )
-    listed = Listed(tmp_path)
-    assert listed.hosts.keys() == {"db1", "web1", "n1", "printer"}
-    assert listed.hosts["printer"] == {"room": 1}
-    assert listed.hosts["n1"].keys() == {"blixard_node", "ansible_host"}
-    assert (listed.groups["db"], listed.groups["blixard"]) == (["db1"], ["n1"])
-    for name in TAKEN:
-        assert f"VM {name} is left out" in listed.warnings
+    inventory = Inventory(tmp_path)
+    assert inventory.hosts.keys() == {"db1", "web1", "n1", "printer"}
+    assert inventory.hosts["printer"] == {"room": 1}
+    assert inventory.hosts["n1"].keys() == {"blixard_node", "ansible_host"}
+    assert (inventory.groups["db"], inventory.groups["blixard"]) == (["db1"], ["n1"])
+    for name in RESERVED_NAMES:
+        assert f"VM {name} is left out" in inventory.warnings
 
 
-def test_filters_and_host_names(daemon: DaemonProcess, tmp_path: Path) -> None:
+def test_filters_and_hostnames_select_and_name_the_hosts(
+    daemon: DaemonProcess, tmp_path: Path
+) -> None:
     names = ["blixard.spec.labels.alias", "'vm-' ~ blixard.spec.name"]
     files: dict[str, dict[str, object]] = {
         "acme": {"tenant": "acme"},
@@ -65,16 +67,16 @@ def test_filters_and_host_names(daemon: DaemonProcess, tmp_path: Path) -> None:
     }
     for name, options in files.items():
         source(tmp_path, name, endpoint=daemon.endpoint, hostnames=names, **options)
-    listed = Listed(tmp_path)
-    assert {name: host["ansible_blixard_vm"] for name, host in listed.hosts.items()} == {
+    inventory = Inventory(tmp_path)
+    assert {name: host["ansible_blixard_vm"] for name, host in inventory.hosts.items()} == {
         "shop": "shop1",
         "vm-all": "all",
         "vm-localhost": "localhost",
         "vm-web1": "web1",
     }
-    assert "VM shop2 is left out: VM shop1 has the same host name" in listed.warnings
-    assert "VM shop3 is left out: the option hostnames gives no valid" in listed.warnings
-    assert "!= 'db' is undefined for 11 VMs" in listed.warnings
+    assert "VM shop2 is left out: VM shop1 has the same host name" in inventory.warnings
+    assert "VM shop3 is left out: the option hostnames gives no valid" in inventory.warnings
+    assert "!= 'db' is undefined for 11 VMs" in inventory.warnings
 
 
 def test_a_mistake_in_the_file_is_an_error_and_selects_no_vm(

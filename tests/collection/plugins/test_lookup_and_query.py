@@ -20,9 +20,11 @@ QUERIES = ROOT / "ansible_collections/blixard/core/extensions/audit/event_query.
 LOOKUP = {"blixard": "blixard.core.blixard"}
 
 
-def test_lookup(daemon: DaemonProcess, client: Client, play: Play) -> None:
+def test_lookup_returns_resources_and_rejects_invalid_terms(
+    daemon: DaemonProcess, client: Client, play: Play
+) -> None:
     client.create_volume("data", 1)
-    true = [
+    conditions = [
         "q(blixard, 'vms', labels={'tier': 'db'}) | map(attribute='spec.name') == ['db1']",
         "q(blixard, 'nodes', 'images', 'volumes') | map(attribute='name') | join == 'n1diskdata'",
         "q(blixard, 'node/n1', 'volume/data') | map(attribute='name') == ['n1', 'data']",
@@ -40,20 +42,20 @@ def test_lookup(daemon: DaemonProcess, client: Client, play: Play) -> None:
         "'vms', lables={}": "unknown option lables",
         "'images', node='n1'": "node applies only to vms and volumes",
     }
-    tasks: list[dict[str, object]] = [{"assert": {"that": true}}]
+    tasks: list[dict[str, object]] = [{"assert": {"that": conditions}}]
     for terms, message in wrong.items():
         show = {"debug": {"msg": f"{{{{ q(blixard, {terms}) }}}}"}}
         tasks += [{**show, "register": "seen", "ignore_errors": True}]
         tasks += [{"assert": {"that": f"'{message}' in seen.msg"}}]
-    ran = play(tasks, "-e", json.dumps(LOOKUP), BLIXARD_ENDPOINT=daemon.endpoint)
-    assert ran.returncode == 0, ran.stdout + ran.stderr
+    result = play(tasks, "-e", json.dumps(LOOKUP), BLIXARD_ENDPOINT=daemon.endpoint)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def test_a_guest_that_is_missing_or_paused_is_unreachable(
     daemon: DaemonProcess, play: Play
 ) -> None:
     ask = {"raw": "true", "delegate_to": "{{ item }}", "connection": "blixard.core.guest"}
-    true = [
+    conditions = [
         "seen.results | map(attribute='unreachable') == [true, true]",
         "'nobody' in seen.results[0].msg",
         "'db1' in seen.results[1].msg",
@@ -61,10 +63,10 @@ def test_a_guest_that_is_missing_or_paused_is_unreachable(
     tasks: list[dict[str, object]] = [
         {"blixard.core.blixard_vm": {"name": "db1", "state": "paused"}},
         {**ask, "loop": ["nobody", "db1.example"], "register": "seen", "ignore_unreachable": True},
-        {"assert": {"that": true}},
+        {"assert": {"that": conditions}},
     ]
-    ran = play(tasks, BLIXARD_ENDPOINT=daemon.endpoint)
-    assert ran.returncode == 0, ran.stdout + ran.stderr
+    result = play(tasks, BLIXARD_ENDPOINT=daemon.endpoint)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 @pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not installed")
@@ -86,10 +88,10 @@ def test_the_event_query_counts_managed_vms(
     ]
     kept, names = tmp_path / "results", ", ".join(str(task["register"]) for task in tasks)
     tasks += [{"copy": {"content": f"{{{{ [{names}] | to_json }}}}", "dest": str(kept)}}]
-    ran = play(tasks, BLIXARD_ENDPOINT=daemon.endpoint)
-    assert ran.returncode == 0, ran.stdout + ran.stderr
+    outcome = play(tasks, BLIXARD_ENDPOINT=daemon.endpoint)
+    assert outcome.returncode == 0, outcome.stdout + outcome.stderr
     queries = yaml.safe_load(QUERIES.read_text())
-    for (module, *_, wanted), result in zip(cases, json.loads(kept.read_text()), strict=True):
+    for (module, *_, expected), result in zip(cases, json.loads(kept.read_text()), strict=True):
         query = queries[f"blixard.core.{module}"]["query"]
         printed = subprocess.check_output(["jq", f"[{query}]"], input=json.dumps(result).encode())
-        assert [(one["name"], one["canonical_facts"]) for one in json.loads(printed)] == wanted
+        assert [(load["name"], load["canonical_facts"]) for load in json.loads(printed)] == expected

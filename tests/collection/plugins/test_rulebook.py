@@ -47,27 +47,29 @@ async def test_only_the_first_failing_disk_starts_a_drain(tmp_path: Path) -> Non
                 "BLIXARD_TOKEN": await client.create_token("drain", Role.OPERATOR),
                 "BLIXARD_EVENTS_TOKEN": await client.create_token("events", Role.AUDITOR),
                 "BLIXARD_INDEX_FILE": str(index),
-                "PYTHONPATH": "",  # the source has to find the collection by itself
+                "PYTHONPATH": "",  # the source must find the collection without help
                 "PYTHONUNBUFFERED": "1",
             }
             process = start(log, environment)
             try:
-                await appears("index", index, process)
+                await wait_for_text("index", index, process)
                 await asyncio.to_thread(damage_an_image, cluster.daemons["n1"])
-                await appears("PLAY RECAP", log, process)
-                # Actions run in order: with the third report, those of the second are done.
+                await wait_for_text("PLAY RECAP", log, process)
+                # Actions run in order, so the third report shows that the second is fully handled.
                 for name in ("second", "third"):
                     await asyncio.to_thread(damage_an_image, cluster.daemons["a1"], name)
-                    await appears(f"Disk failure on a1: image_damaged, image/{name}", log, process)
+                    await wait_for_text(
+                        f"Disk failure on a1: image_damaged, image/{name}", log, process
+                    )
             finally:
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
                 process.wait()
                 print(log.read_text())
-            drains = {one.resource async for one in client.audit_events(method="DrainNode")}
+            drains = {event.resource async for event in client.audit_events(method="DrainNode")}
             assert drains == {"node/n1"}
-            # Fake guests cannot move between processes, so web1 is a VM that has to stay.
-            nodes = {one.name: (one.state, one.reason) for one in (await client.nodes()).nodes}
+            # Fake guests cannot migrate between processes, so web1 stays on its node.
+            nodes = {node.name: (node.state, node.reason) for node in (await client.nodes()).nodes}
             assert nodes == {
                 "n1": ("cordoned", "disk failure (image_damaged)"),
                 "a1": ("active", ""),
@@ -93,8 +95,8 @@ def start(log: Path, environment: dict[str, str]) -> subprocess.Popen[bytes]:
         )
 
 
-async def appears(text: str, file: Path, process: subprocess.Popen[bytes]) -> None:
+async def wait_for_text(text: str, file: Path, process: subprocess.Popen[bytes]) -> None:
     async with asyncio.timeout(600):
         while not file.exists() or text not in file.read_text():
             assert process.poll() is None, "ansible-rulebook has ended"
-            await asyncio.sleep(0.2)  # a regular file cannot be waited for
+            await asyncio.sleep(0.2)  # polling: a regular file sends no notifications

@@ -1,4 +1,4 @@
-"""An AWX API on loopback, with as much as awx/configure.yml uses. It records every request."""
+"""A loopback AWX API with the parts that awx/configure.yml uses. It records every request."""
 
 from __future__ import annotations
 
@@ -38,15 +38,15 @@ class Awx(HTTPServer):
         self._add("credential_types", {"name": "Machine", "inputs": MACHINE, "injectors": {}})
 
     def find(self, kind: str, /, **fields: object) -> list[Json]:
-        """The objects that have these values, secrets included."""
+        """Return the objects that have these values, including their secrets."""
         kinds = TEMPLATES if kind == "unified_job_templates" else (kind,)
         return [
-            one
-            for one in self.objects.values()
-            if one["list"] in kinds and all(str(one.get(k)) == str(v) for k, v in fields.items())
+            item
+            for item in self.objects.values()
+            if item["list"] in kinds and all(str(item.get(k)) == str(v) for k, v in fields.items())
         ]
 
-    def one(self, kind: str, /, **fields: object) -> Json:
+    def get_one(self, kind: str, /, **fields: object) -> Json:
         (found,) = self.find(kind, **fields)
         return found
 
@@ -54,7 +54,7 @@ class Awx(HTTPServer):
         self.requests.append(request)
         kind, *rest = request.path
         if rest:
-            return self._answer_for(self.one(kind, id=rest[0]), request)
+            return self._answer_for(self.get_one(kind, id=rest[0]), request)
         if request.method == "POST":
             return HTTPStatus.CREATED, self._add(kind, request.body)
         return HTTPStatus.OK, self._page(self.find(kind, **request.query))
@@ -104,7 +104,11 @@ class Awx(HTTPServer):
         return item | {"inputs": inputs | dict.fromkeys(secret & inputs.keys(), "$encrypted$")}
 
     def _page(self, items: list[Json]) -> Json:
-        return {"count": len(items), "next": None, "results": [self._shown(one) for one in items]}
+        return {
+            "count": len(items),
+            "next": None,
+            "results": [self._shown(item) for item in items],
+        }
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -124,4 +128,4 @@ class _Handler(BaseHTTPRequestHandler):
     do_POST = do_PATCH = do_GET  # noqa: N815 - the base class looks for these names
 
     def log_message(self, *_: object) -> None:
-        """Nothing is printed: the server has the requests."""
+        """Suppress the log, because the server records the requests."""

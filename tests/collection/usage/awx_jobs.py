@@ -26,7 +26,7 @@ class Job:
     records: Path
 
     def wait(self) -> str:
-        """The status at its end."""
+        """Wait for the job, and return its final status."""
         self.process.communicate(timeout=TIMEOUT_S)
         return (self.records / "status").read_text()
 
@@ -38,11 +38,13 @@ class Job:
     def stats(self) -> Json:
         """The last event, which has `changed` and `artifact_data`."""
         events = (json.loads(file.read_text()) for file in self.records.glob("job_events/*.json"))
-        return next(one["event_data"] for one in events if one["event"] == "playbook_on_stats")
+        return next(
+            event["event_data"] for event in events if event["event"] == "playbook_on_stats"
+        )
 
 
 class Jobs:
-    """This checkout is the project."""
+    """Launches jobs, with this checkout as the AWX project."""
 
     def __init__(self, awx: Awx, shell: Shell) -> None:
         self._awx = awx
@@ -50,7 +52,7 @@ class Jobs:
         self._count = 0
 
     def sync(self, source: Json) -> Json:
-        """What an inventory source finds."""
+        """Return the inventory that a source produces."""
         output = self._shell.directory / "inventory.json"
         self._shell.run(
             *("env", "--chdir", ROOT, "ansible-inventory", "--list", "--export"),
@@ -64,7 +66,7 @@ class Jobs:
     @contextmanager
     def launch(self, name: str, *, check: bool = False, **answers: object) -> Iterator[Job]:
         """Start a job template with these answers to its survey."""
-        template = self._awx.one("job_templates", name=name)
+        template = self._awx.get_one("job_templates", name=name)
         self._count += 1
         private = self._shell.directory / f"job{self._count}"
         (private / "env").mkdir(parents=True)
@@ -87,18 +89,18 @@ class Jobs:
                 run.terminate()
 
     def run(self, name: str, *, check: bool = False, **answers: object) -> Job:
-        """The same, up to its successful end."""
+        """Launch a job template, and wait until it succeeds."""
         with self.launch(name, check=check, **answers) as job:
             assert job.wait() == "successful", job.output[-4000:]
         return job
 
     def records_with(self, text: str) -> set[str]:
-        """The names of the files, among all that the jobs recorded, that contain a text."""
+        """Return the names of the recorded job files that contain `text`."""
         files = filter(Path.is_file, self._shell.directory.glob("job*/artifacts/**/*"))
         return {file.name for file in files if text in file.read_text()}
 
     def _script(self, template: Json) -> Path:
-        """AWX hands a job its inventory as a script. This one lies beside the host_vars."""
+        """Write the inventory as a script, as AWX does, next to the host_vars."""
         hosts: Json = {"_meta": {"hostvars": {}}}
         for source in self._awx.find("inventory_sources", inventory=template["inventory"]):
             hosts |= self.sync(source)

@@ -1,7 +1,7 @@
-"""Checks requests against a description of the API that was read from a running AWX 24.6.1.
+"""Checks requests against an API description that was read from a running AWX 24.6.1.
 
-AWX_API says where that file is. It describes lists and their objects, but not what lies below an
-object, such as its survey.
+AWX_API is the path of that file. The file describes lists and their objects, but not subresources
+such as surveys.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ TYPES = {"string": str, "boolean": bool, "integer": int, "id": int, "json": (dic
 
 
 def problems(api: Json, request: Request) -> Iterator[str]:
-    """What is wrong with a request."""
+    """Yield each way in which a request violates the API description."""
     kind = request.path[0]
     path = f"{PREFIX}{kind}/"
     endpoint = api["endpoints"].get(path)

@@ -27,7 +27,7 @@ class Shell:
         }
 
     def run(self, *command: str | Path, fails: bool = False, **variables: str) -> str:
-        """The output of a command, which has to succeed, or with `fails` to fail."""
+        """Run a command and return its output. The command must succeed, or fail if `fails`."""
         done = subprocess.run(
             command,
             cwd=self.directory,

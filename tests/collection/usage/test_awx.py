@@ -40,10 +40,10 @@ CONFIGURE = ("ansible-playbook", ROOT / "awx/configure.yml", "-vvv", "-e", SETTI
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Awx]:
-    with Awx() as made:
-        threading.Thread(target=made.serve_forever).start()
-        yield made
-        made.shutdown()
+    with Awx() as created:
+        threading.Thread(target=created.serve_forever).start()
+        yield created
+        created.shutdown()
 
 
 @pytest.fixture(scope="module")
@@ -72,8 +72,8 @@ def configured(server: Awx, admin: Shell) -> str:
 
 @pytest.fixture
 def awx(server: Awx, configured: str, monkeypatch: pytest.MonkeyPatch) -> Awx:
-    """As the first run left it."""
-    objects = {number: dict(one) for number, one in server.objects.items()}
+    """The AWX server in the state that the first run left."""
+    objects = {number: dict(item) for number, item in server.objects.items()}
     monkeypatch.setattr(server, "objects", objects)
     return server
 
@@ -81,7 +81,7 @@ def awx(server: Awx, configured: str, monkeypatch: pytest.MonkeyPatch) -> Awx:
 @pytest.fixture
 def description() -> Json:
     if not DESCRIPTION.exists():
-        pytest.skip(f"{DESCRIPTION} is missing: AWX_API says where it is")
+        pytest.skip(f"{DESCRIPTION} is missing: set AWX_API to its path")
     return json.loads(DESCRIPTION.read_text())
 
 
@@ -90,8 +90,8 @@ def downloads_from_loopback(monkeypatch: pytest.MonkeyPatch) -> None:
     usual = test_rolling_migration_live.settings
 
     def settings(root: Path, name: str, **cluster: object) -> Settings:
-        made = usual(root, name, **cluster)
-        return replace(made, images=replace(made.images, allow_addresses=("127.0.0.1/32",)))
+        created = usual(root, name, **cluster)
+        return replace(created, images=replace(created.images, allow_addresses=("127.0.0.1/32",)))
 
     monkeypatch.setattr(test_rolling_migration_live, "settings", settings)
 
@@ -103,7 +103,7 @@ async def token(client: AsyncClient) -> str:
 
 @pytest.fixture
 def jobs(awx: Awx, cluster: Cluster, shell: Shell, token: str) -> Jobs:
-    awx.one("credentials", name="Blixard API")["inputs"] = {
+    awx.get_one("credentials", name="Blixard API")["inputs"] = {
         "endpoint": ",".join(f"https://{d.addresses['https']}" for d in cluster._daemons.values()),
         "token": token,
         "ca": (cluster.root / "node1/data/ca.pem").read_text().strip(),
@@ -115,13 +115,13 @@ def jobs(awx: Awx, cluster: Cluster, shell: Shell, token: str) -> Jobs:
 def test_a_second_run_changes_nothing(awx: Awx, admin: Shell) -> None:
     before = len(awx.requests)
     assert "changed=0" in admin.run(*CONFIGURE)
-    writes = [one.path for one in awx.requests[before:] if one.method != "GET"]
-    assert writes == [("projects", str(awx.one("projects")["id"]), "update")]
+    writes = [request.path for request in awx.requests[before:] if request.method != "GET"]
+    assert writes == [("projects", str(awx.get_one("projects")["id"]), "update")]
 
 
 @pytest.mark.long
 def test_secrets_reach_awx_but_not_the_output(awx: Awx, configured: str) -> None:
-    assert [one["inputs"] for one in awx.find("credentials")] == [
+    assert [item["inputs"] for item in awx.find("credentials")] == [
         {"endpoint": "https://node1.example:8001", "token": TOKEN, "ca": "certificate"},
         {"username": "root", "ssh_key_data": f"{SSH_KEY}\n"},
     ]
@@ -132,7 +132,7 @@ def test_secrets_reach_awx_but_not_the_output(awx: Awx, configured: str) -> None
 def test_a_new_token_is_stored_and_a_key_not_given_is_kept(awx: Awx, admin: Shell) -> None:
     output = admin.run(*CONFIGURE, "-e", "awx_ssh_key_file=", BLIXARD_TOKEN="rotated")
     assert "changed=1 " in output
-    api, ssh = (one["inputs"] for one in awx.find("credentials"))
+    api, ssh = (item["inputs"] for item in awx.find("credentials"))
     assert (api["token"], ssh["ssh_key_data"]) == ("rotated", f"{SSH_KEY}\n")
 
 
@@ -142,9 +142,9 @@ def test_check_mode_works_before_and_after_the_first_run(awx: Awx, admin: Shell)
     output = admin.run(*CONFIGURE, "--check")
     assert "changed=0" in output and "cannot be checked" not in output
     assert "cannot be checked" in admin.run(*CONFIGURE, "--check", "-e", "awx_prefix=Second")
-    del awx.objects[awx.one("job_templates", name="Blixard: Rolling migration")["id"]]
+    del awx.objects[awx.get_one("job_templates", name="Blixard: Rolling migration")["id"]]
     assert "cannot be checked" in admin.run(*CONFIGURE, "--check")
-    del awx.objects[awx.one("credential_types", name="Blixard")["id"]]
+    del awx.objects[awx.get_one("credential_types", name="Blixard")["id"]]
     assert "cannot be checked" in admin.run(*CONFIGURE, "--check", "-e", "awx_prefix=Second")
     assert {request.method for request in awx.requests[before:]} == {"GET"}
 
@@ -160,11 +160,11 @@ def test_missing_settings_are_named_before_any_request(server: Awx, admin: Shell
     assert len(server.requests) == before
 
 
-def test_every_request_fits_the_api_of_awx(awx: Awx, description: Json) -> None:
+def test_every_request_matches_the_awx_api(awx: Awx, description: Json) -> None:
     assert [text for request in awx.requests for text in problems(description, request)] == []
 
 
-def test_requests_that_do_not_fit_are_noticed(description: Json) -> None:
+def test_invalid_requests_are_detected(description: Json) -> None:
     body = {"name": "n" * 513, "pull": "often", "organization": "Default", "tag": "1"}
     found = problems(description, Request("POST", ("execution_environments",), {}, body))
     assert sorted(text.partition(".")[2] for text in found) == [
@@ -177,11 +177,13 @@ def test_requests_that_do_not_fit_are_noticed(description: Json) -> None:
 
 
 def test_the_schedule_reboots_nothing_without_approval(awx: Awx) -> None:
-    workflow = awx.objects[awx.one("schedules")["unified_job_template"]]
+    workflow = awx.objects[awx.get_one("schedules")["unified_job_template"]]
     assert not any(question["required"] for question in workflow["survey_spec"]["spec"])
     plan, approve, migrate = (
-        awx.one("workflow_job_template_nodes", workflow_job_template=workflow["id"], identifier=one)
-        for one in ("plan", "approve", "migrate")
+        awx.get_one(
+            "workflow_job_template_nodes", workflow_job_template=workflow["id"], identifier=item
+        )
+        for item in ("plan", "approve", "migrate")
     )
     assert (plan["success_nodes"], approve["success_nodes"]) == ([approve["id"]], [migrate["id"]])
     assert awx.objects[approve["unified_job_template"]]["type"] == "workflow_approval_template"
@@ -214,10 +216,11 @@ async def test_jobs_share_an_image_and_create_a_vm(
     callers = {event.caller async for event in client.audit_events(vm="web1")}
     assert f"AWX job {created.number}" in callers
 
-    found = await asyncio.to_thread(jobs.sync, awx.one("inventory_sources", name="Blixard VMs"))
+    found = await asyncio.to_thread(jobs.sync, awx.get_one("inventory_sources", name="Blixard VMs"))
     assert found["state_running"]["hosts"] == found["node_node2"]["hosts"] == ["web1"]
     assert token not in json.dumps(found)
-    # That file is ansible-runner's note of the environment. It is no event and no artifact of AWX.
+    # The file `command` is ansible-runner's record of the environment. AWX does not store it as an
+    # event or artifact.
     assert jobs.records_with(token) == {"command"}
 
 
@@ -226,7 +229,7 @@ async def test_jobs_back_up_and_restore(jobs: Jobs, cluster: Cluster, client: As
     await put_vms(client, cluster.root)
     await client.init_vm_backup_store("nas")
     saved = await asyncio.to_thread(jobs.run, "Blixard: Back up VMs", backup_verify="yes")
-    ids = {one.name: one.id for one in await client.vm_backups()}
+    ids = {backup.name: backup.id for backup in await client.vm_backups()}
     assert saved.stats["artifact_data"]["blixard_backups"] == ids and len(ids) == 3
 
     answers = {"restore_vm": "db1", "restore_new_name": "db2"}
@@ -260,7 +263,11 @@ async def test_a_drain_outlives_its_job_and_the_next_job_attaches(
         await asyncio.wait_for(moving.wait(), TIMEOUT_S)
         first.process.terminate()
         assert await asyncio.to_thread(first.wait) == "canceled"
-    (drain,) = (one for one in await client.operations(running=True) if one.kind == "drain_node")
+    (drain,) = (
+        operation
+        for operation in await client.operations(running=True)
+        if operation.kind == "drain_node"
+    )
 
     second = await asyncio.to_thread(jobs.run, "Blixard: Drain a node", node_name="node2")
     operation = second.stats["artifact_data"]["blixard_operation"]
@@ -284,6 +291,6 @@ async def test_the_rolling_migration_is_planned_then_run(
 
     done = await asyncio.to_thread(jobs.run, "Blixard: Rolling migration")
     report = done.stats["artifact_data"]["blixard_rolling"]
-    assert [one["node"] for one in report if one["rebooted"]] == hosts.reboots == ["node2"]
+    assert [item["node"] for item in report if item["rebooted"]] == hosts.reboots == ["node2"]
     assert await running(client) == homes
     assert jobs.records_with(token) == set()

@@ -41,13 +41,13 @@ def job(daemon: DaemonProcess, play: Play, tmp_path: Path) -> Job:
     return run
 
 
-def reading(*names: str) -> list[dict[str, object]]:
+def print_answers(*names: str) -> list[dict[str, object]]:
     """A task that prints the answers as JSON, in hexadecimal so that no callback reformats them."""
     answers = f"query('blixard.core.answer', *{list(names)}) | to_json"
     return [{"debug": {"msg": f"<{{{{ ({answers}).encode().hex() }}}}>"}}]
 
 
-def printed(output: str) -> object:
+def parse_printed(output: str) -> object:
     (digits,) = re.findall(r"<([0-9a-f]+)>", output)
     return json.loads(bytes.fromhex(digits))
 
@@ -59,8 +59,8 @@ def test_the_lookup_returns_the_text_that_takes_effect(play: Play, tmp_path: Pat
     (tmp_path / "answers").write_text(extra_vars({**texts, **replaced, "number": 3}))
     later = ('{"by_json": 5}', "by_pair=02", "{by_yaml: !unsafe '03'}")
     arguments = [f"--extra-vars={text}" for text in ("@answers", *later)]
-    done = play(reading(*texts, *replaced, "number", "undefined"), *arguments)
-    assert printed(done.stdout) == [*TEXTS, 5, "02", "03", 3, ""], done.stderr
+    done = play(print_answers(*texts, *replaced, "number", "undefined"), *arguments)
+    assert parse_printed(done.stdout) == [*TEXTS, 5, "02", "03", 3, ""], done.stderr
 
 
 @pytest.mark.slow
@@ -68,9 +68,9 @@ def test_an_answer_that_cannot_be_read_again_is_never_changed(play: Play, tmp_pa
     file = tmp_path / "answers"
     file.write_text(extra_vars({"version": "3.20"}))
     remove = {"file": {"path": str(file), "state": "absent"}}
-    done = play([remove, *reading("version")], "-e", f"@{file}")
+    done = play([remove, *print_answers("version")], "-e", f"@{file}")
     if done.returncode == 0:  # ansible-core 2.18 keeps the text
-        assert printed(done.stdout) == ["3.20"]
+        assert parse_printed(done.stdout) == ["3.20"]
     else:
         assert "may have changed the value of version" in done.stdout + done.stderr
 

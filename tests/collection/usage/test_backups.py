@@ -18,21 +18,21 @@ async def test_the_second_run_changes_nothing(
     cluster: Cluster, client: AsyncClient, play: Play
 ) -> None:
     async def run(name: str, *arguments: str, code: int = 0) -> int:
-        """How many tasks changed something."""
-        book, endpoint = ROOT / "playbooks" / f"{name}.yml", cluster.endpoints["node1"]
-        done = await asyncio.to_thread(play, book, *arguments, BLIXARD_ENDPOINT=endpoint)
+        """Run a playbook, and return the number of changed tasks."""
+        playbook, endpoint = ROOT / "playbooks" / f"{name}.yml", cluster.endpoints["node1"]
+        done = await asyncio.to_thread(play, playbook, *arguments, BLIXARD_ENDPOINT=endpoint)
         assert done.returncode == code, done.stdout[-3000:] + done.stderr
         return int(re.findall(r"changed=(\d+)", done.stdout)[-1])
 
     await put_vms(client, cluster.root)
-    await run("backup", code=2)  # as where the storage is not mounted
+    await run("backup", code=2)  # fails as if the store were not mounted
     await client.init_vm_backup_store("nas")
     assert await run("backup", "--check", "-ebackup_verify=true") == 1
     assert await run("backup", "-ebackup_labels=tier=none") == 0
     assert await client.vm_backups() == ()
     assert [await run("backup", "-ebackup_verify=true") for _ in range(2)] == [1, 0]
-    taken = {one.name: one for one in await client.vm_backups()}
-    assert {one.node for one in taken.values()} == {"node1", "node2", "node3"}
+    taken = {backup.name: backup for backup in await client.vm_backups()}
+    assert {item.node for item in taken.values()} == {"node1", "node2", "node3"}
 
     await client.delete_vm("web2", force=True)
     await client.wait_vm("web2", [WaitCondition.ABSENT])
@@ -47,7 +47,7 @@ async def test_the_second_run_changes_nothing(
     await client.delete_vm("web1", force=True)
     await client.wait_vm("web1", [WaitCondition.ABSENT])
     assert await run("restore", "-erestore_vm=web1") == 1
-    # The new web1 has another UUID, so the backup under its name is not its own.
+    # The new web1 has a new UUID, so the existing backup belongs to a different VM.
     assert await run("restore", "-erestore_vm=web1", "-erestore_replace=true", code=2) == 0
     await client.create_snapshot("db1", "kept")
     await client.wait_snapshot("db1", "kept")

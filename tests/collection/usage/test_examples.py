@@ -27,7 +27,7 @@ FILES = sorted([*PLUGINS.glob("modules/*.py"), *PLUGINS.glob("lookup/*.py")])
 DISK = b"\1" * 2**20
 SHA256 = hashlib.sha256(DISK).hexdigest()
 IMAGES = ("tiny-debian", "desktop", "drivers", "debian", "empty", "virtio-win", "windows-11:24h2")
-MAKE_THEIR_VMS = {"blixard_vm", "blixard_vms"}
+MODULES_THAT_CREATE_VMS = {"blixard_vm", "blixard_vms"}
 
 
 def examples(file: Path) -> str:
@@ -39,10 +39,10 @@ def hosts_as_described(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     plain = test_rolling_migration_live.settings
 
     def settings(root: Path, name: str, **cluster: object) -> s.Settings:
-        made = plain(root, name, **cluster)
+        created = plain(root, name, **cluster)
         return replace(
-            made,
-            node=replace(made.node, labels={"zone": "b"}),
+            created,
+            node=replace(created.node, labels={"zone": "b"}),
             networks={"lan": s.Network(bridge="br0")},
             images=s.Images(import_dirs=(str(tmp_path),), allow_addresses=("127.0.0.1/32",)),
         )
@@ -55,7 +55,7 @@ def hosts_as_described(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 @pytest.fixture
 async def vendor() -> AsyncIterator[str]:
-    """A server that has the same disk at every path; its address."""
+    """Serve the same disk at every path, and yield the server's URL."""
 
     async def disk(request: web.Request) -> web.Response:
         return web.Response(body=DISK)
@@ -69,8 +69,8 @@ async def vendor() -> AsyncIterator[str]:
     await runner.cleanup()
 
 
-def furnish(task: Task, module: str, directory: Path) -> None:
-    """What the examples take for granted."""
+def create_prerequisites(task: Task, module: str, directory: Path) -> None:
+    """Create the files, images and VMs that the examples assume."""
     (directory / "images").mkdir()
     for name in ("images/tiny-debian.qcow2", "debian-13.1.qcow2"):
         (directory / name).write_bytes(DISK)
@@ -83,7 +83,7 @@ def furnish(task: Task, module: str, directory: Path) -> None:
     vm(name="db1", state="stopped")
     if module == "blixard_vm_import":
         task("vm_export", name="db1", dest=str(directory / "web1.tar"))
-    if module not in MAKE_THEIR_VMS:
+    if module not in MODULES_THAT_CREATE_VMS:
         vm(name="web1", state="started", labels={"tier": "web"})
     if module.startswith("blixard_backup"):
         task("backup", state="initialized")
@@ -96,11 +96,13 @@ async def test_the_examples_run(
     file: Path, cluster: Cluster, play: Play, vendor: str, tmp_path: Path
 ) -> None:
     endpoint = cluster.endpoints["node1"]
-    await asyncio.to_thread(furnish, partial(result_of, endpoint=endpoint), file.stem, tmp_path)
+    await asyncio.to_thread(
+        create_prerequisites, partial(result_of, endpoint=endpoint), file.stem, tmp_path
+    )
     cluster.backend("node1").foreign_domains.append(
         ForeignDomain(name="old", vcpus=1, memory_mib=64, disk_path=f"{tmp_path}/debian-13.1.qcow2")
     )
-    text = re.sub(r"https://\S+SUMS", SHA256, examples(file))  # lists come over https alone
+    text = re.sub(r"https://\S+SUMS", SHA256, examples(file))  # checksum lists require https
     text = re.sub(r"https?://[^/\s]+", vendor, text)
     text = text.replace("/var/lib/blixard/import", str(tmp_path))
     text = re.sub(r"wait_for_console: .*", "wait_for: [agent]", text)  # fake guests run no scripts

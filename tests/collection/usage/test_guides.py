@@ -31,14 +31,14 @@ BLOCK = re.compile(r"^\.\. code-block:: \S+\n(?:   :caption: (\S+)\n)?\n((?:   .
 NODE_TASKS = [{"ansible.builtin.assert": {"that": "blixard_wheel_path is file"}}]
 
 
-class Reader:
+class GuideRunner:
     """Follows guides, with local paths and sockets in place of their URLs."""
 
     def __init__(self, shell: Shell, cluster: Cluster) -> None:
         collection = shutil.copytree(COLLECTION, shell.directory / "source")
         (collection / "roles/node/tasks/main.yml").write_text(yaml.safe_dump(NODE_TASKS))
         self._shell = shell
-        self._places = {
+        self._substitutions = {
             "$CHECKOUT/ansible_collections/blixard/core": str(collection),
             "$CHECKOUT": str(ROOT),
             # pip needs this machine's settings for its package index.
@@ -51,7 +51,7 @@ class Reader:
     async def follow(self, guide: str) -> None:
         for caption, block in BLOCK.findall((PAGES / f"{guide}.rst").read_text()):
             text = textwrap.dedent(block)
-            for written, local in self._places.items():
+            for written, local in self._substitutions.items():
                 text = text.replace(written, local)
             assert not re.search(r"(ssh|https?)://", text), text
             if caption:
@@ -61,7 +61,7 @@ class Reader:
                 self._shell.environment.update(re.findall(r"^export (\w+)=(\S+)", text, re.M))
 
 
-def test_no_example_is_left_out() -> None:
+def test_every_guide_and_code_block_is_covered() -> None:
     assert {page.stem for page in PAGES.iterdir()} == set(GUIDES)
     for page in PAGES.iterdir():
         text = page.read_text()
@@ -73,23 +73,23 @@ def test_no_example_is_left_out() -> None:
 async def test_the_examples_run(
     cluster: Cluster, client: AsyncClient, hosts: Hosts, shell: Shell
 ) -> None:
-    reader = Reader(shell, cluster)
+    runner = GuideRunner(shell, cluster)
     first_cluster, day_two, disaster = GUIDES
     (shell.directory / "debian.qcow2").write_bytes(b"1" * MIB)
-    await reader.follow(first_cluster)
+    await runner.follow(first_cluster)
     assert (await running(client))["web1"] == "node3"
 
     (shell.directory / "debian-new.qcow2").write_bytes(b"2" * MIB)
     hosts.need_reboot(["node2"])
-    await reader.follow(day_two)
+    await runner.follow(day_two)
     assert hosts.reboots == ["node2"]
     assert (await client.image("debian", version="2")).holders == NAMES
     assert (shell.directory / "blixard.backup").stat().st_size > 0
     assert (await running(client))["web1"] == "node3"
 
     await cluster._daemons.pop("node3").stop()
-    await reader.follow(disaster)
-    assert {one.name for one in (await client.members()).members} == {"node1", "node2"}
+    await runner.follow(disaster)
+    assert {member.name for member in (await client.members()).members} == {"node1", "node2"}
     assert (await running(client)).keys() == {"web1", "web2"}
 
 

@@ -37,7 +37,11 @@ def test_the_execution_environment_has_the_playbooks_and_needs_only_ssh(tmp_path
 
     names = [f"blixard.core.{name}" for name in ("bootstrap", "image_rollout", "remove_node")]
     tasks = shell.run("ansible-playbook", "--list-tasks", *names)
-    for task in ("Install Blixard", "Bring the image", "Continue on one member"):
+    for task in (
+        "Install Blixard",
+        "Distribute the image",
+        "Continue on one of the remaining members",
+    ):
         assert task in tasks
 
 

@@ -1,4 +1,4 @@
-"""blixard.core.remove_node. The guides' test removes a dead node."""
+"""The playbook blixard.core.remove_node. test_guides.py covers the removal of a failed node."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ async def remove(shell: Shell, node: str, *arguments: str, fails: bool = False) 
 
 
 async def members(client: AsyncClient) -> tuple[str, ...]:
-    return tuple(sorted(one.name for one in (await client.members()).members))
+    return tuple(sorted(member.name for member in (await client.members()).members))
 
 
-async def test_the_founder_leaves_and_nothing_is_lost(
+async def test_first_node_is_removed_without_data_loss(
     cluster: Cluster, client: AsyncClient, shell: Shell
 ) -> None:
     homes = await put_vms(client, cluster.root)
@@ -56,7 +56,7 @@ async def test_check_mode_refusals_and_a_second_run_change_nothing(
     assert "db1" in plan
     assert "node3 would be removed" in plan
     lost = await remove(shell, "node3", "-e", "blixard_data_lost=true", fails=True)
-    assert "node3 still answers" in lost
+    assert "node3 is still reachable" in lost
     assert "Cannot remove node3" in await remove(shell, "node3", "--limit", "node3", fails=True)
     assert (await members(client), await running(client)) == (NAMES, homes)
 

@@ -1,4 +1,4 @@
-"""What is left of transfers: kept while there is room, and for no longer than a week."""
+"""Files of interrupted transfers are kept while there is free space, for at most a week."""
 
 from __future__ import annotations
 
@@ -16,36 +16,36 @@ from blixard.model.errors import BlixardError
 from tests.images.download.test_incoming import MANIFEST, chunk
 
 
-def leave(store: ImageStore, seconds_ago: float) -> Path:
-    """Let a transfer have ended in the middle."""
-    arriving = open_incoming(store.root, MANIFEST)
+def interrupted_transfer(store: ImageStore, seconds_ago: float) -> Path:
+    """Create the files of a transfer that was interrupted `seconds_ago`."""
+    incoming = open_incoming(store.root, MANIFEST)
     for index in (0, 1, 2):
-        arriving.put(index, chunk(index))
-    arriving.close()
+        incoming.put(index, chunk(index))
+    incoming.close()
     path = store.root / "arriving" / MANIFEST.sha256
     os.utime(path, (time.time() - seconds_ago,) * 2)
     return path
 
 
-async def test_leftovers_go_after_a_week(store: ImageStore) -> None:
-    path = leave(store, KEEP_SECONDS - 100)
+async def test_partial_transfers_expire_after_a_week(store: ImageStore) -> None:
+    path = interrupted_transfer(store, KEEP_SECONDS - 100)
     await store.expire()
     assert path.exists()
     os.utime(path, (time.time() - KEEP_SECONDS,) * 2)
-    arriving = open_incoming(store.root, MANIFEST)
+    incoming = open_incoming(store.root, MANIFEST)
     await store.expire()
-    assert path.exists(), "somebody is filling it"
-    arriving.close()
+    assert path.exists(), "an open transfer does not expire"
+    incoming.close()
     os.utime(path, (time.time() - KEEP_SECONDS,) * 2)
     await store.expire()
     assert list(path.parent.iterdir()) == []
 
 
-async def test_leftovers_count_as_free_and_give_way(small_disk: Path) -> None:
+async def test_abandoned_transfers_count_as_free_space_and_are_evicted(small_disk: Path) -> None:
     store = ImageStore(small_disk / "store")
     await store.open()
     _, free_at_first = await store.usage()
-    path = leave(store, 0)
+    path = interrupted_transfer(store, 0)
     used, free = await store.usage()
     assert used >= 3 * CHUNK_BYTES
     assert free <= free_at_first - 3 * CHUNK_BYTES
@@ -59,29 +59,29 @@ async def test_leftovers_count_as_free_and_give_way(small_disk: Path) -> None:
     assert not path.exists()
 
 
-async def test_what_is_being_filled_never_gives_way(small_disk: Path) -> None:
+async def test_open_transfer_is_never_evicted(small_disk: Path) -> None:
     store = ImageStore(small_disk / "store")
     await store.open()
-    path = leave(store, 0)
-    arriving = open_incoming(store.root, MANIFEST)
+    path = interrupted_transfer(store, 0)
+    incoming = open_incoming(store.root, MANIFEST)
     _, free = await store.usage()
     with pytest.raises(BlixardError, match="is full"):
         await store.begin(size=free + 3 * CHUNK_BYTES)
     assert path.exists()
-    arriving.discard()
+    incoming.discard()
 
 
-async def test_an_image_whose_transfer_was_killed_at_the_very_end(store: ImageStore) -> None:
-    """It has two names then: the one of its transfer goes, and nothing writes to it."""
-    arriving = open_incoming(store.root, MANIFEST)
-    for index in arriving.missing():
-        arriving.put(index, chunk(index))
-    image = arriving.finish()
-    arriving.close()
+async def test_transfer_killed_after_linking_does_not_endanger_the_image(store: ImageStore) -> None:
+    """The file has two links. The transfer's link is removed, and nothing writes through it."""
+    incoming = open_incoming(store.root, MANIFEST)
+    for index in incoming.missing():
+        incoming.put(index, chunk(index))
+    image = incoming.finish()
+    incoming.close()
     left = store.root / "arriving" / image.sha256
     left.hardlink_to(store.path(image.sha256))
     used, _ = await store.usage()
-    assert used == image.allocated_bytes, "it is there once"
+    assert used == image.allocated_bytes, "the file is counted once"
     again = open_incoming(store.root, MANIFEST)
     assert not os.path.samestat(os.fstat(again.fileno()), store.path(image.sha256).stat())
     again.discard()

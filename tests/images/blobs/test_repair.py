@@ -1,4 +1,4 @@
-"""A damaged image gets its bytes back, and the guests that have it open with it."""
+"""A damaged image is repaired in place, so that guests that have it open see the repair."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ async def test_a_running_guest_reads_the_right_bytes_again(
         assert await store.verify(path.name)
         await put(store, CONTENT)
         assert os.pread(guest, len(CONTENT) + 100_000, 0) == CONTENT
-        assert os.path.samestat(os.fstat(guest), path.stat()), "the room is not taken twice"
+        assert os.path.samestat(os.fstat(guest), path.stat()), "the file is repaired in place"
     finally:
         os.close(guest)
     assert await store.is_intact(path.name)
@@ -51,21 +51,21 @@ async def test_a_running_guest_reads_the_right_bytes_again(
     assert await store.verify(path.name) == ""
 
 
-async def test_no_byte_that_was_right_is_ever_wrong(store: ImageStore, tmp_path: Path) -> None:
-    """A guest reads all the time: where nothing was damaged, it must not notice anything."""
+async def test_repair_never_disturbs_undamaged_bytes(store: ImageStore, tmp_path: Path) -> None:
+    """A guest reads continuously, and must always see correct data outside the damaged range."""
     path = await put(store, CONTENT)
     damage(path)
     source = tmp_path / "whole"
     source.write_bytes(CONTENT)
-    wrong, over = list[int](), threading.Event()
+    wrong, finished = list[int](), threading.Event()
     guest = os.open(path, os.O_RDONLY)
-    rotten = range(3 * BLOCK_BYTES + 7, 3 * BLOCK_BYTES + 3007)
+    damaged_range = range(3 * BLOCK_BYTES + 7, 3 * BLOCK_BYTES + 3007)
 
     def read() -> None:
-        while not over.is_set():
+        while not finished.is_set():
             seen = os.pread(guest, len(CONTENT), 0)
-            if seen[: rotten.start] + seen[rotten.stop :] != (
-                CONTENT[: rotten.start] + CONTENT[rotten.stop :]
+            if seen[: damaged_range.start] + seen[damaged_range.stop :] != (
+                CONTENT[: damaged_range.start] + CONTENT[damaged_range.stop :]
             ):
                 wrong.append(len(seen))
 
@@ -73,18 +73,18 @@ async def test_no_byte_that_was_right_is_ever_wrong(store: ImageStore, tmp_path:
     reader.start()
     try:
         for _ in range(20):
-            with source.open("rb") as whole:
-                assert repair_in_place(path, whole.fileno(), path.name)
+            with source.open("rb") as intact:
+                assert repair_in_place(path, intact.fileno(), path.name)
             damage(path)
     finally:
-        over.set()
+        finished.set()
         reader.join()
         os.close(guest)
     assert wrong == []
 
 
 async def test_a_file_that_cannot_be_written_is_replaced(store: ImageStore) -> None:
-    """The kernel refuses to write to a program that runs, as a broken disk does."""
+    """The kernel refuses writes to a running program, which simulates a broken disk."""
     program = shutil.which("sleep")
     assert program is not None
     content = Path(program).read_bytes()

@@ -18,17 +18,17 @@ def due(
     return None if found is None else (found.sha256, found.due_at)
 
 
-def test_the_one_longest_unread_comes_first() -> None:
+def test_least_recently_verified_image_is_first() -> None:
     assert due({}) is None
     assert due({"a": 20.0, "b": 10.0, "c": 30.0}) == ("b", 10.0 + WEEK)
     assert due({"b": 10.0, "a": 10.0}) == ("a", 10.0 + WEEK)
 
 
-def test_a_time_in_the_future_counts_as_none() -> None:
+def test_future_verification_time_is_due_at_once() -> None:
     assert due({"a": 1e9 - 1, "b": 5e9}) == ("b", 1e9)
 
 
-def test_one_that_could_not_be_read_lets_others_pass() -> None:
+def test_postponed_image_lets_others_go_first() -> None:
     assert due({"a": 0.0, "b": 1.0}, a=1e9 + 3600) == ("b", 1.0 + WEEK)
     assert due({"a": 0.0}, a=1e9 + 3600) == ("a", 1e9 + 3600)
     assert due({"a": 1e9}, a=5.0) == ("a", 1e9 + WEEK)
@@ -38,8 +38,8 @@ def test_one_that_could_not_be_read_lets_others_pass() -> None:
     st.dictionaries(st.sampled_from("abcdefgh"), st.floats(0, 2e9), min_size=1),
     st.integers(1, 40),
 )
-def test_each_is_read_once_an_interval(verified: dict[str, float], rounds: int) -> None:
-    """Whatever the start: following the plan, nobody waits longer than that once it is read."""
+def test_each_image_is_verified_once_per_interval(verified: dict[str, float], rounds: int) -> None:
+    """From any initial state, consecutive verifications of an image are one interval apart."""
     now = 1e9
     read: dict[str, list[float]] = {}
     for _ in range(rounds):
@@ -54,7 +54,7 @@ def test_each_is_read_once_an_interval(verified: dict[str, float], rounds: int) 
 
 
 @given(st.lists(st.tuples(st.integers(1, 1 << 22), st.floats(0, 0.01))), st.integers(1, 1 << 30))
-def test_no_more_than_the_rate(steps: list[tuple[int, float]], rate: int) -> None:
+def test_pauses_keep_the_rate_within_the_limit(steps: list[tuple[int, float]], rate: int) -> None:
     done, elapsed = 0, 0.0
     for count, seconds in steps:
         done += count

@@ -10,7 +10,7 @@ from blixard.model.errors import BlixardError, Code
 ROOT = Path("/images")
 
 
-def test_others_pending_bytes_are_not_free() -> None:
+def test_pending_bytes_of_other_reservations_are_not_free() -> None:
     ledger = SpaceLedger(ROOT, None)
     first, second = Reservation(), Reservation()
     ledger.extend(first, 60, free_bytes=100, used_bytes=0)
@@ -25,18 +25,20 @@ def test_others_pending_bytes_are_not_free() -> None:
     assert second.reserved_bytes == 70
 
 
-def test_the_limit_counts_images_and_promises() -> None:
+def test_limit_counts_images_and_reservations() -> None:
     ledger = SpaceLedger(ROOT, 100)
     first, second = Reservation(), Reservation()
     ledger.extend(first, 30, free_bytes=1000, used_bytes=50)
     first.written_bytes = 30  # still partial: not among the used bytes
-    with pytest.raises(BlixardError, match="may take 100 bytes: 21 bytes needed, 20 bytes left"):
+    with pytest.raises(
+        BlixardError, match="is limited to 100 bytes: 21 bytes needed, 20 bytes available"
+    ):
         ledger.extend(second, 21, free_bytes=1000, used_bytes=50)
     assert second.reserved_bytes == 0
     ledger.extend(second, 20, free_bytes=1000, used_bytes=50)
 
 
-def test_a_wish_takes_what_is_left_and_no_more() -> None:
+def test_wanted_bytes_are_capped_by_the_remaining_space() -> None:
     ledger = SpaceLedger(ROOT, 100)
     grown = Reservation()
     ledger.extend(grown, 5, wanted_bytes=64, free_bytes=1000, used_bytes=0)

@@ -1,4 +1,4 @@
-"""What happens to images whose bytes change behind the store's back."""
+"""Verification of images whose bytes changed on disk."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ async def put(store: ImageStore, content: bytes = CONTENT) -> Path:
         return store.path((await upload.commit()).sha256)
 
 
-def rot(path: Path, offset: int = 5 * MIB, bit: int = 1) -> None:
-    """Flip one bit in place, as a disk would; the length and the header stay."""
+def flip_bit(path: Path, offset: int = 5 * MIB, bit: int = 1) -> None:
+    """Flip one bit in place, as a failing disk would. The length and the header are unchanged."""
     path.chmod(0o644)
     with path.open("r+b") as file:
         file.seek(offset)
@@ -39,7 +39,7 @@ def rot(path: Path, offset: int = 5 * MIB, bit: int = 1) -> None:
     path.chmod(0o444)
 
 
-async def held(store: ImageStore) -> Path:
+async def hold_path(store: ImageStore) -> Path:
     async with store.hold(SHA) as path:
         return path
 
@@ -52,14 +52,14 @@ async def refusal(work: Any) -> BlixardError:
 
 async def test_an_intact_image_stays_as_it_is(store: ImageStore) -> None:
     path = await put(store)
-    told: list[tuple[int, int | None]] = []
-    assert await store.verify(SHA, progress=lambda *done: told.append(done)) == ""
-    assert told == [] or told == sorted(told)
-    assert await held(store) == path
+    progress_reports: list[tuple[int, int | None]] = []
+    assert await store.verify(SHA, progress=lambda *done: progress_reports.append(done)) == ""
+    assert progress_reports == [] or progress_reports == sorted(progress_reports)
+    assert await hold_path(store) == path
     assert list((store.root / "damaged").iterdir()) == []
 
 
-async def test_progress_and_every_byte_over_several_slices(tmp_path: Path) -> None:
+async def test_hasher_reports_progress_and_covers_every_slice(tmp_path: Path) -> None:
     path = tmp_path / "large"
     content = os.urandom(MIB) + bytes(2 * SLICE_BYTES)
     path.write_bytes(content)
@@ -77,59 +77,61 @@ async def test_progress_and_every_byte_over_several_slices(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("offset", [0, 5 * MIB, len(CONTENT) - 1])
-async def test_one_bit_is_found_and_the_image_not_built_on(store: ImageStore, offset: int) -> None:
-    rot(await put(store), offset)
-    assert (await store.get(SHA)) is not None, "nobody has looked yet"
-    assert "its content has the SHA-256" in await store.verify(SHA)
-    error = await refusal(held(store))
+async def test_flipped_bit_is_detected_and_the_image_becomes_unusable(
+    store: ImageStore, offset: int
+) -> None:
+    flip_bit(await put(store), offset)
+    assert (await store.get(SHA)) is not None, "the damage is not detected before verification"
+    assert "the SHA-256 of its content is now" in await store.verify(SHA)
+    error = await refusal(hold_path(store))
     assert (error.code, "damaged" in error.message) == (Code.FAILED_PRECONDITION, True)
     assert await store.get(SHA) is None
     again = ImageStore(store.root)
     await again.open()
-    assert await again.get(SHA) is None, "the mark outlives the daemon"
+    assert await again.get(SHA) is None, "the marker survives a restart"
 
 
 async def test_an_import_of_the_same_content_repairs(store: ImageStore) -> None:
     path = await put(store)
     with path.open("rb") as running:
-        rot(path)
+        flip_bit(path)
         assert await store.verify(SHA)
         assert await put(store) == path
-        assert running.read() == CONTENT, "a guest that runs on it reads the right bytes too"
+        assert running.read() == CONTENT, "a running guest also reads the repaired bytes"
     assert path.read_bytes() == CONTENT
-    assert await held(store) == path
+    assert await hold_path(store) == path
     assert await store.verify(SHA) == ""
 
 
-async def test_a_mark_goes_where_the_content_is_right_again(store: ImageStore) -> None:
+async def test_marker_is_removed_if_the_content_is_correct_again(store: ImageStore) -> None:
     path = await put(store)
-    rot(path)
+    flip_bit(path)
     assert await store.verify(SHA)
-    rot(path)  # the same bit again
+    flip_bit(path)  # the same bit again
     assert await store.verify(SHA) == ""
-    assert await held(store) == path
+    assert await hold_path(store) == path
 
 
-async def test_a_mark_does_not_outlive_its_image(store: ImageStore) -> None:
+async def test_marker_is_deleted_with_its_image(store: ImageStore) -> None:
     path = await put(store)
-    rot(path)
+    flip_bit(path)
     assert await store.verify(SHA)
     assert await store.delete(SHA)
     assert list((store.root / "damaged").iterdir()) == []
     await put(store)
-    assert await held(store) == path
+    assert await hold_path(store) == path
 
 
-async def test_a_lost_and_a_shortened_file(store: ImageStore) -> None:
+async def test_truncated_and_missing_files_are_damaged(store: ImageStore) -> None:
     path = await put(store)
     path.chmod(0o644)
     os.truncate(path, 5 * MIB)
     assert await store.verify(SHA)
     path.unlink()
-    assert "not there" in await store.verify(SHA)
+    assert "its file is missing" in await store.verify(SHA)
 
 
-async def test_a_disk_that_fails_to_read(
+async def test_read_error_marks_the_image_as_damaged(
     store: ImageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await put(store)
@@ -139,15 +141,15 @@ async def test_a_disk_that_fails_to_read(
 
     with monkeypatch.context() as patched:
         patched.setattr("blixard.images.blobs.verify.os.preadv", fails)
-        assert "does not give the bytes" in await store.verify(SHA)
-    assert (await refusal(held(store))).code is Code.FAILED_PRECONDITION
+        assert "cannot be read beyond byte" in await store.verify(SHA)
+    assert (await refusal(hold_path(store))).code is Code.FAILED_PRECONDITION
 
 
-async def test_a_file_replaced_meanwhile_is_not_blamed(
+async def test_file_replaced_during_verification_is_not_marked(
     store: ImageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = await put(store)
-    rot(path)
+    flip_bit(path)
     step = FileHasher.step
 
     def replaced_after(self: FileHasher) -> bool:
@@ -160,10 +162,10 @@ async def test_a_file_replaced_meanwhile_is_not_blamed(
 
     monkeypatch.setattr(FileHasher, "step", replaced_after)
     assert await store.verify(SHA)
-    assert await held(store) == path
+    assert await hold_path(store) == path
 
 
-async def test_cancelled_it_leaves_no_descriptor(store: ImageStore) -> None:
+async def test_cancelled_verification_leaks_no_descriptor(store: ImageStore) -> None:
     path = await put(store)
     work = asyncio.get_running_loop().create_task(store.verify(SHA))
     await asyncio.sleep(0)

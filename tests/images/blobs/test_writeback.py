@@ -1,4 +1,4 @@
-"""Writing begins, and changes nothing."""
+"""Starting writeback of a file."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from blixard.images.blobs.writeback import start_writeback
 
 
-def test_it_does_a_file_no_harm(tmp_path: Path) -> None:
+def test_writeback_leaves_the_file_size_unchanged(tmp_path: Path) -> None:
     with (tmp_path / "file").open("wb") as file:
         file.write(os.urandom(1 << 20))
         file.flush()

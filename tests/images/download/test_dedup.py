@@ -1,4 +1,4 @@
-"""An image that arrives takes from its neighbours what they have of it."""
+"""An incoming image reuses the chunks that local images already contain."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ A, B, C, D = (os.urandom(CHUNK_BYTES) for _ in range(4))
 TAIL = os.urandom(5000)
 
 
-async def stored(store: ImageStore, content: bytes) -> Manifest:
+async def store_image(store: ImageStore, content: bytes) -> Manifest:
     async with await store.begin(size=len(content)) as upload:
         await upload.write(content)
         image = await upload.commit()
@@ -31,29 +31,29 @@ async def stored(store: ImageStore, content: bytes) -> Manifest:
 async def manifest_elsewhere(root: Path, content: bytes) -> Manifest:
     elsewhere = ImageStore(root)
     await elsewhere.open()
-    return await stored(elsewhere, content)
+    return await store_image(elsewhere, content)
 
 
 async def test_chunks_come_from_other_images(store: ImageStore, tmp_path: Path) -> None:
-    await stored(store, C + bytes(CHUNK_BYTES))
-    little = await stored(store, C + TAIL)
-    most = await stored(store, A + B + bytes(CHUNK_BYTES))
+    await store_image(store, C + bytes(CHUNK_BYTES))
+    little = await store_image(store, C + TAIL)
+    most = await store_image(store, A + B + bytes(CHUNK_BYTES))
     new = B + D + A + bytes(CHUNK_BYTES) + A + TAIL
-    arriving = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", new))
+    incoming = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", new))
     grown = []
-    alike = reuse_local_chunks(store.root, arriving, lambda: grown.append(arriving.reused_bytes))
-    assert alike == (most.sha256, little.sha256)
-    assert arriving.reused_bytes == grown[-1] == 3 * CHUNK_BYTES + len(TAIL)
+    similar = reuse_local_chunks(store.root, incoming, lambda: grown.append(incoming.reused_bytes))
+    assert similar == (most.sha256, little.sha256)
+    assert incoming.reused_bytes == grown[-1] == 3 * CHUNK_BYTES + len(TAIL)
     assert grown == sorted(grown) and len(grown) == 4
-    assert list(arriving.missing()) == [1]
-    arriving.put(1, D)
-    image = arriving.finish()
-    arriving.close()
+    assert list(incoming.missing()) == [1]
+    incoming.put(1, D)
+    image = incoming.finish()
+    incoming.close()
     assert store.path(image.sha256).read_bytes() == new
 
 
-def test_what_both_have_many_times_is_found_once() -> None:
-    """Such as erased flash, which is all ones."""
+def test_repeated_chunk_is_found_once_per_position() -> None:
+    """Erased flash, for example, consists of identical chunks of ones."""
     ones = chunk_digest(b"\xff" * CHUNK_BYTES)
     image = Manifest(
         sha256="0" * 64, size_bytes=900 * CHUNK_BYTES, chunk_bytes=CHUNK_BYTES, digests=ones * 900
@@ -61,36 +61,38 @@ def test_what_both_have_many_times_is_found_once() -> None:
     assert sorted(ChunkIndex(image).find_in_image(image)) == [(index, 0) for index in range(900)]
 
 
-async def test_a_rotten_source_is_as_good_as_none(store: ImageStore, tmp_path: Path) -> None:
-    old = await stored(store, A + B)
+async def test_corrupt_local_chunk_is_not_reused(store: ImageStore, tmp_path: Path) -> None:
+    old = await store_image(store, A + B)
     path = store.path(old.sha256)
     path.chmod(0o600)
     with path.open("r+b") as file:
         file.write(b"rot")
-    arriving = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", A + B + C))
-    reuse_local_chunks(store.root, arriving)
-    assert arriving.reused_bytes == CHUNK_BYTES
-    assert list(arriving.missing()) == [0, 2]
-    arriving.discard()
+    incoming = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", A + B + C))
+    reuse_local_chunks(store.root, incoming)
+    assert incoming.reused_bytes == CHUNK_BYTES
+    assert list(incoming.missing()) == [0, 2]
+    incoming.discard()
 
 
-async def test_what_progress_raises_ends_the_copying(store: ImageStore, tmp_path: Path) -> None:
+async def test_exception_from_the_progress_callback_stops_the_copy(
+    store: ImageStore, tmp_path: Path
+) -> None:
     class Cancelled(Exception):
         pass
 
     def cancel() -> None:
         raise Cancelled
 
-    await stored(store, A + B + C)
-    arriving = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", A + B))
+    await store_image(store, A + B + C)
+    incoming = open_incoming(store.root, await manifest_elsewhere(tmp_path / "other", A + B))
     with pytest.raises(Cancelled):
-        reuse_local_chunks(store.root, arriving, cancel)
-    assert arriving.missing().count() == 1
-    arriving.discard()
+        reuse_local_chunks(store.root, incoming, cancel)
+    assert incoming.missing().count() == 1
+    incoming.discard()
 
 
 @pytest.fixture(params=["xfs", "btrfs"])
-def sharing_disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
+def reflink_disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
     """A file system that can share blocks between files."""
     image, mount_point = tmp_path / "disk", tmp_path / "mounted"
     mount_point.mkdir()
@@ -110,20 +112,22 @@ def sharing_disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Pat
     subprocess.run(["umount", "--lazy", str(mount_point)], check=True)
 
 
-async def test_blocks_are_shared_where_that_is_possible(sharing_disk: Path, tmp_path: Path) -> None:
-    store = ImageStore(sharing_disk / "store")
+async def test_blocks_are_shared_on_file_systems_with_reflinks(
+    reflink_disk: Path, tmp_path: Path
+) -> None:
+    store = ImageStore(reflink_disk / "store")
     await store.open()
     content = os.urandom(64 << 20)
-    await stored(store, content)
-    arriving = open_incoming(
+    await store_image(store, content)
+    incoming = open_incoming(
         store.root, await manifest_elsewhere(tmp_path / "other", content + TAIL)
     )
-    before = os.statvfs(sharing_disk)
-    reuse_local_chunks(store.root, arriving)
-    os.fsync(arriving.fileno())
-    after = os.statvfs(sharing_disk)
+    before = os.statvfs(reflink_disk)
+    reuse_local_chunks(store.root, incoming)
+    os.fsync(incoming.fileno())
+    after = os.statvfs(reflink_disk)
     assert (before.f_bfree - after.f_bfree) * after.f_frsize < 8 << 20
-    arriving.put(arriving.manifest.count - 1, TAIL)
-    image = arriving.finish()
-    arriving.close()
+    incoming.put(incoming.manifest.count - 1, TAIL)
+    image = incoming.finish()
+    incoming.close()
     assert store.path(image.sha256).read_bytes() == content + TAIL

@@ -1,4 +1,4 @@
-"""Patches: small where an older version is alike, right or refused in any case."""
+"""Patches are small if an older version is similar, and are either correct or rejected."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ OLD = [RANDOM.randbytes(CHUNK_BYTES) for _ in range(40)]
 
 
 @given(st.binary(max_size=5000), st.binary(max_size=5000))
-def test_a_patch_gives_the_chunk_back(chunk: bytes, reference: bytes) -> None:
+def test_patch_round_trip_restores_the_chunk(chunk: bytes, reference: bytes) -> None:
     assert apply_patch(make_patch(chunk, reference), reference, len(chunk)) == chunk
 
 
-def test_what_has_moved_and_changed_here_and_there_is_found() -> None:
-    likeness = SimilarityIndex(len(OLD))
+def test_shifted_and_slightly_changed_chunk_is_found() -> None:
+    similarity = SimilarityIndex(len(OLD))
     for index, chunk in enumerate(OLD):
-        likeness.add(index, chunk)
-    moved = bytearray((OLD[7] + OLD[30])[20001 : 20001 + CHUNK_BYTES])
+        similarity.add(index, chunk)
+    shifted = bytearray((OLD[7] + OLD[30])[20001 : 20001 + CHUNK_BYTES])
     for at in range(0, CHUNK_BYTES, 500):
-        moved[at] ^= 1
-    found = likeness.find_similar(bytes(moved))
+        shifted[at] ^= 1
+    found = similarity.find_similar(bytes(shifted))
     assert found[-1] == 7 and 30 in found
     reference = b"".join(OLD[index] for index in found)
-    patch = make_patch(bytes(moved), reference)
+    patch = make_patch(bytes(shifted), reference)
     assert len(patch) < CHUNK_BYTES / 20
-    assert apply_patch(patch, reference, CHUNK_BYTES) == moved
-    assert likeness.find_similar(RANDOM.randbytes(CHUNK_BYTES)) == ()
+    assert apply_patch(patch, reference, CHUNK_BYTES) == shifted
+    assert similarity.find_similar(RANDOM.randbytes(CHUNK_BYTES)) == ()
 
 
 def test_samples_of_a_large_image_are_bounded() -> None:
@@ -55,6 +55,6 @@ def test_samples_of_a_large_image_are_bounded() -> None:
         zstandard.ZstdCompressor(write_content_size=False).compress(b"x" * 100),
     ],
 )
-def test_what_is_no_patch_is_refused(patch: bytes) -> None:
+def test_invalid_patch_is_rejected(patch: bytes) -> None:
     with pytest.raises(BadPatchError):
         apply_patch(patch, b"", 100)

@@ -1,4 +1,4 @@
-"""The power goes while an image arrives: the real file system loses all that was not synced."""
+"""Power loss during a transfer: a real file system loses everything that was not synced."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from blixard.images.download.incoming import IncomingImage, open_incoming
 from blixard.images.formats.chunking import Chunker
 from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 
-_GOING_DOWN, _WITHOUT_ITS_LOG = 0x8004587D, struct.pack("=I", 2)  # linux: *_IOC_SHUTDOWN
+_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, struct.pack("=I", 2)  # linux: *_IOC_SHUTDOWN
 
 CONTENT = random.Random(5).randbytes(60 * CHUNK_BYTES + 777)
 
@@ -30,13 +30,13 @@ def manifest() -> Manifest:
     return chunker.finish(hashlib.sha256(CONTENT).hexdigest())
 
 
-def put(arriving: IncomingImage, indexes: range) -> None:
+def put(incoming: IncomingImage, indexes: range) -> None:
     for index in indexes:
-        arriving.put(index, CONTENT[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])
+        incoming.put(index, CONTENT[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])
 
 
 class Disk:
-    """An ext4 on a device of its own, whose power can go."""
+    """An ext4 file system on its own loop device, which can simulate a power loss."""
 
     def __init__(self, directory: Path) -> None:
         self.device, self.mounted = directory / "device", directory / "mounted"
@@ -54,14 +54,14 @@ class Disk:
         if done.returncode:
             pytest.skip(f"cannot mount a file system here: {done.stderr.strip()}")
 
-    def lose_power(self, arriving: IncomingImage | None = None) -> None:
-        """Forget what was not synced, and start again. The process that wrote dies too."""
+    def lose_power(self, incoming: IncomingImage | None = None) -> None:
+        """Discard unsynced data and remount. The writer, if given, is closed as if it had died."""
         fd = os.open(self.mounted, os.O_RDONLY)
-        fcntl.ioctl(fd, _GOING_DOWN, _WITHOUT_ITS_LOG)
+        fcntl.ioctl(fd, _IOC_SHUTDOWN, _NO_LOG_FLUSH)
         os.close(fd)
-        if arriving is not None:
-            with pytest.raises(Exception, match=r"cannot keep what arrived"):
-                arriving.close()
+        if incoming is not None:
+            with pytest.raises(Exception, match=r"cannot save a partially received image"):
+                incoming.close()
         subprocess.run(["umount", self.mounted], check=True)
         self._mount()
 
@@ -75,29 +75,31 @@ def disk(tmp_path: Path) -> Iterator[Disk]:
     subprocess.run(["umount", "--lazy", disk.mounted], check=True)
 
 
-def nothing(arriving: IncomingImage) -> None:
-    """The kernel wrote none of it yet."""
+def sync_nothing(incoming: IncomingImage) -> None:
+    """The kernel has not written any of the data yet."""
 
 
-def some_of_it(arriving: IncomingImage) -> None:
-    """The kernel wrote what it had by then, and its length."""
-    os.fsync(arriving.fileno())
-    put(arriving, range(20, 40))
+def sync_first_chunks(incoming: IncomingImage) -> None:
+    """The kernel has written the chunks so far and the file length, but not the later chunks."""
+    os.fsync(incoming.fileno())
+    put(incoming, range(20, 40))
 
 
-@pytest.mark.parametrize("written", [nothing, some_of_it])
-def test_a_transfer_goes_on_after_a_power_loss(
+@pytest.mark.parametrize("written", [sync_nothing, sync_first_chunks])
+def test_transfer_resumes_after_a_power_loss(
     disk: Disk, written: Callable[[IncomingImage], None]
 ) -> None:
     root = disk.mounted / "store"
-    arriving = open_incoming(root, manifest())
-    put(arriving, range(20))
-    written(arriving)
-    disk.lose_power(arriving)
+    incoming = open_incoming(root, manifest())
+    put(incoming, range(20))
+    written(incoming)
+    disk.lose_power(incoming)
     again = open_incoming(root, manifest())
     missing = set(again.missing())
     assert missing >= set(range(40, 61))
-    assert written is nothing or not missing & set(range(20)), "what was synced is believed lost"
+    assert written is sync_nothing or not missing & set(range(20)), (
+        "synced chunks are reported as missing"
+    )
     for index in set(range(61)) - missing:
         assert manifest().matches(index, os.pread(again.fileno(), CHUNK_BYTES, index * CHUNK_BYTES))
     put(again, range(61))
@@ -105,12 +107,12 @@ def test_a_transfer_goes_on_after_a_power_loss(
     again.close()
 
 
-def test_an_image_that_was_said_to_be_here_is(disk: Disk) -> None:
+def test_finished_image_survives_a_power_loss(disk: Disk) -> None:
     root = disk.mounted / "store"
-    arriving = open_incoming(root, manifest())
-    put(arriving, range(61))
-    image = arriving.finish()
-    arriving.close()
+    incoming = open_incoming(root, manifest())
+    put(incoming, range(61))
+    image = incoming.finish()
+    incoming.close()
     disk.lose_power()
     assert Layout(root).image(image.sha256).read_bytes() == CONTENT
     stored = open_stored(root, image.sha256)
@@ -118,11 +120,11 @@ def test_an_image_that_was_said_to_be_here_is(disk: Disk) -> None:
     stored.close()
 
 
-def test_what_was_left_in_order_needs_no_second_look(disk: Disk) -> None:
+def test_cleanly_closed_transfer_keeps_its_chunk_map(disk: Disk) -> None:
     root = disk.mounted / "store"
-    arriving = open_incoming(root, manifest())
-    put(arriving, range(30))
-    arriving.close()
+    incoming = open_incoming(root, manifest())
+    put(incoming, range(30))
+    incoming.close()
     disk.lose_power()
     assert (root / "arriving" / f"{manifest().sha256}.map").exists()
     again = open_incoming(root, manifest())

@@ -15,52 +15,52 @@ NUMBERS = st.sets(st.integers(0, SIZE - 1))
 
 
 @given(NUMBERS, NUMBERS)
-def test_it_is_a_set(some: set[int], others: set[int]) -> None:
-    one, other = Bitmap(SIZE, some), Bitmap(SIZE, others)
-    assert set(one | other) == some | others
-    assert set(one & other) == some & others
-    assert set(one - other) == some - others
-    assert (one.count(), bool(one)) == (len(some), bool(some))
-    assert list(one) == sorted(some)
-    assert [number in one for number in range(-1, SIZE + 1)] == [
-        number in some for number in range(-1, SIZE + 1)
+def test_bitmap_behaves_like_a_set(members: set[int], other_members: set[int]) -> None:
+    first, second = Bitmap(SIZE, members), Bitmap(SIZE, other_members)
+    assert set(first | second) == members | other_members
+    assert set(first & second) == members & other_members
+    assert set(first - second) == members - other_members
+    assert (first.count(), bool(first)) == (len(members), bool(members))
+    assert list(first) == sorted(members)
+    assert [number in first for number in range(-1, SIZE + 1)] == [
+        number in members for number in range(-1, SIZE + 1)
     ]
-    assert (one == other) == (some == others)
+    assert (first == second) == (members == other_members)
 
 
 @given(NUMBERS, st.integers(0, SIZE - 1))
-def test_numbers_come_and_go(some: set[int], number: int) -> None:
-    bitmap = Bitmap(SIZE, some)
+def test_add_and_discard_change_one_number(members: set[int], number: int) -> None:
+    bitmap = Bitmap(SIZE, members)
     kept = bitmap.copy()
     bitmap.add(number)
-    assert set(bitmap) == some | {number}
+    assert set(bitmap) == members | {number}
     bitmap.discard(number)
-    assert set(bitmap) == some - {number}
-    assert set(kept) == some
+    assert set(bitmap) == members - {number}
+    assert set(kept) == members
 
 
 @given(NUMBERS)
-def test_runs_are_the_longest_ones(some: set[int]) -> None:
-    runs = list(Bitmap(SIZE, some).runs())
-    assert {number for run in runs for number in range(*run)} == some
+def test_runs_are_maximal(members: set[int]) -> None:
+    runs = list(Bitmap(SIZE, members).runs())
+    assert {number for run in runs for number in range(*run)} == members
     assert all(start < stop for start, stop in runs)
     assert all(before[1] < after[0] for before, after in pairwise(runs))
 
 
 @given(NUMBERS)
-def test_it_survives_the_wire(some: set[int]) -> None:
-    bitmap = Bitmap(SIZE, some)
+def test_encoding_round_trip(members: set[int]) -> None:
+    bitmap = Bitmap(SIZE, members)
     assert Bitmap.decode(bitmap.encode(), SIZE) == bitmap
 
 
-def test_a_large_one_is_small_on_the_wire() -> None:
+def test_large_bitmap_encodes_compactly() -> None:
     half = Bitmap(1 << 20, range(1 << 19))
     assert len(half.encode()) < 1000
     assert list(half.runs()) == [(0, 1 << 19)]
 
 
 @pytest.mark.parametrize("size", [0, 1, 8, 9])
-def test_a_full_one_has_every_number(size: int) -> None:
+def test_full_bitmap_has_every_number(size: int) -> None:
     assert list(Bitmap.full(size)) == list(range(size))
     assert not Bitmap.full(size) - Bitmap.full(size)
 
@@ -77,23 +77,23 @@ def test_a_full_one_has_every_number(size: int) -> None:
         zlib.compress(bytes(9) + b"\xff"),  # numbers past the end
     ],
 )
-def test_what_is_none_is_refused(data: bytes) -> None:
+def test_invalid_encoding_is_rejected(data: bytes) -> None:
     with pytest.raises(BlixardError, match="bitmap"):
         Bitmap.decode(data, SIZE)
 
 
-def test_other_numbers_are_a_mistake() -> None:
-    with pytest.raises(IndexError, match="77 is none of the numbers below 77"):
+def test_out_of_range_number_and_size_mismatch_raise() -> None:
+    with pytest.raises(IndexError, match="77 is out of range for a bitmap of size 77"):
         Bitmap(SIZE).add(SIZE)
-    with pytest.raises(ValueError, match="do not go together"):
+    with pytest.raises(ValueError, match="cannot combine bitmaps of sizes"):
         Bitmap(SIZE) | Bitmap(SIZE + 1)
 
 
 @given(st.sets(st.integers(0, 49)), st.integers(0, 49), st.integers(1, 50))
-def test_numbers_in_a_row_are_added_and_read_as_one_by_one(
+def test_range_operations_match_single_operations(
     numbers: set[int], start: int, length: int
 ) -> None:
     bitmap, row = Bitmap(50, numbers), range(start, min(50, start + length))
-    assert bitmap.mask(row) == sum(1 << at for at, one in enumerate(row) if one in numbers)
+    assert bitmap.mask(row) == sum(1 << at for at, number in enumerate(row) if number in numbers)
     bitmap.add_all(row)
     assert set(bitmap) == numbers | set(row)

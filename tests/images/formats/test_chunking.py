@@ -13,7 +13,7 @@ LENGTHS = st.integers(0, 3 * CHUNK) | st.sampled_from([CHUNK, 5 * CHUNK])
 
 
 @given(st.lists(st.tuples(st.booleans(), LENGTHS), max_size=8))
-def test_the_digests_do_not_depend_on_how_the_bytes_came(parts: list[tuple[bool, int]]) -> None:
+def test_digests_do_not_depend_on_how_the_input_is_split(parts: list[tuple[bool, int]]) -> None:
     chunker, content = Chunker(CHUNK), b""
     for number, (zeros, length) in enumerate(parts, start=1):
         if zeros:

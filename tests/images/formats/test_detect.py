@@ -17,7 +17,7 @@ from blixard.model.image import ImageFormat
 
 QemuImg = Callable[..., None]
 
-# Where each field of the header is, and how wide: to change one and leave the rest valid.
+# The offset and format of each header field, so that a test can change a single field.
 FIELDS = {
     "version": (4, ">I"),
     "backing_file_offset": (8, ">Q"),
@@ -118,7 +118,7 @@ def test_an_external_data_file_is_refused(tmp_path: Path, qemu_img: QemuImg) -> 
     qemu_img("create", "-f", "qcow2", "-o", f"data_file={tmp_path / 'data.raw'}", path, "1M")
     error = refusal(path.read_bytes())
     assert error.field == "source"
-    assert "in another file" in error.message
+    assert "uses an external data file" in error.message
 
 
 def test_encryption_is_refused(tmp_path: Path, qemu_img: QemuImg, valid: bytes) -> None:
@@ -127,36 +127,36 @@ def test_encryption_is_refused(tmp_path: Path, qemu_img: QemuImg, valid: bytes) 
     aes = "encrypt.format=aes,encrypt.key-secret=key"
     qemu_img("create", *secret, "-f", "qcow2", "-o", aes, path, "1M")
     assert "encrypted (method 1)" in refusal(path.read_bytes()).message
-    # LUKS by hand: making one for real times the CPU, which fails on some machines.
+    # Fake the LUKS header: creating a real one benchmarks the CPU, which fails on some hosts.
     luks = changed(valid, crypt_method=2)
     assert "encrypted (method 2)" in refusal(luks[:HEADER_BYTES], len(luks)).message
 
 
 @pytest.mark.parametrize("keep", [4, 8, 71, 72, 103, 4096, 196607])
-def test_a_qcow2_cut_short_is_refused(valid: bytes, keep: int) -> None:
+def test_truncated_qcow2_is_refused(valid: bytes, keep: int) -> None:
     error = refusal(valid[:keep][:HEADER_BYTES], keep)
     assert error.field == "source"
     assert "damaged" in error.message
 
 
 @pytest.mark.parametrize(
-    ("fields", "why"),
+    ("fields", "message"),
     [
         ({"version": 4}, "version 4"),
-        ({"cluster_bits": 8}, "cluster bits 8"),
-        ({"cluster_bits": 22}, "cluster bits 22"),
+        ({"cluster_bits": 8}, "cluster bits value 8"),
+        ({"cluster_bits": 22}, "cluster bits value 22"),
         ({"cluster_bits": 2**31}, "cluster bits"),
         ({"size": 0}, "virtual size is 0"),
         ({"size": 511}, "virtual size is 0"),
         ({"size": 2**63}, "L1 table of 2 entries cannot map"),
         ({"size": 16 * 2**40 + 512, "l1_size": 2**22, "cluster_bits": 16}, "limit|ends at"),
         ({"l1_size": 1}, "L1 table of 1 entries cannot map"),
-        ({"l1_size": 2**23}, "over 33554432"),
+        ({"l1_size": 2**23}, "exceeds the limit of 33554432"),
         ({"l1_size": 2**22}, "L1 table ends at"),
-        ({"l1_table_offset": 0}, "L1 table at 0"),
-        ({"l1_table_offset": 3 * 65536 + 8}, "not at a whole cluster"),
-        ({"l1_table_offset": 2**40}, "past the file's 196624 bytes"),
-        ({"l1_table_offset": 2**64 - 65536}, "past the file"),
+        ({"l1_table_offset": 0}, "L1 table at offset 0"),
+        ({"l1_table_offset": 3 * 65536 + 8}, "does not start at a cluster boundary"),
+        ({"l1_table_offset": 2**40}, "beyond the file's 196624 bytes"),
+        ({"l1_table_offset": 2**64 - 65536}, "beyond the file"),
         ({"refcount_table_offset": 2**40}, "refcount table ends"),
         ({"refcount_table_clusters": 0}, "refcount table of 0 bytes"),
         ({"refcount_table_clusters": 2**32 - 1}, "refcount table of"),
@@ -175,11 +175,11 @@ def test_a_qcow2_cut_short_is_refused(valid: bytes, keep: int) -> None:
         ({"header_length": 65536 + 8}, "header length 65544"),
     ],
 )
-def test_a_header_outside_the_rules_is_refused(
-    valid: bytes, fields: dict[str, int], why: str
+def test_invalid_header_field_is_refused(
+    valid: bytes, fields: dict[str, int], message: str
 ) -> None:
     image = changed(valid, **fields)
-    with pytest.raises(BlixardError, match=why) as caught:
+    with pytest.raises(BlixardError, match=message) as caught:
         probe(image[:HEADER_BYTES], len(image))
     assert caught.value.field == "source"
     assert probe(valid[:HEADER_BYTES], len(valid)).virtual_size_bytes == 2**30
@@ -188,13 +188,13 @@ def test_a_header_outside_the_rules_is_refused(
 def test_the_virtual_size_is_capped(valid: bytes) -> None:
     facts = probe(valid[:HEADER_BYTES], len(valid), max_virtual_size_bytes=2**30)
     assert facts.virtual_size_bytes == 2**30
-    with pytest.raises(BlixardError, match="over the limit of 1073741823"):
+    with pytest.raises(BlixardError, match="exceeds the limit of 1073741823"):
         probe(valid[:HEADER_BYTES], len(valid), max_virtual_size_bytes=2**30 - 1)
     assert probe(b"boot", 16 * 2**40).virtual_size_bytes == 16 * 2**40
-    assert "over the limit" in refusal(b"boot", 16 * 2**40 + 1).message
+    assert "exceeds the limit" in refusal(b"boot", 16 * 2**40 + 1).message
 
 
-def test_raw_is_what_nothing_else_is() -> None:
+def test_unrecognized_content_is_raw() -> None:
     assert probe(b"\xeb\x63boot", 1000) == FormatInfo(
         format=ImageFormat.RAW, virtual_size_bytes=1024
     )
@@ -203,11 +203,11 @@ def test_raw_is_what_nothing_else_is() -> None:
     assert refusal(b"", 0).field == "source"
 
 
-def test_a_declared_format_must_be_the_contents(valid: bytes) -> None:
+def test_declared_format_must_match_the_content(valid: bytes) -> None:
     as_raw = refusal(valid[:HEADER_BYTES], len(valid), "raw")
     assert as_raw.field == "format"
-    assert "declared raw, but the content is a qcow2" in as_raw.message
-    # Even a qcow2 too damaged to open must not pass for raw: a later probe may see it otherwise.
+    assert "declared format is raw, but the content is a qcow2" in as_raw.message
+    # A damaged qcow2 must not be accepted as raw, because a later probe may detect qcow2.
     assert refusal(b"QFI\xfb" + bytes(600), 604, "raw").field == "format"
     assert refusal(b"\xeb\x63" + bytes(600), 602, "qcow2").field == "format"
     assert "'vmdk' is not one of raw, qcow2" in refusal(b"KDMV", 4, "vmdk").message
@@ -240,8 +240,10 @@ def test_compressed_images_name_their_decompression(command: str, undo: str) -> 
 
 
 @given(data=st.data(), seed=st.integers(0, 2**32))
-def test_no_header_does_more_than_be_refused(valid: bytes, data: st.DataObject, seed: int) -> None:
-    """Flip fields to edge values and bytes at random; only facts or BlixardError come out."""
+def test_fuzzed_header_is_accepted_or_refused_without_crashing(
+    valid: bytes, data: st.DataObject, seed: int
+) -> None:
+    """Set fields to edge values and change random bytes. Only BlixardError may be raised."""
     names = data.draw(st.lists(st.sampled_from(sorted(FIELDS)), max_size=4))
     header = bytearray(valid[:HEADER_BYTES])
     for name in names:
@@ -264,7 +266,7 @@ def test_no_header_does_more_than_be_refused(valid: bytes, data: st.DataObject, 
 
 
 @given(st.binary(max_size=300), st.integers(0, 2**50))
-def test_no_bytes_at_all_do_more_than_be_refused(header: bytes, size: int) -> None:
+def test_arbitrary_bytes_raise_only_blixard_error(header: bytes, size: int) -> None:
     for start in (b"", b"QFI\xfb", b"QFI\xfb\x00\x00\x00\x02", b"QFI\xfb\x00\x00\x00\x03"):
         try:
             probe(start + header, size)

@@ -28,7 +28,7 @@ def manifest_of(content: bytes, chunk_bytes: int = 4096) -> Manifest:
     )
 
 
-def test_a_chunk_is_taken_where_it_belongs_and_nowhere_else() -> None:
+def test_chunk_matches_only_at_its_own_index() -> None:
     manifest = manifest_of(CONTENT)
     assert (manifest.count, manifest.length(0), manifest.length(2)) == (3, 4096, 4)
     assert manifest.matches(1, memoryview(CONTENT)[4096:8192])
@@ -37,12 +37,12 @@ def test_a_chunk_is_taken_where_it_belongs_and_nowhere_else() -> None:
     assert not manifest.matches(2, b"tail\0")
 
 
-def test_it_survives_the_wire() -> None:
+def test_encoding_round_trip() -> None:
     manifest = manifest_of(CONTENT)
     assert decode(encode(manifest), manifest.digest) == manifest
 
 
-def test_holes_take_no_room_on_the_wire() -> None:
+def test_holes_compress_well() -> None:
     manifest = manifest_of(CONTENT + bytes(4096 * 10000))
     data = compress(manifest)
     assert len(data) < 5000
@@ -59,24 +59,24 @@ def test_holes_take_no_room_on_the_wire() -> None:
         (
             {"chunk_bytes": 1 << 40, "digests": bytes(32)},
             "power of two",
-        ),  # one would be made room for
+        ),  # would allocate a 1 TiB buffer
         ({"size_bytes": -1}, "power of two"),
         ({"size_bytes": 9 << 40}, "bytes of digests"),
         ({"digests": b"short"}, "bytes of digests"),
     ],
 )
-def test_one_that_makes_no_sense_is_refused(change: dict[str, object], complaint: str) -> None:
+def test_inconsistent_manifest_is_refused(change: dict[str, object], complaint: str) -> None:
     data = encode(msgspec.structs.replace(manifest_of(CONTENT), **change))
     with pytest.raises(BlixardError, match=complaint):
         decode(data, hashlib.sha256(data).hexdigest())
 
 
-def test_another_one_than_was_promised_is_refused() -> None:
+def test_manifest_with_another_digest_is_refused() -> None:
     manifest = manifest_of(CONTENT)
     with pytest.raises(BlixardError, match="not " + manifest.digest):
         decode(encode(manifest_of(b"else")), manifest.digest)
 
 
-def test_noise_is_refused() -> None:
-    with pytest.raises(BlixardError, match="does not parse"):
+def test_unparsable_manifest_is_refused() -> None:
+    with pytest.raises(BlixardError, match="cannot be parsed"):
         decode(b"\xc1", hashlib.sha256(b"\xc1").hexdigest())

@@ -1,4 +1,4 @@
-"""Bytes that were said to be those of an image which is here: read whole, stored once."""
+"""An upload of an image that is already stored is read completely, but not stored again."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SHA = hashlib.sha256(CONTENT).hexdigest()
 
 @pytest.fixture
 async def full(tmp_path: Path) -> ImageStore:
-    """A store that has the image, and no room for another one."""
+    """A store that contains the image and has no space for another."""
     store = ImageStore(tmp_path / "store", max_bytes=len(CONTENT) + 65_536)
     await store.open()
     async with await store.begin(size=len(CONTENT)) as upload:
@@ -25,24 +25,26 @@ async def full(tmp_path: Path) -> ImageStore:
     return store
 
 
-async def take(store: ImageStore, content: bytes, size: int | None = None) -> None:
+async def upload_content(store: ImageStore, content: bytes, size: int | None = None) -> None:
     async with await store.begin(size=size, expected_sha256=SHA) as upload:
         await upload.write(content[:7])
         await upload.write(content[7:])
         assert (await upload.commit()).sha256 == SHA
 
 
-async def test_a_second_time_takes_no_room(full: ImageStore, tmp_path: Path) -> None:
+async def test_second_upload_needs_no_space(full: ImageStore, tmp_path: Path) -> None:
     inode = full.path(SHA).stat().st_ino
-    await take(full, CONTENT)
+    await upload_content(full, CONTENT)
     source = tmp_path / "source"
     source.write_bytes(CONTENT)
     with source.open("rb") as file:
-        told: list[int] = []
+        progress_reports: list[int] = []
         image = await full.import_fd(
-            file.fileno(), expected_sha256=SHA, progress=lambda done, _: told.append(done)
+            file.fileno(),
+            expected_sha256=SHA,
+            progress=lambda done, _: progress_reports.append(done),
         )
-    assert (image.sha256, told[-1]) == (SHA, len(CONTENT))
+    assert (image.sha256, progress_reports[-1]) == (SHA, len(CONTENT))
     assert full.path(SHA).stat().st_ino == inode
 
 
@@ -59,11 +61,11 @@ async def test_other_bytes_are_refused(
     full: ImageStore, content: bytes, size: int | None, field: str
 ) -> None:
     with pytest.raises(BlixardError) as caught:
-        await take(full, content, size)
+        await upload_content(full, content, size)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
 
 
-async def test_an_image_that_went_meanwhile_is_not_claimed(full: ImageStore) -> None:
+async def test_image_deleted_during_the_upload_fails_the_commit(full: ImageStore) -> None:
     async with await full.begin(size=None, expected_sha256=SHA) as upload:
         await upload.write(CONTENT)
         assert await full.delete(SHA)
@@ -72,12 +74,12 @@ async def test_an_image_that_went_meanwhile_is_not_claimed(full: ImageStore) -> 
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_a_damaged_image_is_stored_anew(tmp_path: Path) -> None:
+async def test_damaged_image_is_stored_again(tmp_path: Path) -> None:
     store = ImageStore(tmp_path)
     await store.open()
-    await take(store, CONTENT)
+    await upload_content(store, CONTENT)
     store.path(SHA).chmod(0o600)
     store.path(SHA).write_bytes(b"rotten" * 100_000)
     assert await store.verify(SHA)
-    await take(store, CONTENT)
+    await upload_content(store, CONTENT)
     assert store.path(SHA).read_bytes() == CONTENT

@@ -43,7 +43,7 @@ def disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-async def taken(store: ImageStore, content: bytes, declared: str = "") -> StoredImage:
+async def import_content(store: ImageStore, content: bytes, declared: str = "") -> StoredImage:
     upload = await store.begin(size=len(content), declared_format=declared, options=ImportOptions())
     async with upload:
         await upload.write(content)
@@ -52,14 +52,14 @@ async def taken(store: ImageStore, content: bytes, declared: str = "") -> Stored
 
 async def refusal(store: ImageStore, content: bytes, declared: str = "") -> BlixardError:
     with pytest.raises(BlixardError) as caught:
-        await taken(store, content, declared)
+        await import_content(store, content, declared)
     assert [path for path in store.root.rglob("*") if path.is_file()] == []
     return caught.value
 
 
 @pytest.mark.parametrize("kind", KINDS)
 async def test_the_guest_sees_the_same_disk(store: ImageStore, disks: Path, kind: str) -> None:
-    image = await taken(store, (disks / kind).read_bytes())
+    image = await import_content(store, (disks / kind).read_bytes())
     assert (image.format, image.virtual_size_bytes) == (ImageFormat.QCOW2, 4 * MIB)
     qemu_img("compare", "-f", "raw", "-F", "qcow2", disks / "raw", store.path(image.sha256))
     assert await store.verify(image.sha256) == ""
@@ -67,14 +67,14 @@ async def test_the_guest_sees_the_same_disk(store: ImageStore, disks: Path, kind
 
 
 @pytest.mark.parametrize("kind", ["vmdk", "stream", "vdi", "vhd", "vhdx"])
-async def test_a_file_cut_short_gives_no_disk_with_zeros(
-    store: ImageStore, disks: Path, kind: str
-) -> None:
+async def test_truncated_file_is_refused(store: ImageStore, disks: Path, kind: str) -> None:
     error = await refusal(store, (disks / kind).read_bytes()[: -3 * MIB // 2])
-    assert "damaged or cut short" in error.message
+    assert "damaged or truncated" in error.message
 
 
-async def test_no_other_file_is_read(store: ImageStore, disks: Path, tmp_path: Path) -> None:
+async def test_references_to_other_files_are_refused(
+    store: ImageStore, disks: Path, tmp_path: Path
+) -> None:
     qemu_img("create", "-f", "vmdk", "-F", "vmdk", "-b", disks / "vmdk", tmp_path / "child")
     error = await refusal(store, (tmp_path / "child").read_bytes())
     assert "changes since a snapshot" in error.message
@@ -83,11 +83,11 @@ async def test_no_other_file_is_read(store: ImageStore, disks: Path, tmp_path: P
     named = f'createType="monolithicSparse"\nRW 8192 FLAT "{disks / "raw"}" 0\n'.encode()
     header = struct.pack("<4sIIQQQQ", b"KDMV", 1, 3, 0, 128, 1, 20)
     error = await refusal(store, header.ljust(512, b"\0") + named.ljust(10240, b"\0"))
-    assert "one of several files" in error.message
+    assert "one of the files of a split disk" in error.message
 
 
 @pytest.mark.parametrize(("kind", "offset", "value"), [("vhd", 63, 4), ("vdi", 76, 4)])
-async def test_changes_are_no_whole_disk(
+async def test_differencing_disk_is_refused(
     store: ImageStore, disks: Path, kind: str, offset: int, value: int
 ) -> None:
     content = bytearray((disks / kind).read_bytes())
@@ -95,21 +95,23 @@ async def test_changes_are_no_whole_disk(
     assert "changes since a snapshot" in (await refusal(store, bytes(content))).message
 
 
-async def test_the_limits_of_the_store_hold(disks: Path, tmp_path: Path) -> None:
+async def test_store_limits_apply_to_the_converted_image(disks: Path, tmp_path: Path) -> None:
     content = (disks / "stream").read_bytes()
     narrow = ImageStore(tmp_path / "narrow", max_virtual_size_bytes=3 * MIB)
     await narrow.open()
-    assert "over the limit" in (await refusal(narrow, content)).message
+    assert "exceeds the limit" in (await refusal(narrow, content)).message
     full = ImageStore(tmp_path / "full", max_bytes=len(content) + MIB)
     await full.open()
     assert (await refusal(full, content)).code is Code.RESOURCE_EXHAUSTED
 
 
-async def test_a_declared_format_is_that_of_the_image(store: ImageStore, disks: Path) -> None:
+async def test_declared_format_refers_to_the_stored_image(store: ImageStore, disks: Path) -> None:
     assert (await refusal(store, (disks / "vdi").read_bytes(), "raw")).field == "format"
-    assert (await taken(store, (disks / "vdi").read_bytes(), "qcow2")).format is ImageFormat.QCOW2
+    assert (
+        await import_content(store, (disks / "vdi").read_bytes(), "qcow2")
+    ).format is ImageFormat.QCOW2
     fixed = (disks / "fixed vhd").read_bytes()
-    assert (await taken(store, fixed, "raw")).size_bytes == len(fixed)
+    assert (await import_content(store, fixed, "raw")).size_bytes == len(fixed)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
@@ -124,9 +126,11 @@ async def test_the_unpacker_is_not_root_and_ends_with_its_import(store: ImageSto
     await upload.write(content)
     task = asyncio.get_running_loop().create_task(upload.commit())
     await working.wait()
-    children = " ".join(one.read_text() for one in Path("/proc/self/task").glob("*/children"))
+    children = " ".join(path.read_text() for path in Path("/proc/self/task").glob("*/children"))
     processes = (Path("/proc", pid) for pid in children.split())
-    [unpacker] = (one for one in processes if b"unpacker" in (one / "cmdline").read_bytes())
+    [unpacker] = (
+        process for process in processes if b"unpacker" in (process / "cmdline").read_bytes()
+    )
     status = (unpacker / "status").read_text()
     task.cancel()
     await asyncio.wait({task})

@@ -10,14 +10,14 @@ from blixard.images.importing.from_file import SLICE_BYTES, FileCopy, precheck
 from blixard.images.importing.writer import ImageWriter
 from blixard.model.errors import BlixardError
 
-SECRETIVE = "/proc/self/mountinfo"  # knows of neither SEEK_DATA nor SEEK_HOLE
+FILE_WITHOUT_SEEK_DATA = "/proc/self/mountinfo"  # supports neither SEEK_DATA nor SEEK_HOLE
 
 
-def test_a_file_that_knows_of_no_holes_is_all_data(
+def test_file_without_hole_support_is_copied_as_data(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No disk file system here answers EINVAL, so its answer is taken from a file that does."""
-    with open(SECRETIVE, "rb") as file:
+    """Local file systems support SEEK_DATA, so the test imitates the EINVAL of a /proc file."""
+    with open(FILE_WITHOUT_SEEK_DATA, "rb") as file:
         with pytest.raises(OSError, match="Invalid argument") as caught:
             os.lseek(file.fileno(), 0, os.SEEK_DATA)
         assert caught.value.errno == errno.EINVAL
@@ -41,17 +41,17 @@ def test_a_file_that_knows_of_no_holes_is_all_data(
     assert (tmp_path / "target").read_bytes() == content
 
 
-def test_what_will_be_refused_is_refused_before_the_copy(tmp_path: Path) -> None:
+def test_precheck_refuses_invalid_images_before_the_copy(tmp_path: Path) -> None:
     path = tmp_path / "image"
     path.write_bytes(b"QFI\xfb" + bytes(100_000))
     with open(path, "rb") as file:
-        with pytest.raises(BlixardError, match="declared raw, but"):
+        with pytest.raises(BlixardError, match="declared format is raw, but"):
             precheck(file.fileno(), "raw")
         with pytest.raises(BlixardError, match="qcow2 version 0"):
             precheck(file.fileno(), "")
 
 
-def test_the_space_of_a_copy_is_what_the_source_takes(tmp_path: Path) -> None:
+def test_precheck_returns_the_allocated_size_of_the_source(tmp_path: Path) -> None:
     with open(tmp_path / "image", "w+b") as file:
         file.write(b"boot")
         file.truncate(2**30)

@@ -99,7 +99,7 @@ class TestOpenBeneath:
         ["{tmp}/secret/key", "{root}/../secret/key", "{root}/sub/../disk.raw", "{root}", "/",
          "{root}-other/disk.raw"],
     )  # fmt: skip
-    def test_outside_the_roots(self, root: Path, tmp_path: Path, path: str) -> None:
+    def test_path_outside_the_roots_is_refused(self, root: Path, tmp_path: Path, path: str) -> None:
         error = refusal([root], path.format(root=root, tmp=tmp_path))
         assert error.code is Code.PERMISSION_DENIED
         assert str(root) in error.message
@@ -107,7 +107,7 @@ class TestOpenBeneath:
     def test_without_roots_nothing_is_allowed(self, root: Path) -> None:
         error = refusal([], root / "disk.raw")
         assert error.code is Code.PERMISSION_DENIED
-        assert "none is configured" in error.message
+        assert "none are configured" in error.message
 
     @pytest.mark.parametrize(
         ("link", "target", "path"),
@@ -131,11 +131,11 @@ class TestOpenBeneath:
         assert "links are not followed" in error.message
 
     @pytest.mark.parametrize("path", ["nowhere", "nowhere/disk.raw", "disk.raw/inside"])
-    def test_not_found(self, root: Path, path: str) -> None:
+    def test_missing_path_is_not_found(self, root: Path, path: str) -> None:
         assert refusal([root], root / path).code is Code.NOT_FOUND
         assert refusal([root / "gone"], root / "gone" / path).code is Code.NOT_FOUND
 
-    def test_only_regular_files(self, root: Path) -> None:
+    def test_only_regular_files_are_opened(self, root: Path) -> None:
         os.mkfifo(root / "fifo")
         server = socket.socket(socket.AF_UNIX)
         server.bind(str(root / "socket"))
@@ -148,17 +148,17 @@ class TestOpenBeneath:
         assert "not a regular file" in device.message
 
     @pytest.mark.parametrize("path", ["disk.raw", "", "/srv/\0/disk"])
-    def test_not_an_absolute_path(self, root: Path, path: str) -> None:
+    def test_relative_or_invalid_path_is_refused(self, root: Path, path: str) -> None:
         error = refusal([root], path)
         assert error.code is Code.INVALID_ARGUMENT
         assert "not an absolute path" in error.message
 
-    def test_a_name_too_long(self, root: Path) -> None:
+    def test_overlong_name_is_refused(self, root: Path) -> None:
         assert refusal([root], root / ("x" * 300)).code is Code.INVALID_ARGUMENT
 
 
-def test_a_file_the_daemon_may_not_read(tmp_path: Path) -> None:
-    """As another uid, in a process of its own: root may read everything."""
+def test_unreadable_file_is_permission_denied(tmp_path: Path) -> None:
+    """Runs as another user in a subprocess, because root can read every file."""
     if os.geteuid() != 0:
         pytest.skip("needs root to change to another uid")
     tmp_path.chmod(0o755)
@@ -176,4 +176,4 @@ def test_a_file_the_daemon_may_not_read(tmp_path: Path) -> None:
         [sys.executable, "-c", script, str(tmp_path)], check=True, capture_output=True, text=True
     )
     assert outcome.stdout.startswith("permission_denied")
-    assert "the daemon may not read it" in outcome.stdout
+    assert "the daemon has no permission to read it" in outcome.stdout

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from blixard.fileio.sparse import BLOCK_BYTES, data_runs
 from blixard.images.importing.writer import BUFFER_BYTES, ImageWriter
 
-# A piece: how many bytes, and the byte they all have; zero is as likely as all others together.
+# Each piece is a length and a byte value. Zero is as likely as all other values together.
 PIECES = st.lists(
     st.tuples(
         st.integers(1, 4 * BLOCK_BYTES) | st.sampled_from([BLOCK_BYTES, BUFFER_BYTES]),
@@ -118,7 +118,7 @@ def test_zeros_fed_in_the_middle_of_a_block_keep_later_blocks_aligned(tmp_path: 
 
 
 def test_a_buffer_is_not_reused_before_it_is_hashed(tmp_path: Path) -> None:
-    """More buffers than there are, each different: one overwritten early changes the hash."""
+    """Feeds more distinct buffers than the pool has, so an early reuse changes the hash."""
     content = [bytes([number]) * BUFFER_BYTES for number in range(1, 24)]
     with importing(tmp_path / "image.raw") as importer:
         for buffer in content:
@@ -126,6 +126,6 @@ def test_a_buffer_is_not_reused_before_it_is_hashed(tmp_path: Path) -> None:
         assert importer.finish() == hashlib.sha256(b"".join(content)).hexdigest()
 
 
-def test_a_full_disk_is_reported_by_the_call_that_met_it(small_disk: Path) -> None:
+def test_full_disk_is_reported_by_the_failing_write(small_disk: Path) -> None:
     with importing(small_disk / "image.raw") as importer, pytest.raises(OSError, match="No space"):
         importer.feed(b"x" * 5 * 2**20)

@@ -16,11 +16,11 @@ from tests.support.images.movers import MoverHost
 async def hosts(tmp_path: Path) -> AsyncIterator[list[MoverHost]]:
     """Nodes n1, n2 and n3."""
     known: dict[str, MoverHost] = {}
-    made = [MoverHost(tmp_path, number, known) for number in (1, 2, 3)]
-    for host in made:
+    created = [MoverHost(tmp_path, number, known) for number in (1, 2, 3)]
+    for host in created:
         await host.store.open()
-    yield made
-    await asyncio.gather(*(host.mover.close() for host in made))
+    yield created
+    await asyncio.gather(*(host.mover.close() for host in created))
 
 
 @pytest.fixture

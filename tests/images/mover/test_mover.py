@@ -1,4 +1,4 @@
-"""Images between real movers, over lanes and carried, and what happens when one is killed."""
+"""Image transfers between real mover processes: over data channels, relayed, and with failures."""
 
 from __future__ import annotations
 
@@ -25,30 +25,34 @@ from tests.support.images.movers import MoverHost
 from tests.support.security.member_certificates import Authority, authority, member
 
 
-async def test_an_image_comes_over_lanes(hosts: list[MoverHost], content: bytes) -> None:
+async def test_image_is_transferred_over_a_data_channel(
+    hosts: list[MoverHost], content: bytes
+) -> None:
     image = await hosts[0].import_image(content)
     last = await hosts[1].fetch(image, "n1")
     assert last.phase is TransferPhase.DONE
-    assert [(one.node, one.carrier) for one in last.sources] == [("n1", Carrier.LANE)]
+    assert [(source.node, source.carrier) for source in last.sources] == [("n1", Carrier.LANE)]
     assert (await hosts[1].store.get(image.sha256)).size_bytes == len(content)
     assert hosts[1].mover.transfers() == (last,)
 
 
-async def test_it_is_carried_where_there_is_no_lane(hosts: list[MoverHost], content: bytes) -> None:
+async def test_grpc_is_the_fallback_without_a_data_channel(
+    hosts: list[MoverHost], content: bytes
+) -> None:
     n1, n2, n3 = hosts
     image = await n1.import_image(content)
     n1.hides_port = True
     last = await n2.fetch(image, "n1")
-    assert [one.carrier for one in last.sources] == [Carrier.GRPC]
+    assert [source.carrier for source in last.sources] == [Carrier.GRPC]
     n2.has_port = n1.has_port = False
     last = await n3.fetch(image, "n1")
-    assert [one.carrier for one in last.sources] == [Carrier.GRPC]
+    assert [source.carrier for source in last.sources] == [Carrier.GRPC]
 
 
-async def test_a_damaged_copy_is_mended_under_its_guests(
+async def test_damaged_replica_is_repaired_while_guests_have_it_open(
     hosts: list[MoverHost], content: bytes
 ) -> None:
-    """The mover has the right to do so, though it has no capabilities."""
+    """The mover can repair the file although it has no capabilities."""
     image = await hosts[0].import_image(content)
     await hosts[1].fetch(image, "n1")
     store = hosts[1].store
@@ -61,7 +65,7 @@ async def test_a_damaged_copy_is_mended_under_its_guests(
         path.chmod(0o444)
         assert await store.verify(image.sha256)
         last = await hosts[1].fetch(image, "n1")
-        assert last.wire_bytes < 2 << 20, "what is sound of it need not come"
+        assert last.wire_bytes < 2 << 20, "undamaged chunks are not transferred"
         assert os.pread(guest, 3, 0) == content[:3]
         assert os.path.samestat(os.fstat(guest), path.stat())
     finally:
@@ -71,7 +75,7 @@ async def test_a_damaged_copy_is_mended_under_its_guests(
 
 @pytest.mark.parametrize("killed", [0, 1])
 @pytest.mark.slow
-async def test_a_killed_mover_is_replaced_and_goes_on(
+async def test_killed_mover_is_replaced_and_the_transfer_resumes(
     hosts: list[MoverHost], content: bytes, killed: int
 ) -> None:
     image = await hosts[0].import_image(content)
@@ -91,7 +95,7 @@ async def test_a_killed_mover_is_replaced_and_goes_on(
     assert (await hosts[1].store.get(image.sha256)).size_bytes == len(content)
 
 
-async def test_callers_join_a_transfer_and_anybody_ends_it(
+async def test_callers_share_a_transfer_and_any_can_cancel_it(
     hosts: list[MoverHost], content: bytes
 ) -> None:
     image = await hosts[0].import_image(content)
@@ -100,7 +104,7 @@ async def test_callers_join_a_transfer_and_anybody_ends_it(
     )
     async with aclosing(hosts[1].mover.fetch(order)) as leaving:
         await anext(leaving)
-    joined = asyncio.create_task(_last(hosts[1], order))  # noqa: TID251
+    joined = asyncio.create_task(_fetch_steps(hosts[1], order))  # noqa: TID251
     while not hosts[1].started:
         await asyncio.sleep(0.01)
     await hosts[1].mover.cancel(image.sha256)
@@ -111,11 +115,11 @@ async def test_callers_join_a_transfer_and_anybody_ends_it(
     await hosts[1].mover.cancel(image.sha256)
 
 
-async def _last(host: MoverHost, order: FetchOrder) -> list[Transfer]:
+async def _fetch_steps(host: MoverHost, order: FetchOrder) -> list[Transfer]:
     return [step async for step in host.mover.fetch(order)]
 
 
-async def test_a_mover_with_nothing_to_do_ends(
+async def test_idle_mover_exits(
     hosts: list[MoverHost], content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(supervisor, "KEEP_ALIVE_SECONDS", 0.0)
@@ -128,7 +132,7 @@ async def test_a_mover_with_nothing_to_do_ends(
             await asyncio.sleep(0.05)
     before = [len(host.started) for host in hosts]
     await hosts[2].fetch(image, "n1")
-    # On a busy machine one may end between two steps of a fetch, and begin anew for the next.
+    # On a busy host, a mover may exit and restart between two steps of a fetch.
     again = [len(host.started) > count for host, count in zip(hosts, before, strict=True)]
     assert (min(before[:2]) > 0, before[2], again) == (True, 0, [True, False, True])
 
@@ -145,43 +149,47 @@ async def test_a_removed_node_loses_its_links(hosts: list[MoverHost], content: b
         async for step in steps:
             if step.wire_bytes:
                 break
-        del hosts[1].others["n1"]  # as the others are told
+        del hosts[1].others["n1"]  # as happens on the other nodes
         await hosts[0].mover.supervisor.notify(m.Forget(peer="n2"))
         async for step in steps:
             if step.sources[0].problem:
                 return
-    raise AssertionError("it went on")
+    raise AssertionError("the transfer continued")
 
 
-async def test_new_lanes_show_a_new_certificate(hosts: list[MoverHost], content: bytes) -> None:
+async def test_new_data_channels_use_the_new_certificate(
+    hosts: list[MoverHost], content: bytes
+) -> None:
     image = await hosts[0].import_image(content)
-    stranger = Authority().issue(member(1))
+    untrusted = Authority().issue(member(1))
     await hosts[0].mover.supervisor.ensure_running()
-    other = Credentials(chain=stranger.chain_pem, key=stranger.key_pem, ca=stranger.ca_cert_pem)
+    other = Credentials(chain=untrusted.chain_pem, key=untrusted.key_pem, ca=untrusted.ca_cert_pem)
     await hosts[0].mover.supervisor.notify(m.Present(credentials=other))
     last = await hosts[1].fetch(image, "n1")
-    assert [one.carrier for one in last.sources] == [Carrier.GRPC], "n2 does not know that CA"
+    assert [source.carrier for source in last.sources] == [Carrier.GRPC], (
+        "n2 does not trust that CA"
+    )
     held = authority().issue(member(1))
     own = Credentials(chain=held.chain_pem, key=held.key_pem, ca=held.ca_cert_pem)
     await hosts[0].mover.supervisor.notify(m.Present(credentials=own))
     last = await hosts[2].fetch(image, "n1")
-    assert [one.carrier for one in last.sources] == [Carrier.LANE]
+    assert [source.carrier for source in last.sources] == [Carrier.LANE]
 
 
-async def test_an_image_over_which_movers_die_is_given_up(
+async def test_transfer_is_abandoned_after_repeated_mover_crashes(
     hosts: list[MoverHost], content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "FIRST_PAUSE_SECONDS", 0.001)
     image = await hosts[0].import_image(content)
     hosts[1].begin = replace(hosts[1].begin, root="/nonexistent")
-    with pytest.raises(BlixardError, match="ended 6 times over it") as caught:
+    with pytest.raises(BlixardError, match="exited 6 times during this transfer") as caught:
         await hosts[1].fetch(image, "n1")
     assert caught.value.code is Code.INTERNAL
     assert len(hosts[1].started) == 6
 
 
-async def test_a_mover_that_has_just_died_takes_no_message(hosts: list[MoverHost]) -> None:
-    """Neither one that waits until there is room for it, nor a later one."""
+async def test_sending_to_a_dead_mover_fails(hosts: list[MoverHost]) -> None:
+    """Both a send that is blocked on a full buffer and a later send fail."""
     process = await hosts[0].mover.supervisor.ensure_running()
     os.kill(process.pid, signal.SIGSTOP)
 
@@ -203,16 +211,16 @@ async def test_a_mover_that_has_just_died_takes_no_message(hosts: list[MoverHost
     assert await hosts[0].mover.supervisor.ensure_running() is not process
 
 
-async def test_a_mover_killed_as_it_stores_an_image_leaves_nothing_in_the_way(
+async def test_mover_killed_while_storing_an_image_does_not_block_the_next(
     hosts: list[MoverHost], content: bytes
 ) -> None:
-    """The file has an image's mode by then, and the next mover may change no such file."""
+    """The leftover file is already read-only, and the next mover cannot modify such a file."""
     image = await hosts[0].import_image(content)
     left = hosts[1].store.root / "arriving" / image.sha256
     left.write_bytes(content)
     left.chmod(0o444)
     last = await hosts[1].fetch(image, "n1")
-    assert last.wire_bytes == 0, "all of it was here"
+    assert last.wire_bytes == 0, "the leftover file is complete"
     assert not left.exists()
 
 
@@ -237,9 +245,9 @@ def _impossible_reader(link: Link, sha256: str) -> None:
 
 @pytest.mark.parametrize(
     ("serve", "problem"),
-    [(_endless_manifest, "wrong manifest"), (_impossible_reader, "makes no sense")],
+    [(_endless_manifest, "invalid manifest"), (_impossible_reader, "sent an invalid message")],
 )
-async def test_a_peer_that_says_too_much_is_left(
+async def test_peer_that_sends_oversized_messages_is_dropped(
     hosts: list[MoverHost], content: bytes, serve: ServeFunction, problem: str
 ) -> None:
     image = await hosts[0].import_image(content)
@@ -251,12 +259,16 @@ async def test_a_peer_that_says_too_much_is_left(
             holders=("bad", "n1"),
             max_bytes_per_second=8 << 20,
         )
-        said = {source.problem for step in await _last(hosts[1], order) for source in step.sources}
-    assert any(problem in one for one in said)
+        problems = {
+            source.problem
+            for step in await _fetch_steps(hosts[1], order)
+            for source in step.sources
+        }
+    assert any(problem in text for text in problems)
 
 
 @pytest.mark.slow
-async def test_the_next_mover_gets_the_port_of_the_last(
+async def test_restarted_mover_reuses_the_port(
     hosts: list[MoverHost], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(supervisor, "KEEP_ALIVE_SECONDS", 0.0)
@@ -271,7 +283,7 @@ async def test_the_next_mover_gets_the_port_of_the_last(
         assert (await host.mover.supervisor.ensure_running()).port == host.port
 
 
-class Deaf(BadPeer):
+class UnresponsivePeer(BadPeer):
     """A node that never answers."""
 
     async def admit(self, peer: Peer, sha256: str) -> tuple[int, bytes]:
@@ -280,11 +292,11 @@ class Deaf(BadPeer):
 
 
 @pytest.mark.parametrize("how", ["cancelled", "closed"])
-async def test_who_does_not_answer_delays_no_end(
+async def test_unresponsive_peer_does_not_delay_cancel_or_close(
     hosts: list[MoverHost], content: bytes, how: str
 ) -> None:
     image = await hosts[0].import_image(content)
-    hosts[1].others["deaf"] = Deaf("deaf", _endless_manifest)  # type: ignore[assignment]
+    hosts[1].others["deaf"] = UnresponsivePeer("deaf", _endless_manifest)  # type: ignore[assignment]
     order = FetchOrder(
         sha256=image.sha256,
         size_bytes=image.size_bytes,
@@ -299,35 +311,35 @@ async def test_who_does_not_answer_delays_no_end(
             hosts[1].mover.cancel(image.sha256) if how == "cancelled" else hosts[1].mover.close()
         )
     left = hosts[1].store.root / "arriving" / f"{image.sha256}.map"
-    assert left.exists(), "what arrived was not left in order"
+    assert left.exists(), "the partial transfer was not saved"
 
 
-def _refuses_at_length(link: Link, sha256: str) -> None:
+def _long_refusal(link: Link, sha256: str) -> None:
     link.receive_snapshot()
     with suppress(LinkBrokenError):
         link.send(m_swarm.encode(m_swarm.Refuse("\x1b[2Jno " * 30_000)))
     link.close()
 
 
-async def test_a_long_refusal_is_cut_short(
+async def test_long_refusal_is_truncated(
     hosts: list[MoverHost], content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The daemon would not hear of it else, nor of the end."""
+    """An oversized refusal would keep both the problem and the result from reaching the daemon."""
     image = await hosts[0].import_image(content)
-    hosts[1].others["bad"] = BadPeer("bad", _refuses_at_length)  # type: ignore[assignment]
+    hosts[1].others["bad"] = BadPeer("bad", _long_refusal)  # type: ignore[assignment]
     order = FetchOrder(sha256=image.sha256, size_bytes=image.size_bytes, holders=("bad",))
     async with asyncio.timeout(30):
         async for step in hosts[1].mover.fetch(order):
-            said = [one.problem for one in step.sources if one.problem]
-            if said:
-                assert said[0].startswith("?[2Jno ?[2Jno")
+            output = [source.problem for source in step.sources if source.problem]
+            if output:
+                assert output[0].startswith("?[2Jno ?[2Jno")
                 return
 
 
-async def test_who_cannot_wait_joins_a_transfer_that_could(
+async def test_urgent_fetch_joins_a_prefetch_and_raises_its_priority(
     hosts: list[MoverHost], content: bytes
 ) -> None:
-    """A VM that is to start needs what was only prefetched: givers send that last."""
+    """A starting VM needs an image that is being prefetched, which sources send last."""
     image = await hosts[0].import_image(content)
     early = FetchOrder(
         sha256=image.sha256,
@@ -341,8 +353,10 @@ async def test_who_cannot_wait_joins_a_transfer_that_could(
         async for step in steps:
             if step.wire_bytes:
                 break
-        last = (await _last(hosts[1], urgent))[-1]
+        last = (await _fetch_steps(hosts[1], urgent))[-1]
         assert (last.phase, last.priority) == (TransferPhase.DONE, Priority.BOOT)
-        assert last.wire_bytes < last.total_bytes - (8 << 20), "what had arrived came again"
+        assert last.wire_bytes < last.total_bytes - (8 << 20), (
+            "received chunks were transferred again"
+        )
         phases = {step.phase async for step in steps}
         assert TransferPhase.DONE in phases and TransferPhase.CANCELLED not in phases

@@ -1,4 +1,4 @@
-"""No spelling of an inner address is taken for a public one. Nothing here connects to any."""
+"""No notation of a non-public address passes as public. These tests open no connections."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from blixard.model.errors import BlixardError, Code
         *("2002:7f00:1::1", "2002:a9fe:a14::", "2002:808:808::1"),
     ],
 )
-def test_refused(address: str) -> None:
+def test_non_public_address_is_refused(address: str) -> None:
     assert not is_permitted(address)
 
 
@@ -30,11 +30,11 @@ def test_refused(address: str) -> None:
     "address",
     ["8.8.8.8", "2606:4700::1111", "::ffff:8.8.8.8", "64:ff9b::808:808"],
 )
-def test_public(address: str) -> None:
+def test_public_address_is_permitted(address: str) -> None:
     assert is_permitted(address)
 
 
-def test_allowed_networks_add_themselves_alone() -> None:
+def test_allowed_networks_permit_only_their_own_addresses() -> None:
     allowed = parse_networks(("10.1.0.0/16", "fd00:1::/64"))
     for address in ("10.1.2.3", "::ffff:10.1.2.3", "64:ff9b::a01:203", "fd00:1::5"):
         assert is_permitted(address, allowed)
@@ -50,8 +50,8 @@ def test_allowed_networks_add_themselves_alone() -> None:
         *("::ffff:127.0.0.1", "::ffff:7f00:1", "169.254.10.20", "64:ff9b::7f00:1"),
     ],
 )
-async def test_a_host_is_judged_as_the_system_reads_it(host: str) -> None:
-    """Numbers and this host's own name: what getaddrinfo answers without asking anybody."""
+async def test_host_is_checked_after_system_resolution(host: str) -> None:
+    """Only numeric hosts and localhost, which getaddrinfo resolves without a DNS query."""
     with pytest.raises(BlixardError) as caught:
         await permitted_addresses(
             host,

@@ -1,4 +1,4 @@
-"""The list as OpenSSH's own tools write it."""
+"""Parsing of known_hosts files, as OpenSSH's tools write them."""
 
 from __future__ import annotations
 
@@ -41,11 +41,13 @@ def accepted(text: str, host: str = "files.example", port: int = 22) -> set[byte
         ("", "files.example", 22, False),
     ],
 )
-def test_lines(line: str, host: str, port: int, found: bool) -> None:
+def test_line_matches_the_right_hosts_and_ports(
+    line: str, host: str, port: int, found: bool
+) -> None:
     assert accepted(line + "\n", host, port) == ({b"key one"} if found else set())
 
 
-def test_a_host_may_have_several_keys_and_lose_one() -> None:
+def test_host_can_have_several_keys_and_revoked_keys() -> None:
     text = f"h {ED} {ONE}\nh {ED} {TWO}\nh ssh-rsa {TWO}\n@revoked * {ED} {ONE}\n"
     known = known_keys(text, "h", 22)
     assert known.accepted == {
@@ -55,7 +57,7 @@ def test_a_host_may_have_several_keys_and_lose_one() -> None:
     assert known.revoked == {b"key one"}
 
 
-def test_as_ssh_keygen_hashes_and_shows_it(tmp_path: Path) -> None:
+def test_hashed_entries_and_fingerprints_match_ssh_keygen(tmp_path: Path) -> None:
     key = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     public = (tmp_path / "key.pub").read_text().split()
@@ -66,7 +68,7 @@ def test_as_ssh_keygen_hashes_and_shows_it(tmp_path: Path) -> None:
     assert "files.example" not in text
     assert accepted(text, port=2222) == {base64.b64decode(public[1])}
     assert accepted(text, port=22) == set()
-    said = subprocess.run(
+    output = subprocess.run(
         ["ssh-keygen", "-l", "-f", key], check=True, capture_output=True, text=True
     )
-    assert fingerprint(base64.b64decode(public[1])) in said.stdout
+    assert fingerprint(base64.b64decode(public[1])) in output.stdout

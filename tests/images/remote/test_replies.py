@@ -1,4 +1,4 @@
-"""What a reply's head means, case by case."""
+"""Classification of HTTP responses by their status and headers."""
 
 from __future__ import annotations
 
@@ -14,42 +14,43 @@ HALF = Position(offset=50, total=100, etag='"a"')
 REST = "bytes 50-99/100"
 
 
-def seen(status: int, at: Position, **headers: str) -> Body | Redirect | Retry:
+def classify(status: int, at: Position, **headers: str) -> Body | Redirect | Retry:
     named = {name.replace("_", "-"): text for name, text in headers.items()}
     return classify_response(status, CIMultiDict(named), at)
 
 
-def test_what_is_asked_for() -> None:
+def test_request_headers_depend_on_the_position() -> None:
     everything = {"Accept-Encoding": "identity"}
     assert START.request_headers() == everything
-    assert Position(offset=5, total=9).request_headers() == everything  # nothing proves the rest
+    # No ETag or hash to validate a range.
+    assert Position(offset=5, total=9).request_headers() == everything
     assert HALF.request_headers() == everything | {"Range": "bytes=50-", "If-Range": '"a"'}
     hashed = Position(offset=5, verified=True)
     assert hashed.request_headers() == everything | {"Range": "bytes=5-"}
 
 
-def test_the_whole_file() -> None:
-    found = seen(200, START, content_length="7", etag='"x"')
+def test_status_200_starts_from_the_beginning() -> None:
+    found = classify(200, START, content_length="7", etag='"x"')
     assert found == Body(position=Position(total=7, etag='"x"'))
-    weak = seen(200, START, content_length="7", etag='W/"x"')
+    weak = classify(200, START, content_length="7", etag='W/"x"')
     assert weak == Body(position=Position(total=7))
-    assert seen(200, HALF, content_length="9") == Body(position=Position(total=9))
+    assert classify(200, HALF, content_length="9") == Body(position=Position(total=9))
 
 
 def test_a_file_of_unknown_length_needs_a_hash() -> None:
     for headers in ({}, {"content_length": "5", "transfer_encoding": "chunked"}):
-        assert seen(200, HASHED, **headers) == Body(position=HASHED)
+        assert classify(200, HASHED, **headers) == Body(position=HASHED)
         with pytest.raises(BlixardError) as caught:
-            seen(200, START, **headers)
+            classify(200, START, **headers)
         assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "sha256")
 
 
 @pytest.mark.parametrize("length", ["50", None])
-def test_the_rest(length: str | None) -> None:
+def test_matching_range_response_continues_the_download(length: str | None) -> None:
     headers = {"content_range": REST} | ({} if length is None else {"content_length": length})
-    assert seen(206, HALF, **headers) == Body(position=HALF)
-    assert seen(206, HALF, **headers, etag='"a"') == Body(position=HALF)
-    shorter = seen(206, HALF, content_range="bytes 50-60/100")
+    assert classify(206, HALF, **headers) == Body(position=HALF)
+    assert classify(206, HALF, **headers, etag='"a"') == Body(position=HALF)
+    shorter = classify(206, HALF, content_range="bytes 50-60/100")
     assert shorter == Body(position=HALF)
 
 
@@ -68,17 +69,17 @@ def test_the_rest(length: str | None) -> None:
         {"content_range": REST, "etag": '"b"'},
     ],
 )
-def test_a_wrong_rest_is_not_joined(headers: dict[str, str]) -> None:
-    found = seen(206, HALF, **headers)
+def test_mismatching_range_response_restarts_the_download(headers: dict[str, str]) -> None:
+    found = classify(206, HALF, **headers)
     assert isinstance(found, Retry) and found.restart
 
 
-def test_redirects_and_what_may_pass() -> None:
-    assert seen(307, START, location="/b") == Redirect("/b")
+def test_redirects_and_retryable_statuses_are_recognized() -> None:
+    assert classify(307, START, location="/b") == Redirect("/b")
     for status in (429, 500, 503):
-        found = seen(status, HALF)
+        found = classify(status, HALF)
         assert isinstance(found, Retry) and not found.restart
-    gone = seen(416, HALF)
+    gone = classify(416, HALF)
     assert isinstance(gone, Retry) and gone.restart
 
 
@@ -98,7 +99,7 @@ def test_redirects_and_what_may_pass() -> None:
         (200, {"content_length": "9, 9"}, Code.FAILED_PRECONDITION),
     ],
 )
-def test_final_refusals(status: int, headers: dict[str, str], code: Code) -> None:
+def test_permanent_failures_raise(status: int, headers: dict[str, str], code: Code) -> None:
     with pytest.raises(BlixardError) as caught:
-        seen(status, START, **headers)
+        classify(status, START, **headers)
     assert (caught.value.code, caught.value.field) == (code, "url")

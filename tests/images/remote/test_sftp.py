@@ -1,4 +1,4 @@
-"""Against OpenSSH's server, one that lies, and ones that are none."""
+"""SFTP downloads from OpenSSH's server, from a faulty server, and from non-SSH servers."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
 
 @pytest.fixture
 async def store(tmp_path: Path) -> AsyncIterator[ImageStore]:
-    """Checked in the end: no partial file stays, no space is reserved, no descriptor is open."""
+    """A store that must have no partial files and no reservations at the end of the test."""
     store = ImageStore(tmp_path / "store", max_bytes=64 << 20)
     await store.open()
     yield store
@@ -64,8 +64,8 @@ def source(tmp_path: Path) -> Path:
     return path
 
 
-class Place:
-    """A fetcher with a list of known hosts, and URLs on a server."""
+class SftpSetup:
+    """Creates downloaders with a known_hosts file, and URLs on the test server."""
 
     def __init__(self, root: Path, store: ImageStore, server: Sshd) -> None:
         self.known = root / "known_hosts"
@@ -92,27 +92,32 @@ class Place:
 
 
 @pytest.fixture
-def place(tmp_path: Path, store: ImageStore, server: Sshd) -> Place:
-    return Place(tmp_path, store, server)
+def remote(tmp_path: Path, store: ImageStore, server: Sshd) -> SftpSetup:
+    return SftpSetup(tmp_path, store, server)
 
 
-# --- the plain case, and broken connections
+# --- Successful downloads and broken connections
 
 
-async def test_the_plain_case(place: Place, source: Path) -> None:
-    told: list[tuple[int, int | None]] = []
-    stored = await place.fetcher().fetch(
-        place.url(source), progress=lambda *done: told.append(done)
+async def test_download_stores_the_file_and_reports_progress(
+    remote: SftpSetup, source: Path
+) -> None:
+    progress_reports: list[tuple[int, int | None]] = []
+    stored = await remote.fetcher().fetch(
+        remote.url(source), progress=lambda *done: progress_reports.append(done)
     )
     assert (stored.sha256, stored.size_bytes) == (SHA, len(CONTENT))
-    assert place.store.path(SHA).read_bytes() == CONTENT
-    assert told[0] == (0, len(CONTENT)) and told[-1] == (len(CONTENT), len(CONTENT))
-    assert told == sorted(told)
+    assert remote.store.path(SHA).read_bytes() == CONTENT
+    assert progress_reports[0] == (0, len(CONTENT)) and progress_reports[-1] == (
+        len(CONTENT),
+        len(CONTENT),
+    )
+    assert progress_reports == sorted(progress_reports)
 
 
 @pytest.mark.parametrize("sha256", [SHA, ""])
 async def test_a_broken_connection_is_resumed_where_the_hash_is_known(
-    place: Place, source: Path, sha256: str
+    remote: SftpSetup, source: Path, sha256: str
 ) -> None:
     arrived = 0
 
@@ -120,32 +125,34 @@ async def test_a_broken_connection_is_resumed_where_the_hash_is_known(
         nonlocal arrived
         if done and not arrived:
             arrived = done
-            between.cut()
+            relay.cut()
 
-    async with proxy(place.server.port) as between:
-        place.known.write_text(place.server.known_hosts_line(between.port))
-        stored = await place.fetcher().fetch(
-            place.url(source, between.port), expected_sha256=sha256, progress=cut
+    async with proxy(remote.server.port) as relay:
+        remote.known.write_text(remote.server.known_hosts_line(relay.port))
+        stored = await remote.fetcher().fetch(
+            remote.url(source, relay.port), expected_sha256=sha256, progress=cut
         )
     assert stored.sha256 == SHA
-    assert between.connections == 2
+    assert relay.connections == 2
     assert arrived >= 1 << 20
     if sha256:
-        assert between.bytes_forwarded[-1] < len(CONTENT) - arrived + 200_000
+        assert relay.bytes_forwarded[-1] < len(CONTENT) - arrived + 200_000
     else:
-        assert between.bytes_forwarded[-1] > len(CONTENT)
+        assert relay.bytes_forwarded[-1] > len(CONTENT)
 
 
-async def test_a_connection_that_keeps_breaking_is_given_up(place: Place, source: Path) -> None:
-    async with proxy(place.server.port, *[100] * 9) as between:
-        place.known.write_text(place.server.known_hosts_line(between.port))
-        message = await place.refusal(place.url(source, between.port))
-        assert "given up after 0 bytes" in message
-        assert between.connections == LIMITS.failures + 1
+async def test_a_connection_that_keeps_breaking_is_given_up(
+    remote: SftpSetup, source: Path
+) -> None:
+    async with proxy(remote.server.port, *[100] * 9) as relay:
+        remote.known.write_text(remote.server.known_hosts_line(relay.port))
+        message = await remote.refusal(remote.url(source, relay.port))
+        assert "gave up after 0 bytes" in message
+        assert relay.connections == LIMITS.failures + 1
 
 
-async def test_a_file_that_changes_while_it_is_read_is_read_anew(
-    place: Place, source: Path
+async def test_file_that_changes_during_the_download_is_read_again(
+    remote: SftpSetup, source: Path
 ) -> None:
     touched = []
 
@@ -154,156 +161,164 @@ async def test_a_file_that_changes_while_it_is_read_is_read_anew(
             touched.append(done)
             os.utime(source, (1, 1))
 
-    stored = await place.fetcher().fetch(place.url(source), progress=touch)
+    stored = await remote.fetcher().fetch(remote.url(source), progress=touch)
     assert touched
     assert stored.sha256 == SHA
 
 
-# --- who may be connected to, and who is let in
+# --- Address restrictions, host keys and authentication
 
 
-async def test_no_inner_address_without_leave(place: Place, source: Path) -> None:
-    async with proxy(place.server.port) as between:
-        place.known.write_text(place.server.known_hosts_line(between.port))
+async def test_private_address_is_refused_unless_allowed(remote: SftpSetup, source: Path) -> None:
+    async with proxy(remote.server.port) as relay:
+        remote.known.write_text(remote.server.known_hosts_line(relay.port))
         for host in ("127.0.0.1", "[::ffff:127.0.0.1]", "2130706433"):
-            url = place.url(source, between.port).replace("127.0.0.1", host)
-            message = await place.refusal(url, Code.PERMISSION_DENIED, allowed="10.0.0.0/8")
+            url = remote.url(source, relay.port).replace("127.0.0.1", host)
+            message = await remote.refusal(url, Code.PERMISSION_DENIED, allowed="10.0.0.0/8")
             assert "images.allow_addresses" in message
-        assert between.connections == 0
+        assert relay.connections == 0
 
 
-async def test_an_unknown_host_is_named_by_its_fingerprint(place: Place, source: Path) -> None:
-    place.known.write_text("")
-    message = await place.refusal(place.url(source))
-    wanted = fingerprint_of(place.server)
-    assert f"ssh-ed25519 {wanted}" in message
+async def test_an_unknown_host_is_named_by_its_fingerprint(remote: SftpSetup, source: Path) -> None:
+    remote.known.write_text("")
+    message = await remote.refusal(remote.url(source))
+    expected = fingerprint_of(remote.server)
+    assert f"ssh-ed25519 {expected}" in message
     assert "images.sftp_known_hosts_file" in message
 
 
-async def test_another_key_than_the_known_one(place: Place, source: Path, tmp_path: Path) -> None:
+async def test_changed_host_key_is_refused(remote: SftpSetup, source: Path, tmp_path: Path) -> None:
     make_key(tmp_path / "other")
     other = " ".join((tmp_path / "other.pub").read_text().split()[:2])
-    place.known.write_text(f"[127.0.0.1]:{place.server.port} {other}\n")
-    message = await place.refusal(place.url(source))
-    assert "has another" in message and fingerprint_of(place.server) in message
+    remote.known.write_text(f"[127.0.0.1]:{remote.server.port} {other}\n")
+    message = await remote.refusal(remote.url(source))
+    assert "lists a different key" in message and fingerprint_of(remote.server) in message
 
 
-async def test_only_another_type_of_key_is_known(
-    place: Place, source: Path, tmp_path: Path
+async def test_host_key_of_an_unknown_type_is_refused(
+    remote: SftpSetup, source: Path, tmp_path: Path
 ) -> None:
     make_key(tmp_path / "rsa", "rsa")
     other = " ".join((tmp_path / "rsa.pub").read_text().split()[:2])
-    place.known.write_text(f"[127.0.0.1]:{place.server.port} {other}\n")
-    assert "no host key of a type" in await place.refusal(place.url(source))
+    remote.known.write_text(f"[127.0.0.1]:{remote.server.port} {other}\n")
+    assert "has no key of a type" in await remote.refusal(remote.url(source))
 
 
-async def test_a_revoked_key(place: Place, source: Path) -> None:
-    place.known.write_text(
-        place.server.known_hosts_line() + f"@revoked * {place.server.host_key}\n"
+async def test_revoked_host_key_is_refused(remote: SftpSetup, source: Path) -> None:
+    remote.known.write_text(
+        remote.server.known_hosts_line() + f"@revoked * {remote.server.host_key}\n"
     )
-    assert "revoked" in await place.refusal(place.url(source))
+    assert "revoked" in await remote.refusal(remote.url(source))
 
 
-async def test_an_rsa_host_key(
-    place: Place, source: Path, tmp_path_factory: pytest.TempPathFactory
+async def test_rsa_host_key_is_accepted(
+    remote: SftpSetup, source: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     with sshd(tmp_path_factory.mktemp("rsa"), key_kind="rsa") as server:
-        place.known.write_text(server.known_hosts_line())
-        place.access = SftpCredentials(known_hosts_file=place.known, key_file=server.key_file)
-        assert (await place.fetcher().fetch(place.url(source, server.port))).sha256 == SHA
+        remote.known.write_text(server.known_hosts_line())
+        remote.access = SftpCredentials(known_hosts_file=remote.known, key_file=server.key_file)
+        assert (await remote.fetcher().fetch(remote.url(source, server.port))).sha256 == SHA
 
 
-async def test_a_key_that_is_not_let_in(place: Place, source: Path, tmp_path: Path) -> None:
+async def test_rejected_login_is_reported(remote: SftpSetup, source: Path, tmp_path: Path) -> None:
     key = make_key(tmp_path / "stranger")
-    place.access = SftpCredentials(known_hosts_file=place.known, key_file=key)
-    message = await place.refusal(place.url(source))
-    assert f"does not let {place.server.user} in" in message
+    remote.access = SftpCredentials(known_hosts_file=remote.known, key_file=key)
+    message = await remote.refusal(remote.url(source))
+    assert f"rejected the login of {remote.server.user}" in message
 
 
 @pytest.mark.parametrize("missing", ["known_hosts_file", "key_file"])
-async def test_without_settings_there_is_no_sftp(place: Place, source: Path, missing: str) -> None:
-    access = {"known_hosts_file": place.known, "key_file": place.server.key_file, missing: None}
-    message = await place.refusal(place.url(source), sftp=SftpCredentials(**access))
+async def test_sftp_requires_both_settings(remote: SftpSetup, source: Path, missing: str) -> None:
+    access = {"known_hosts_file": remote.known, "key_file": remote.server.key_file, missing: None}
+    message = await remote.refusal(remote.url(source), sftp=SftpCredentials(**access))
     assert "images.sftp_known_hosts_file" in message and "images.sftp_key_file" in message
 
 
-async def test_files_that_cannot_be_used(place: Place, source: Path, tmp_path: Path) -> None:
-    async def said(**fields: Path) -> str:
-        given = {"known_hosts_file": place.known, "key_file": place.server.key_file} | fields
-        return await place.refusal(place.url(source), sftp=SftpCredentials(**given))
+async def test_unusable_key_and_known_hosts_files_are_reported(
+    remote: SftpSetup, source: Path, tmp_path: Path
+) -> None:
+    async def refusal_with(**fields: Path) -> str:
+        options = {"known_hosts_file": remote.known, "key_file": remote.server.key_file} | fields
+        return await remote.refusal(remote.url(source), sftp=SftpCredentials(**options))
 
-    assert "is not there" in await said(known_hosts_file=tmp_path / "none")
-    assert "is not there" in await said(known_hosts_file=tmp_path)
-    assert "cannot be read" in await said(key_file=tmp_path / "none")
-    assert "not a regular file" in await said(key_file=tmp_path)
+    assert "does not exist" in await refusal_with(known_hosts_file=tmp_path / "none")
+    assert "does not exist" in await refusal_with(known_hosts_file=tmp_path)
+    assert "cannot be read" in await refusal_with(key_file=tmp_path / "none")
+    assert "not a regular file" in await refusal_with(key_file=tmp_path)
     junk = tmp_path / "junk"
     junk.write_text("-----BEGIN OPENSSH PRIVATE KEY-----\nSECRET\n")
     junk.chmod(0o600)
-    message = await said(key_file=junk)
-    assert "no private key that can be used" in message and "SECRET" not in message
+    message = await refusal_with(key_file=junk)
+    assert "is not a usable private key" in message and "SECRET" not in message
     locked = make_key(tmp_path / "locked", passphrase="SECRET")
-    assert "passphrase" in await said(key_file=locked)
+    assert "passphrase" in await refusal_with(key_file=locked)
     open_key = make_key(tmp_path / "open")
     open_key.chmod(0o640)
-    assert "chmod 0600" in await said(key_file=open_key)
+    assert "chmod 0600" in await refusal_with(key_file=open_key)
 
 
-async def test_without_the_extra(
-    place: Place, source: Path, monkeypatch: pytest.MonkeyPatch
+async def test_missing_paramiko_is_reported(
+    remote: SftpSetup, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(sys.modules, "paramiko", None)
     monkeypatch.delitem(sys.modules, "blixard.images.remote.ssh_session", raising=False)
     monkeypatch.delattr(blixard.images.remote, "ssh_session", raising=False)
-    assert "pip install paramiko" in await place.refusal(place.url(source))
+    assert "pip install paramiko" in await remote.refusal(remote.url(source))
 
 
-# --- what a path may lead to
+# --- Remote paths and their content
 
 
-async def test_what_is_no_file(place: Place, tmp_path: Path) -> None:
+async def test_only_existing_regular_files_are_downloaded(
+    remote: SftpSetup, tmp_path: Path
+) -> None:
     os.mkfifo(tmp_path / "fifo")
     for path in (tmp_path, tmp_path / "fifo", Path("/dev/zero")):
         async with asyncio.timeout(60):
-            assert "not a regular file" in await place.refusal(place.url(path))
-    assert "no such file" in await place.refusal(place.url(tmp_path / "none"), Code.NOT_FOUND)
+            assert "not a regular file" in await remote.refusal(remote.url(path))
+    assert "no such file" in await remote.refusal(remote.url(tmp_path / "none"), Code.NOT_FOUND)
 
 
-async def test_a_wrong_hash_and_a_strange_format(place: Place, source: Path) -> None:
+async def test_wrong_hash_and_unsupported_format_are_refused(
+    remote: SftpSetup, source: Path
+) -> None:
     with pytest.raises(BlixardError) as caught:
-        await place.fetcher().fetch(place.url(source), expected_sha256="0" * 64)
+        await remote.fetcher().fetch(remote.url(source), expected_sha256="0" * 64)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "sha256")
     source.write_bytes(b"KDMV" + CONTENT)
     with pytest.raises(BlixardError, match="VMDK"):
-        await place.fetcher().fetch(place.url(source))
+        await remote.fetcher().fetch(remote.url(source))
 
 
-async def test_larger_than_the_store(place: Place, tmp_path: Path) -> None:
+async def test_file_larger_than_the_store_is_refused(remote: SftpSetup, tmp_path: Path) -> None:
     big = tmp_path / "big.raw"
     big.touch()
     os.truncate(big, 1 << 40)
     with pytest.raises(BlixardError) as caught:
-        await place.fetcher().fetch(place.url(big))
+        await remote.fetcher().fetch(remote.url(big))
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
 
 
-# --- a full disk at each step
+# --- A full disk at each step
 
 
-async def test_a_full_disk_at_the_start(small_disk: Path, place: Place, source: Path) -> None:
-    await full(place, small_disk, source, before=0)
+async def test_disk_full_at_the_start_fails_cleanly(
+    small_disk: Path, remote: SftpSetup, source: Path
+) -> None:
+    await check_full_disk(remote, small_disk, source, before=0)
 
 
 @pytest.mark.parametrize("arrived", [1, 1 << 20, 2 << 20])
-async def test_a_disk_that_fills_up_on_the_way(
-    small_disk: Path, place: Place, source: Path, arrived: int
+async def test_disk_full_during_the_download_fails_cleanly(
+    small_disk: Path, remote: SftpSetup, source: Path, arrived: int
 ) -> None:
     source.write_bytes(CONTENT[: 3 << 20])
-    await full(place, small_disk, source, before=arrived)
+    await check_full_disk(remote, small_disk, source, before=arrived)
 
 
 @pytest.mark.parametrize("call", ["fsync", "link", "mkdir"])
-async def test_a_disk_that_is_full_at_the_end(
-    place: Place, source: Path, monkeypatch: pytest.MonkeyPatch, call: str
+async def test_disk_full_at_the_commit_fails_cleanly(
+    remote: SftpSetup, source: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     def no_space(*_: object, **__: object) -> None:
         raise OSError(28, os.strerror(28))
@@ -311,14 +326,14 @@ async def test_a_disk_that_is_full_at_the_end(
     with monkeypatch.context() as patch:
         patch.setattr(os, call, no_space)
         with pytest.raises(BlixardError, match="is full") as caught:
-            await place.fetcher().fetch(place.url(source))
+            await remote.fetcher().fetch(remote.url(source))
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
-    assert await place.store.list() == ()
-    assert (await place.fetcher().fetch(place.url(source))).sha256 == SHA
+    assert await remote.store.list() == ()
+    assert (await remote.fetcher().fetch(remote.url(source))).sha256 == SHA
 
 
-async def full(place: Place, disk: Path, source: Path, *, before: int) -> None:
-    """Something else fills the disk when so much has arrived; nothing of the import stays."""
+async def check_full_disk(remote: SftpSetup, disk: Path, source: Path, *, before: int) -> None:
+    """Fill the disk after `before` bytes have arrived, and check that the import leaves nothing."""
     store = ImageStore(disk / "store")
     await store.open()
     ballast = disk / "ballast"
@@ -331,51 +346,55 @@ async def full(place: Place, disk: Path, source: Path, *, before: int) -> None:
 
     if before == 0:
         fill(0, None)
-    place.store = store
+    remote.store = store
     with pytest.raises(BlixardError) as caught:
-        await place.fetcher().fetch(place.url(source), progress=fill)
+        await remote.fetcher().fetch(remote.url(source), progress=fill)
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
     assert [path for path in disk.rglob("*") if path.is_file()] == [ballast]
 
 
-# --- servers that lie, and callers that leave
+# --- Faulty servers and cancellation
 
 
 @pytest.mark.parametrize(
-    ("how", "code", "said"),
+    ("behaviour", "code", "message"),
     [
         (Behaviour(CONTENT, part=1000), None, ""),
         (Behaviour(CONTENT, size=len(CONTENT) - 10), Code.INVALID_ARGUMENT, "expected"),
-        (Behaviour(CONTENT, size=len(CONTENT) + 1), Code.FAILED_PRECONDITION, "sent less"),
+        (
+            Behaviour(CONTENT, size=len(CONTENT) + 1),
+            Code.FAILED_PRECONDITION,
+            "sent fewer bytes than it announced",
+        ),
         (Behaviour(CONTENT, size=1 << 62), Code.RESOURCE_EXHAUSTED, "is full"),
         (Behaviour(CONTENT, size=None), None, ""),
         (Behaviour(CONTENT, mode=None), None, ""),
         (Behaviour(CONTENT, mode=0o020644), Code.FAILED_PRECONDITION, "not a regular file"),
-        (Behaviour(CONTENT, stall_at=CUT), Code.FAILED_PRECONDITION, "fell silent"),
+        (Behaviour(CONTENT, stall_at=CUT), Code.FAILED_PRECONDITION, "stopped responding"),
     ],
     ids=["short", "understated", "overstated", "huge", "sizeless", "modeless", "device", "stall"],
 )
-async def test_a_server_that_lies(
-    place: Place, tmp_path: Path, how: Behaviour, code: Code | None, said: str
+async def test_faulty_server_is_tolerated_or_reported(
+    remote: SftpSetup, tmp_path: Path, behaviour: Behaviour, code: Code | None, message: str
 ) -> None:
-    with sftp_server(how, make_key(tmp_path / "host")) as server:
-        place.known.write_text(server.known)
-        limits = replace(LIMITS, idle_seconds=0.5) if how.stall_at is not None else LIMITS
-        fetcher = place.fetcher(limits=limits)
-        work = fetcher.fetch(place.url(Path("/x"), server.port), expected_sha256=SHA)
+    with sftp_server(behaviour, make_key(tmp_path / "host")) as server:
+        remote.known.write_text(server.known)
+        limits = replace(LIMITS, idle_seconds=0.5) if behaviour.stall_at is not None else LIMITS
+        fetcher = remote.fetcher(limits=limits)
+        work = fetcher.fetch(remote.url(Path("/x"), server.port), expected_sha256=SHA)
         if code is None:
             assert (await work).sha256 == SHA
             return
-        with pytest.raises(BlixardError, match=said) as caught:
+        with pytest.raises(BlixardError, match=message) as caught:
             await work
         assert caught.value.code is code
 
 
-async def test_a_file_of_unknown_length_needs_its_hash(place: Place, tmp_path: Path) -> None:
+async def test_a_file_of_unknown_length_needs_its_hash(remote: SftpSetup, tmp_path: Path) -> None:
     with sftp_server(Behaviour(CONTENT, size=None), make_key(tmp_path / "host")) as server:
-        place.known.write_text(server.known)
+        remote.known.write_text(server.known)
         with pytest.raises(BlixardError) as caught:
-            await place.fetcher().fetch(place.url(Path("/x"), server.port))
+            await remote.fetcher().fetch(remote.url(Path("/x"), server.port))
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "sha256")
 
 
@@ -391,48 +410,50 @@ async def test_a_file_of_unknown_length_needs_its_hash(place: Place, tmp_path: P
     ],
     ids=["silent", "http", "hello", "packet", "chatter", "old"],
 )
-async def test_what_is_no_ssh(place: Place, first: bytes) -> None:
+async def test_non_ssh_server_fails_without_echoing_its_output(
+    remote: SftpSetup, first: bytes
+) -> None:
     limits = DownloadLimits(connect_seconds=0.5, failures=0)
     with raw_server(first) as port:
-        message = await place.refusal(place.url(Path("/x"), port), limits=limits)
+        message = await remote.refusal(remote.url(Path("/x"), port), limits=limits)
     assert "SECRET" not in message
 
 
-async def test_a_caller_that_leaves_ends_the_connection(place: Place, tmp_path: Path) -> None:
+async def test_cancellation_closes_the_connection(remote: SftpSetup, tmp_path: Path) -> None:
     arrived = asyncio.Event()
-    how = Behaviour(CONTENT, stall_at=CUT)
+    behaviour = Behaviour(CONTENT, stall_at=CUT)
     patient = DownloadLimits(connect_seconds=60.0, idle_seconds=600.0)
-    with sftp_server(how, make_key(tmp_path / "host")) as server:
-        async with proxy(server.port) as between, asyncio.timeout(60):
-            place.known.write_text(server.known.replace(str(server.port), str(between.port)))
+    with sftp_server(behaviour, make_key(tmp_path / "host")) as server:
+        async with proxy(server.port) as relay, asyncio.timeout(60):
+            remote.known.write_text(server.known.replace(str(server.port), str(relay.port)))
             fetching = asyncio.get_running_loop().create_task(
-                place.fetcher(limits=patient).fetch(
-                    place.url(Path("/x"), between.port), progress=lambda *_: arrived.set()
+                remote.fetcher(limits=patient).fetch(
+                    remote.url(Path("/x"), relay.port), progress=lambda *_: arrived.set()
                 )
             )
             await arrived.wait()
             fetching.cancel()
             await asyncio.wait({fetching})
             assert fetching.cancelled()
-            await between.finished.wait()
-    assert not [name for name in os.listdir("/proc/self/task") if _is_ours(name)]
+            await relay.finished.wait()
+    assert not [name for name in os.listdir("/proc/self/task") if _is_sftp_thread(name)]
 
 
-async def test_a_caller_that_leaves_during_the_handshake(place: Place) -> None:
+async def test_cancellation_works_during_the_handshake(remote: SftpSetup) -> None:
     patient = DownloadLimits(connect_seconds=600.0)
     with raw_server(b"SSH-2.0-x\r\n") as port:
-        async with proxy(port) as between, asyncio.timeout(60):
-            place.known.write_text(place.server.known_hosts_line(between.port))
+        async with proxy(port) as relay, asyncio.timeout(60):
+            remote.known.write_text(remote.server.known_hosts_line(relay.port))
             fetching = asyncio.get_running_loop().create_task(
-                place.fetcher(limits=patient).fetch(place.url(Path("/x"), between.port))
+                remote.fetcher(limits=patient).fetch(remote.url(Path("/x"), relay.port))
             )
-            await between.started.wait()
+            await relay.started.wait()
             fetching.cancel()
             await asyncio.wait({fetching})
             assert fetching.cancelled()
 
 
-def _is_ours(task: str) -> bool:
+def _is_sftp_thread(task: str) -> bool:
     try:
         return Path(f"/proc/self/task/{task}/comm").read_text().startswith("sftp")
     except (FileNotFoundError, ProcessLookupError):

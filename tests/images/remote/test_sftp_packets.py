@@ -1,4 +1,4 @@
-"""Short, late, false and endless replies."""
+"""The SFTP packet decoder and read-ahead, with short, reordered and invalid replies."""
 
 from __future__ import annotations
 
@@ -29,33 +29,33 @@ def status(id_: int, code: int) -> sftp.Packet:
 @pytest.mark.parametrize("stop", [len(CONTENT), None])
 @pytest.mark.parametrize("offset", [0, 12345, len(CONTENT)])
 @pytest.mark.parametrize("seed", range(3))
-def test_any_order_and_any_shortness_give_the_content(
+def test_reordered_and_short_replies_give_the_content(
     stop: int | None, offset: int, seed: int
 ) -> None:
-    draw = random.Random(seed)
-    ahead = sftp.ReadAhead(offset, stop)
-    asked: list[tuple[int, int, int]] = []
+    rng = random.Random(seed)
+    read_ahead = sftp.ReadAhead(offset, stop)
+    requested: list[tuple[int, int, int]] = []
     got = b""
-    while not ahead.is_done:
-        asked += ahead.next_requests()
-        assert len(asked) <= sftp.READ_AHEAD_REQUESTS
-        id_, at, length = asked.pop(draw.randrange(len(asked)))
-        part = CONTENT[at : at + draw.choice([length, length, draw.randint(1, length)])]
-        ahead.on_reply(data(id_, part) if part else status(id_, sftp.EOF))
-        got += b"".join(ahead.take_data())
-        if ahead.ended:
+    while not read_ahead.is_done:
+        requested += read_ahead.next_requests()
+        assert len(requested) <= sftp.READ_AHEAD_REQUESTS
+        id_, at, length = requested.pop(rng.randrange(len(requested)))
+        part = CONTENT[at : at + rng.choice([length, length, rng.randint(1, length)])]
+        read_ahead.on_reply(data(id_, part) if part else status(id_, sftp.EOF))
+        got += b"".join(read_ahead.take_data())
+        if read_ahead.ended:
             break
     assert got == CONTENT[offset:]
 
 
-def test_an_early_end_is_an_end() -> None:
-    ahead = sftp.ReadAhead(0, 10 * sftp.READ_BYTES)
-    first, second, *_ = ahead.next_requests()
-    ahead.on_reply(status(second[0], sftp.EOF))
-    assert list(ahead.take_data()) == []
-    ahead.on_reply(data(first[0], b"x" * sftp.READ_BYTES))
-    assert b"".join(ahead.take_data()) == b"x" * sftp.READ_BYTES
-    assert ahead.is_done and list(ahead.next_requests()) == []
+def test_early_eof_ends_the_read() -> None:
+    read_ahead = sftp.ReadAhead(0, 10 * sftp.READ_BYTES)
+    first, second, *_ = read_ahead.next_requests()
+    read_ahead.on_reply(status(second[0], sftp.EOF))
+    assert list(read_ahead.take_data()) == []
+    read_ahead.on_reply(data(first[0], b"x" * sftp.READ_BYTES))
+    assert b"".join(read_ahead.take_data()) == b"x" * sftp.READ_BYTES
+    assert read_ahead.is_done and list(read_ahead.next_requests()) == []
 
 
 @pytest.mark.parametrize(
@@ -71,22 +71,22 @@ def test_an_early_end_is_an_end() -> None:
         sftp.Packet(sftp.HANDLE, 1001, b"\0\0\0\0"),
     ],
 )
-def test_what_is_no_answer(packet: sftp.Packet) -> None:
-    ahead = sftp.ReadAhead(0, None)
-    assert next(iter(ahead.next_requests()))[0] == 1001
+def test_invalid_reply_is_a_protocol_error(packet: sftp.Packet) -> None:
+    read_ahead = sftp.ReadAhead(0, None)
+    assert next(iter(read_ahead.next_requests()))[0] == 1001
     with pytest.raises(sftp.ProtocolError):
-        ahead.on_reply(packet)
+        read_ahead.on_reply(packet)
 
 
-def test_a_second_answer_is_refused() -> None:
-    ahead = sftp.ReadAhead(0, None)
-    _, second, *_ = ahead.next_requests()
-    ahead.on_reply(data(second[0], b"x"))
+def test_duplicate_reply_is_refused() -> None:
+    read_ahead = sftp.ReadAhead(0, None)
+    _, second, *_ = read_ahead.next_requests()
+    read_ahead.on_reply(data(second[0], b"x"))
     with pytest.raises(sftp.ProtocolError):
-        ahead.on_reply(data(second[0], b"y"))
+        read_ahead.on_reply(data(second[0], b"y"))
 
 
-def test_packets_come_in_any_pieces() -> None:
+def test_packets_are_decoded_from_any_fragmentation() -> None:
     stream = reply(sftp.DATA, 7, b"abc") + reply(sftp.STATUS, 8, b"\0\0\0\1")
     for size in (1, 3, len(stream)):
         packets = sftp.PacketDecoder()
@@ -102,7 +102,7 @@ def test_an_impossible_length_is_refused_at_once(length: int) -> None:
         list(sftp.PacketDecoder().feed(struct.pack(">I", length)))
 
 
-def test_attributes() -> None:
+def test_attributes_are_decoded() -> None:
     payload = struct.pack(">IQIIIII", 1 | 2 | 4 | 8, 1 << 40, 1, 2, 0o100644, 5, 6)
     assert sftp.decode_attributes(sftp.Packet(sftp.ATTRS, 1, payload)) == sftp.Attributes(
         size=1 << 40, mode=0o100644, modified=6

@@ -35,7 +35,7 @@ SECRET = "hunter2"
         "https://host/" + "a" * 4096,
     ],
 )
-def test_refused_without_repeating_it(text: str) -> None:
+def test_invalid_url_is_refused_without_echoing_secrets(text: str) -> None:
     with pytest.raises(BlixardError) as caught:
         parse_url(text)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "url")
@@ -51,7 +51,7 @@ def test_refused_without_repeating_it(text: str) -> None:
         "https://10.0.0.1/~a@b",
     ],
 )
-def test_taken_as_spelled(text: str) -> None:
+def test_valid_url_is_kept_unchanged(text: str) -> None:
     assert str(parse_url(text)) == text
 
 
@@ -59,7 +59,7 @@ def test_the_scheme_may_be_in_capitals_and_a_fragment_is_dropped() -> None:
     assert str(parse_url("HTTPS://host/a#b")) == "https://host/a"
 
 
-def test_the_query_is_shown_to_nobody() -> None:
+def test_query_is_redacted() -> None:
     assert redact_url(parse_url(f"https://host/a?token={SECRET}")) == "https://host/a"
 
 
@@ -72,7 +72,7 @@ def test_the_query_is_shown_to_nobody() -> None:
         ("https://other:444/b", "https://other:444/b"),
     ],
 )
-def test_redirects(location: str, target: str) -> None:
+def test_redirect_is_resolved_against_the_url(location: str, target: str) -> None:
     assert str(redirect_target(URL("https://host/a/b"), location)) == target
 
 
@@ -86,7 +86,7 @@ def test_redirects(location: str, target: str) -> None:
         "https://[::1/",
     ],
 )
-def test_redirects_not_followed(location: str) -> None:
+def test_unsafe_redirect_is_refused(location: str) -> None:
     with pytest.raises(BlixardError) as caught:
         redirect_target(URL(f"https://host/a?token={SECRET}"), location)
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "url")

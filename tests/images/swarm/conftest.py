@@ -1,4 +1,4 @@
-"""Nodes with stores of their own that fetch images from each other."""
+"""Nodes with their own stores that fetch images from each other."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from tests.support.images.swarm_network import SwarmNetwork
 
 
 class Lab:
-    """Swarms by name, an image, and what joins them."""
+    """A test image, and a simulated network of nodes that exchange it."""
 
     def __init__(self, path: Path, kind: HashKind = HashKind.BLAKE3) -> None:
         self.path = path
-        self.board = SwarmNetwork()
+        self.network = SwarmNetwork()
         random_bytes = random.Random(7).randbytes
         self.content = b"".join(
             [
@@ -37,24 +37,24 @@ class Lab:
         self.manifest: Manifest = chunker.finish(hashlib.sha256(self.content).hexdigest())
 
     def add(self, node: str) -> Swarm:
-        """A node with an empty store."""
+        """Add a node with an empty store."""
         root = self.path / node
         Layout(root).create_directories()
-        swarm = self.board.swarms[node] = Swarm(root, node, self.board.dial_from(node))
+        swarm = self.network.swarms[node] = Swarm(root, node, self.network.dial_from(node))
         return swarm
 
-    def add_holder(self, node: str) -> Swarm:
-        """A node that has the image."""
+    def add_seed(self, node: str) -> Swarm:
+        """Add a node that has the complete image."""
         swarm = self.add(node)
-        arriving = open_incoming(self.path / node, self.manifest)
-        for index in arriving.missing():
-            arriving.put(index, self.content[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])
-        arriving.finish()
-        arriving.close()
+        incoming = open_incoming(self.path / node, self.manifest)
+        for index in incoming.missing():
+            incoming.put(index, self.content[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])
+        incoming.finish()
+        incoming.close()
         return swarm
 
     def order(self, *holders: str, others: tuple[str, ...] = ()) -> FetchOrder:
-        """An order for the image."""
+        """Return a fetch order for the image."""
         return FetchOrder(
             sha256=self.manifest.sha256,
             size_bytes=self.manifest.size_bytes,
@@ -70,7 +70,7 @@ class Lab:
 
 @pytest.fixture
 def lab(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Lab]:
-    """Its parameter, if any, is the kind of manifest."""
+    """The optional parameter is the hash kind of the manifest."""
     lab = Lab(tmp_path, getattr(request, "param", HashKind.BLAKE3))
     yield lab
-    lab.board.close()
+    lab.network.close()

@@ -1,8 +1,8 @@
-"""A swarm on a simulated network: the real decisions of many nodes, with no bytes and no clock.
+"""A swarm on a simulated network: the real planning code of many nodes, without data or a clock.
 
-Time is in seconds, a rate in pieces a second. A node sends one piece after another, in turn to each
-that has asked for some, and receives them one after another. What is said takes `DELAY_SECONDS`,
-and news of pieces waits for a short time to go with others, as on a real link.
+Times are in seconds, and rates in pieces per second. A node sends one piece at a time, round robin
+to the nodes that requested pieces, and receives one piece at a time. A message takes
+`DELAY_SECONDS`. Announcements of new pieces are batched briefly, as on a real link.
 """
 
 from __future__ import annotations
@@ -21,70 +21,70 @@ from blixard.images.swarm.planner import RequestPlanner
 from blixard.images.swarm.shared import READERS_MAX
 
 DELAY_SECONDS = 0.001
-NEWS_SECONDS = 0.2
+ANNOUNCE_SECONDS = 0.2
 TICK_SECONDS = 0.5
 STALL_SECONDS = 15.0
-MOST_KNOWN = 50
-"""Others that a node is told of; it hears of more from those who come to it."""
-ON_WIRE = 3
-"""Pieces that the buffers of one connection hold."""
+INITIAL_PEERS = 50
+"""The number of peers that a node knows initially. It learns of more when they connect."""
+MAX_IN_FLIGHT = 3
+"""The number of pieces that the buffers of one connection hold."""
 REST_EVERY_SECONDS = 15.0
 
 
 @dataclass(kw_only=True)
 class Traits:
-    """What is special about a node."""
+    """The bandwidth, location and faults of a node."""
 
     up: float = 10.0
     down: float = 10.0
     joins_at: float = 0.0
     dies_at: float = float("inf")
     region: int = 0
-    lies: bool = False  # says that it has everything, and sends wrong bytes
+    lies: bool = False  # announces all pieces, and sends corrupt data
     stalls_at: float = float("inf")  # sends nothing from then on
-    freezes_at: float = float("inf")  # does nothing from then on, and its connections stay
+    freezes_at: float = float("inf")  # does nothing from then on, but keeps its connections
     thaws_at: float = float("inf")
-    rests: float = 0.0  # its processor is with others so long out of `REST_EVERY_SECONDS`
+    rests: float = 0.0  # seconds without CPU time in each `REST_EVERY_SECONDS`
 
     @property
-    def ends_well(self) -> bool:
-        """Whether it can have the image one day."""
+    def can_finish(self) -> bool:
+        """Whether the node can ever complete the download."""
         frozen = self.freezes_at < self.thaws_at == float("inf")
         return self.dies_at == float("inf") and not frozen
 
 
 @dataclass
-class Lane:
-    """What goes from one node to another."""
+class Channel:
+    """The connection over which one node serves another."""
 
     server: Node
     reader: Node
     queue: deque[int] = field(default_factory=deque)
-    told: int = 0
-    got_told: int = 0
-    turn: int = 0  # when it was last sent to
-    on_wire: int = 0
+    announced: int = 0
+    acknowledged: int = 0
+    turn: int = 0  # the server's turn at the last send
+    in_flight: int = 0
     is_open: bool = True
-    has_news_due: bool = False
+    announcement_due: bool = False
 
 
 class Node:
-    """One node: the image's holder when it is `whole` from the beginning."""
+    """A node. If `is_seed` is true, the node has the complete image from the start."""
 
-    def __init__(self, world: World, name: str, traits: Traits, *, whole: bool) -> None:
+    def __init__(self, world: World, name: str, traits: Traits, *, is_seed: bool) -> None:
         self.world = world
         self.name = name
         self.traits = traits
-        self.whole = whole
-        self.done_at = 0.0 if whole else float("inf")
+        self.is_seed = is_seed
+        self.done_at = 0.0 if is_seed else float("inf")
         self.sent = 0
         self.received = 0
         self.arrived: list[int] = []
-        self.offers = SuperSeeder(world.count) if whole else None
-        self.planner = RequestPlanner(0 if whole else (1 << world.count) - 1, salt=hash_of(name))
+        self.offers = SuperSeeder(world.count) if is_seed else None
+        self.planner = RequestPlanner(0 if is_seed else (1 << world.count) - 1, salt=hash_of(name))
         self.contacts = Contacts((), ())
-        self.serves: dict[str, Lane] = {}
-        self.takes: dict[str, Lane] = {}
+        self.serves: dict[str, Channel] = {}
+        self.sources: dict[str, Channel] = {}
         self.turns = 0
         self.is_sending = False
         self.down_free_at = 0.0
@@ -95,13 +95,13 @@ class Node:
 
     @property
     def frozen_for(self) -> float:
-        """For how long it is frozen from now on."""
+        """The remaining time for which the node is frozen."""
         frozen = self.traits.freezes_at <= self.world.now < self.traits.thaws_at
         return self.traits.thaws_at - self.world.now if frozen else 0.0
 
     @property
     def rests_for(self) -> float:
-        """How long it does nothing from now on."""
+        """The remaining time for which the node is frozen or has no CPU."""
         if self.frozen_for:
             return self.frozen_for
         into = (self.world.now + hash_of(self.name) % 97) % REST_EVERY_SECONDS
@@ -109,14 +109,14 @@ class Node:
 
 
 def hash_of(name: str) -> int:
-    """A number that is the same in each run."""
+    """Return a hash that, unlike `hash`, is the same in each run."""
     return sum(ord(letter) * 31**at for at, letter in enumerate(name)) % 65521
 
 
 class World:
-    """All nodes, the clock and what is going to happen.
+    """All nodes, the simulated clock and the event queue.
 
-    :param count: the pieces of the image.
+    :param count: the number of pieces in the image.
     """
 
     def __init__(self, count: int, seed: int = 0) -> None:
@@ -128,21 +128,21 @@ class World:
         self._events: list[tuple[float, int, Callable[..., None], tuple[object, ...]]] = []
         self._number = 0
 
-    def add(self, name: str, *, whole: bool = False, **traits: float) -> Node:
-        """Put a node in."""
-        node = self.nodes[name] = Node(self, name, Traits(**traits), whole=whole)  # type: ignore[arg-type]
+    def add(self, name: str, *, is_seed: bool = False, **traits: float) -> Node:
+        """Add a node."""
+        node = self.nodes[name] = Node(self, name, Traits(**traits), is_seed=is_seed)  # type: ignore[arg-type]
         return node
 
     def run(self, until: float = 1000.0) -> None:
-        """Let everybody fetch who has not all of it, until they have."""
-        holders = [name for name, node in self.nodes.items() if node.whole]
-        others = [name for name, node in self.nodes.items() if not node.whole]
+        """Run until every node that can complete the download has done so."""
+        holders = [name for name, node in self.nodes.items() if node.is_seed]
+        others = [name for name, node in self.nodes.items() if not node.is_seed]
         for name in others:
             node = self.nodes[name]
-            met = self.random.sample(others, min(len(others), MOST_KNOWN))
-            met = [one for one in met if one != name]
-            node.contacts = Contacts(holders, met)
-            near = [one for one in self.nodes if self.is_near(node, self.nodes[one])]
+            peers = self.random.sample(others, min(len(others), INITIAL_PEERS))
+            peers = [peer for peer in peers if peer != name]
+            node.contacts = Contacts(holders, peers)
+            near = [peer for peer in self.nodes if self.is_near(node, self.nodes[peer])]
             order = FetchOrder(
                 sha256="",
                 size_bytes=0,
@@ -153,22 +153,22 @@ class World:
             own = own_share(name, order, self.count)
             node.planner = RequestPlanner((1 << self.count) - 1, salt=hash_of(name), own_share=own)
             self.at(node.traits.joins_at, self._tick, node)
-        self.left = len([one for one in others if self.nodes[one].traits.ends_well])
+        self.left = len([name for name in others if self.nodes[name].traits.can_finish])
         while self._events and self.left and self.now < until:
             self.now, _, action, arguments = heapq.heappop(self._events)
             action(*arguments)
 
     @staticmethod
-    def is_near(one: Node, other: Node) -> bool:
+    def is_near(node: Node, other: Node) -> bool:
         """Whether two nodes are in one region."""
-        return one.traits.region == other.traits.region
+        return node.traits.region == other.traits.region
 
     def at(self, when: float, action: Callable[..., None], *arguments: object) -> None:
-        """Let something happen."""
+        """Schedule an action."""
         self._number += 1
         heapq.heappush(self._events, (when, self._number, action, arguments))
 
-    # The fetching side, as `fetching.ImageFetch` carries it out.
+    # The fetching side, modelled on `fetching.ImageFetch`.
 
     def _tick(self, node: Node) -> None:
         if not node.planner.missing or not node.is_up:
@@ -177,134 +177,138 @@ class World:
             self.at(self.now + rest, self._tick, node)
             return
         for name in node.contacts.take_due(self.now):
-            self.at(self.now + DELAY_SECONDS, self._meet, node, self.nodes[name])
-        for lane in list(node.takes.values()):
-            since = node.planner.stalled_since(lane.server.name)
+            self.at(self.now + DELAY_SECONDS, self._connect, node, self.nodes[name])
+        for channel in list(node.sources.values()):
+            since = node.planner.stalled_since(channel.server.name)
             if since is not None and self.now - since > STALL_SECONDS:
-                self._part(lane, "it stalls")
+                self._disconnect(channel, "it stalls")
             else:
-                self._steer(lane, again=True)
+                self._request_more(channel, again=True)
         self.at(self.now + TICK_SECONDS, self._tick, node)
 
-    def _meet(self, node: Node, server: Node) -> None:
+    def _connect(self, node: Node, server: Node) -> None:
         if not server.is_up:
-            node.contacts.record_failure(server.name, "it is not there", self.now)
+            node.contacts.record_failure(server.name, "the peer is down", self.now)
             return
         if len(server.serves) >= READERS_MAX:
             node.contacts.record_failure(server.name, "it serves enough others", self.now)
             return
-        lane = node.takes[server.name] = server.serves[node.name] = Lane(server, node)
+        channel = node.sources[server.name] = server.serves[node.name] = Channel(server, node)
         node.planner.join(server.name, self.now, is_distant=not self.is_near(node, server))
         if server.offers is not None:
             node.planner.mark_super_seeding(server.name)
             server.offers.join(node.name, self.now)
-        elif not node.whole:
+        elif not node.is_seed:
             server.contacts.add(node.name)
-        self._tell(lane)
+        self._announce(channel)
 
-    def _part(self, lane: Lane, problem: str) -> None:
-        if not lane.is_open:
+    def _disconnect(self, channel: Channel, problem: str) -> None:
+        if not channel.is_open:
             return
-        lane.is_open = False
-        lane.queue.clear()
-        del lane.reader.takes[lane.server.name], lane.server.serves[lane.reader.name]
-        lane.reader.planner.leave(lane.server.name)
-        lane.reader.contacts.record_failure(lane.server.name, problem, self.now)
-        if lane.server.offers is not None:
-            lane.server.offers.leave(lane.reader.name)
+        channel.is_open = False
+        channel.queue.clear()
+        del channel.reader.sources[channel.server.name], channel.server.serves[channel.reader.name]
+        channel.reader.planner.leave(channel.server.name)
+        channel.reader.contacts.record_failure(channel.server.name, problem, self.now)
+        if channel.server.offers is not None:
+            channel.server.offers.leave(channel.reader.name)
 
-    def _steer(self, lane: Lane, *, again: bool = False) -> None:
-        reader, server = lane.reader, lane.server
+    def _request_more(self, channel: Channel, *, again: bool = False) -> None:
+        reader, server = channel.reader, channel.server
         if not again and reader.planner.has_enough_requests(server.name):
             return
-        asked = reader.planner.next_requests(server.name, self.now, retry_overdue=again)
-        got = reader.arrived[lane.got_told :] if server.offers is not None else []
-        lane.got_told += len(got)
-        if asked or got:
-            self.at(self.now + DELAY_SECONDS, self._asked, lane, asked, got)
+        requested = reader.planner.next_requests(server.name, self.now, retry_overdue=again)
+        received_pieces = (
+            reader.arrived[channel.acknowledged :] if server.offers is not None else []
+        )
+        channel.acknowledged += len(received_pieces)
+        if requested or received_pieces:
+            self.at(self.now + DELAY_SECONDS, self._on_request, channel, requested, received_pieces)
 
-    def _arrive(self, lane: Lane, piece: int) -> None:
-        reader, server = lane.reader, lane.server
+    def _arrive(self, channel: Channel, piece: int) -> None:
+        reader, server = channel.reader, channel.server
         if rest := reader.rests_for:
-            self.at(self.now + rest, self._arrive, lane, piece)
+            self.at(self.now + rest, self._arrive, channel, piece)
             return
-        lane.on_wire -= 1
-        if not lane.is_open or not reader.is_up:
+        channel.in_flight -= 1
+        if not channel.is_open or not reader.is_up:
             return
         reader.received += 1
         self.crossings += not self.is_near(reader, server)
         if server.traits.lies:
-            reader.contacts.ban(server.name, "it sent wrong bytes")
-            self._part(lane, "it sent wrong bytes")
+            reader.contacts.ban(server.name, "the peer sent corrupt data")
+            self._disconnect(channel, "the peer sent corrupt data")
             return
         reader.contacts.record_success(server.name)
         is_new = reader.planner.missing >> piece & 1
         for name in reader.planner.record_arrival(server.name, piece, self.now):
-            if piece in (queue := reader.takes[name].queue):
+            if piece in (queue := reader.sources[name].queue):
                 queue.remove(piece)
         if is_new:
             reader.arrived.append(piece)
             for other in reader.serves.values():
                 if other.reader.planner.missing >> piece & 1:
-                    self._plan_news(other)
+                    self._schedule_announcement(other)
             if not reader.planner.missing:
                 reader.done_at = self.now
                 self.left -= 1
-                for other in list(reader.takes.values()):
-                    self._part(other, "")
+                for other in list(reader.sources.values()):
+                    self._disconnect(other, "")
                 return
-        self._steer(lane)
+        self._request_more(channel)
         self._send(server)
 
-    # The serving side, as `serving.ReaderSession` does.
+    # The serving side, modelled on `serving.ReaderSession`.
 
-    def _asked(self, lane: Lane, asked: list[int], got: list[int]) -> None:
-        if rest := lane.server.frozen_for:
-            self.at(self.now + rest, self._asked, lane, asked, got)
+    def _on_request(
+        self, channel: Channel, requested: list[int], received_pieces: list[int]
+    ) -> None:
+        if rest := channel.server.frozen_for:
+            self.at(self.now + rest, self._on_request, channel, requested, received_pieces)
             return
-        if not lane.is_open:
+        if not channel.is_open:
             return
-        lane.queue.extend(asked)
-        if lane.server.offers is not None:
-            lane.server.offers.record_received(
-                lane.reader.name, piece_set(got, self.count), self.now
+        channel.queue.extend(requested)
+        if channel.server.offers is not None:
+            channel.server.offers.record_received(
+                channel.reader.name, piece_set(received_pieces, self.count), self.now
             )
-            self._plan_news(lane)
-        self._send(lane.server)
+            self._schedule_announcement(channel)
+        self._send(channel.server)
 
-    def _plan_news(self, lane: Lane) -> None:
-        if not lane.has_news_due:
-            lane.has_news_due = True
-            self.at(self.now + NEWS_SECONDS, self._tell, lane)
+    def _schedule_announcement(self, channel: Channel) -> None:
+        if not channel.announcement_due:
+            channel.announcement_due = True
+            self.at(self.now + ANNOUNCE_SECONDS, self._announce, channel)
 
-    def _tell(self, lane: Lane) -> None:
-        if rest := lane.server.frozen_for:
-            self.at(self.now + rest, self._tell, lane)
+    def _announce(self, channel: Channel) -> None:
+        if rest := channel.server.frozen_for:
+            self.at(self.now + rest, self._announce, channel)
             return
-        lane.has_news_due = False
-        if lane.is_open and lane.server.is_up and (news := self._news(lane)):
-            self.at(self.now + DELAY_SECONDS, self._told, lane, news)
-        elif lane.is_open and lane.server.offers is not None:
-            self._plan_news(lane)
+        channel.announcement_due = False
+        if channel.is_open and channel.server.is_up and (pieces := self._new_pieces(channel)):
+            self.at(self.now + DELAY_SECONDS, self._on_announcement, channel, pieces)
+        elif channel.is_open and channel.server.offers is not None:
+            self._schedule_announcement(channel)
 
-    def _news(self, lane: Lane) -> list[int]:
-        server = lane.server
+    def _new_pieces(self, channel: Channel) -> list[int]:
+        server = channel.server
         if server.traits.lies:
-            news = [] if lane.told else list(range(self.count))
+            pieces = [] if channel.announced else list(range(self.count))
         elif server.offers is not None:
-            return server.offers.next_offers(lane.reader.name, self.now)
+            return server.offers.next_offers(channel.reader.name, self.now)
         else:
-            news = server.arrived[lane.told :]
-        lane.told += len(news)
-        return news
+            pieces = server.arrived[channel.announced :]
+        channel.announced += len(pieces)
+        return pieces
 
-    def _told(self, lane: Lane, news: list[int]) -> None:
-        if rest := lane.reader.frozen_for:
-            self.at(self.now + rest, self._told, lane, news)
+    def _on_announcement(self, channel: Channel, pieces: list[int]) -> None:
+        if rest := channel.reader.frozen_for:
+            self.at(self.now + rest, self._on_announcement, channel, pieces)
             return
-        if lane.is_open:
-            lane.reader.planner.record_offer(lane.server.name, piece_set(news, self.count))
-            self._steer(lane)
+        if channel.is_open:
+            channel.reader.planner.record_offer(channel.server.name, piece_set(pieces, self.count))
+            self._request_more(channel)
 
     def _send(self, server: Node) -> None:
         """Begin to send the next piece, unless one is being sent."""
@@ -313,25 +317,29 @@ class World:
             return
         if server.is_sending or not server.is_up or self.now >= server.traits.stalls_at:
             return
-        ready = [lane for lane in server.serves.values() if lane.queue and lane.on_wire < ON_WIRE]
+        ready = [
+            channel
+            for channel in server.serves.values()
+            if channel.queue and channel.in_flight < MAX_IN_FLIGHT
+        ]
         if not ready:
             return
-        lane = min(ready, key=lambda one: one.turn)
-        piece = lane.queue.popleft()
+        channel = min(ready, key=lambda candidate: candidate.turn)
+        piece = channel.queue.popleft()
         server.turns += 1
-        lane.turn = server.turns
+        channel.turn = server.turns
         server.sent += 1
-        lane.on_wire += 1
+        channel.in_flight += 1
         server.is_sending = True
         sent_at = self.now + 1 / server.traits.up
-        reader = lane.reader
+        reader = channel.reader
         reader.down_free_at = max(
             sent_at, max(reader.down_free_at, self.now) + 1 / reader.traits.down
         )
         self.at(sent_at, self._sent, server)
-        self.at(reader.down_free_at + DELAY_SECONDS, self._arrive, lane, piece)
-        if news := self._news(lane):
-            self.at(reader.down_free_at + DELAY_SECONDS, self._told, lane, news)
+        self.at(reader.down_free_at + DELAY_SECONDS, self._arrive, channel, piece)
+        if pieces := self._new_pieces(channel):
+            self.at(reader.down_free_at + DELAY_SECONDS, self._on_announcement, channel, pieces)
 
     def _sent(self, server: Node) -> None:
         server.is_sending = False

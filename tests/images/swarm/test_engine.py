@@ -28,19 +28,19 @@ if TYPE_CHECKING:
     from tests.images.swarm.conftest import Lab
 
 
-def test_an_image_goes_from_one_store_to_another(lab: Lab) -> None:
-    lab.add_holder("a")
-    told: list[Transfer] = []
-    image = lab.add("b").fetch(lab.order("a"), told.append)
+def test_image_is_fetched_from_another_store(lab: Lab) -> None:
+    lab.add_seed("a")
+    updates: list[Transfer] = []
+    image = lab.add("b").fetch(lab.order("a"), updates.append)
     assert (image.sha256, image.manifest_digest) == (lab.manifest.sha256, lab.manifest.digest)
     assert lab.has_image("b")
-    assert told[-1].phase is TransferPhase.DONE
-    assert [source.node for source in told[-1].sources] == ["a"]
+    assert updates[-1].phase is TransferPhase.DONE
+    assert [source.node for source in updates[-1].sources] == ["a"]
 
 
 @pytest.mark.parametrize("knows_others", [True, False])
-def test_nodes_that_fetch_give_to_each_other(lab: Lab, knows_others: bool) -> None:
-    lab.add_holder("a")
+def test_fetching_nodes_serve_each_other(lab: Lab, knows_others: bool) -> None:
+    lab.add_seed("a")
     names = ("b", "c", "d", "e")
     swarms = [lab.add(name) for name in names]
     last: dict[str, Transfer] = {}
@@ -48,33 +48,38 @@ def test_nodes_that_fetch_give_to_each_other(lab: Lab, knows_others: bool) -> No
         order = lab.order("a", others=names if knows_others else ())
         list(pool.map(lambda swarm: swarm.fetch(order, lambda t: last.update({t.node: t})), swarms))
     assert all(lab.has_image(name) for name in names)
-    from_holder = sum(
-        source.bytes for one in last.values() for source in one.sources if source.node == "a"
+    from_seed = sum(
+        source.bytes
+        for transfer in last.values()
+        for source in transfer.sources
+        if source.node == "a"
     )
     assert len(last["b"].sources) > 1
-    assert from_holder < 2 * lab.manifest.size_bytes, "each went to the one that has it all"
+    assert from_seed < 2 * lab.manifest.size_bytes, "every node fetched from the seed"
 
 
-def test_who_finds_no_place_fetches_from_those_who_did(
+def test_node_refused_by_a_busy_seed_fetches_from_other_nodes(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(shared, "READERS_MAX", 1)
-    lab.add_holder("a")
+    lab.add_seed("a")
     names = ("b", "c", "d")
     swarms = [lab.add(name) for name in names]
     problems: dict[str, str] = {}
 
     def note(transfer: Transfer) -> None:
-        problems.update({one.problem: one.node for one in transfer.sources if one.problem})
+        problems.update(
+            {source.problem: source.node for source in transfer.sources if source.problem}
+        )
 
     with ThreadPoolExecutor(len(names)) as pool:
         list(pool.map(lambda swarm: swarm.fetch(lab.order("a"), note), swarms))
     assert all(lab.has_image(name) for name in names)
-    assert "it gives to enough others just now" in problems
+    assert "the peer is already serving its maximum number of nodes" in problems
 
 
 class Corrupting:
-    """A link that changes the first byte of everything from the third frame with a body on."""
+    """A link that corrupts the first byte of each frame body, from the third body on."""
 
     def __init__(self, link: Link) -> None:
         self._link = link
@@ -86,7 +91,7 @@ class Corrupting:
         self.close = link.close
 
     def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
-        """The next frame, bent."""
+        """Return the next frame, corrupted."""
         frame = self._link.receive_snapshot()
         if frame is not None and frame[1]:
             self._bodies += 1
@@ -97,68 +102,67 @@ class Corrupting:
 
 @pytest.mark.parametrize("is_confirmed", [False, True])
 @pytest.mark.parametrize("lab", HashKind, indirect=True)
-def test_who_sends_wrong_bytes_is_named_and_left(lab: Lab, is_confirmed: bool) -> None:
-    lab.add_holder("good")
-    lab.add_holder("bad")
-    lab.board.wrap = lambda peer, link: Corrupting(link) if peer == "bad" else link
-    told: list[Transfer] = []
-    lab.add("b").fetch(replace(lab.order("bad", "good"), is_confirmed=is_confirmed), told.append)
+def test_peer_that_sends_corrupt_data_is_reported_and_dropped(lab: Lab, is_confirmed: bool) -> None:
+    lab.add_seed("good")
+    lab.add_seed("bad")
+    lab.network.wrap = lambda peer, link: Corrupting(link) if peer == "bad" else link
+    updates: list[Transfer] = []
+    lab.add("b").fetch(replace(lab.order("bad", "good"), is_confirmed=is_confirmed), updates.append)
     assert lab.has_image("b")
-    problems = {source.node: source.problem for source in told[-1].sources}
+    problems = {source.node: source.problem for source in updates[-1].sources}
     assert problems["good"] == ""
-    assert "wrong bytes" in problems["bad"]
+    assert "corrupt data" in problems["bad"]
 
 
-def test_what_arrived_is_kept_when_nobody_is_left(lab: Lab) -> None:
-    lab.add_holder("bad")
-    lab.board.wrap = lambda _, link: Corrupting(link)
+def test_received_chunks_are_kept_when_no_source_remains(lab: Lab) -> None:
+    lab.add_seed("bad")
+    lab.network.wrap = lambda _, link: Corrupting(link)
     node = lab.add("b")
-    with pytest.raises(BlixardError, match="could not be fetched: bad: it sent wrong") as caught:
+    with pytest.raises(
+        BlixardError, match="could not be fetched: bad: the peer sent corrupt"
+    ) as caught:
         node.fetch(lab.order("bad"), lambda _: None)
     assert caught.value.code is Code.UNAVAILABLE
-    lab.board.wrap = lambda _, link: link
-    told: list[Transfer] = []
-    node.fetch(lab.order("bad"), told.append)
+    lab.network.wrap = lambda _, link: link
+    updates: list[Transfer] = []
+    node.fetch(lab.order("bad"), updates.append)
     assert lab.has_image("b")
-    assert told[-1].done_bytes == lab.manifest.size_bytes
-    assert told[-1].wire_bytes == 400 * CHUNK_BYTES + 1000 - CHUNK_BYTES
+    assert updates[-1].done_bytes == lab.manifest.size_bytes
+    assert updates[-1].wire_bytes == 400 * CHUNK_BYTES + 1000 - CHUNK_BYTES
 
 
-def test_what_is_here_may_take_its_time_to_be_found(
+def test_slow_local_deduplication_does_not_time_out_the_fetch(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """To look at other images, or to hash what arrived before, is no reason to give up."""
-    lab.add_holder("a")
+    lab.add_seed("a")
     monkeypatch.setattr(fetching, "GIVE_UP_SECONDS", 0.3)
-    told: list[Transfer] = []
+    updates: list[Transfer] = []
     later = threading.Semaphore(0)
 
-    def tell(transfer: Transfer) -> None:
-        told.append(transfer)
+    def on_update(transfer: Transfer) -> None:
+        updates.append(transfer)
         later.release()
 
-    def slowly(*_: object) -> tuple[str, ...]:
-        while told[-1].started_at_ms + 600 > time.time() * 1000:
+    def slow_reuse(*_: object) -> tuple[str, ...]:
+        while updates[-1].started_at_ms + 600 > time.time() * 1000:
             later.acquire()
         return ()
 
-    monkeypatch.setattr(intake, "reuse_local_chunks", slowly)
-    lab.add("b").fetch(lab.order("a"), tell)
+    monkeypatch.setattr(intake, "reuse_local_chunks", slow_reuse)
+    lab.add("b").fetch(lab.order("a"), on_update)
     assert lab.has_image("b")
 
 
-def test_a_holder_that_says_nothing_holds_up_nobody(
-    lab: Lab, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    lab.add_holder("good")
+def test_silent_source_does_not_block_the_fetch(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    lab.add_seed("good")
     monkeypatch.setattr(fetching, "STALL_SECONDS", 0.3)
-    swarm, dial = lab.add("b"), lab.board.dial_from("b")
+    swarm, dial = lab.add("b"), lab.network.dial_from("b")
     mute, first = list[socket.socket](), threading.Event()
 
     def reach(peer: str, sha256: str) -> Link:
         if peer == "good":
             first.wait()
-            mute[0].recv(1)  # it was asked for the manifest
+            mute[0].recv(1)  # wait for the manifest request
             return dial(peer, sha256)
         here, there = socket.socketpair()
         mute.append(there)
@@ -166,48 +170,48 @@ def test_a_holder_that_says_nothing_holds_up_nobody(
         return SocketLink(here, peer, Carrier.LANE)
 
     monkeypatch.setattr(swarm, "_dial", reach)
-    told: list[Transfer] = []
-    swarm.fetch(lab.order("mute", "good"), told.append)
+    updates: list[Transfer] = []
+    swarm.fetch(lab.order("mute", "good"), updates.append)
     for there in mute:
         there.close()
     assert lab.has_image("b")
-    problems = {source.node: source.problem for source in told[-1].sources}
-    assert problems == {"good": "", "mute": "it sent nothing for 15 s"}
+    problems = {source.node: source.problem for source in updates[-1].sources}
+    assert problems == {"good": "", "mute": "the peer sent nothing for 15 s"}
 
 
-def test_an_image_without_a_manifest_is_read_once_for_all_who_want_it(
+def test_missing_manifest_is_computed_once_for_all_peers(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """That takes long, and whoever wants it asks again."""
-    lab.add_holder("a")
+    """Computing a manifest is slow, and peers repeat their requests in the meantime."""
+    lab.add_seed("a")
     manifests.remove(Layout(lab.path / "a"), lab.manifest.sha256)
-    made, make = [], manifests.compute
+    created, make = [], manifests.compute
 
     def counted(fd: int, sha256: str, kind: HashKind) -> Manifest:
-        made.append(sha256)
-        time.sleep(0.2)  # as reading it does
+        created.append(sha256)
+        time.sleep(0.2)  # simulates reading the image
         return make(fd, sha256, kind)
 
     monkeypatch.setattr(manifests, "compute", counted)
     with ThreadPoolExecutor(3) as pool:
         swarms = [lab.add(name) for name in ("b", "c", "d")]
         list(pool.map(lambda swarm: swarm.fetch(lab.order("a"), lambda _: None), swarms))
-    assert len(made) == 1
+    assert len(created) == 1
 
 
-def test_what_does_not_fit_is_not_begun(lab: Lab, small_disk: Path) -> None:
-    """Guests on the same disk would stand still when it is full."""
-    lab.add_holder("a")
+def test_fetch_that_does_not_fit_is_not_started(lab: Lab, small_disk: Path) -> None:
+    """Guests on the same disk would be paused if it filled up."""
+    lab.add_seed("a")
     (lab.path / "b").symlink_to(small_disk)
-    told: list[Transfer] = []
+    updates: list[Transfer] = []
     with pytest.raises(BlixardError, match=r"is full: 26215400 bytes needed") as caught:
-        lab.add("b").fetch(lab.order("a"), told.append)
+        lab.add("b").fetch(lab.order("a"), updates.append)
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
-    assert told[-1].wire_bytes == 0
+    assert updates[-1].wire_bytes == 0
 
 
-def test_a_disk_that_is_full_meanwhile_gets_its_room_back(lab: Lab, small_disk: Path) -> None:
-    lab.add_holder("a")
+def test_space_is_released_when_the_disk_fills_during_a_fetch(lab: Lab, small_disk: Path) -> None:
+    lab.add_seed("a")
     subprocess.run(["mount", "-o", "remount,size=40m", small_disk], check=True)
     (lab.path / "b").symlink_to(small_disk)
 
@@ -225,15 +229,15 @@ def test_a_disk_that_is_full_meanwhile_gets_its_room_back(lab: Lab, small_disk: 
 
 
 def test_a_fetch_can_be_cancelled(lab: Lab) -> None:
-    lab.add_holder("a")
+    lab.add_seed("a")
     node = lab.add("b")
-    told: list[Transfer] = []
+    updates: list[Transfer] = []
 
     def cancel(transfer: Transfer) -> None:
-        told.append(transfer)
+        updates.append(transfer)
         node.cancel(transfer.sha256)
 
     with pytest.raises(BlixardError, match="cancelled") as caught:
         node.fetch(lab.order("a"), cancel)
     assert caught.value.code is Code.CONFLICT
-    assert told[-1].phase is TransferPhase.CANCELLED
+    assert updates[-1].phase is TransferPhase.CANCELLED

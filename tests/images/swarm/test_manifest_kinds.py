@@ -1,4 +1,4 @@
-"""Both kinds of manifest are served, and a confirmed one spares the hash of the whole."""
+"""Both kinds of manifest are served, and a confirmed manifest skips the hash of the whole file."""
 
 from __future__ import annotations
 
@@ -40,20 +40,20 @@ def root(tmp_path: Path) -> Path:
     return tmp_path / "store"
 
 
-def test_the_bytes_of_both_kinds_stay_as_they_are() -> None:
+def test_encoding_of_both_kinds_is_stable() -> None:
     old, new = (manifest_of(b"", kind) for kind in HashKind)
     assert encode(old).startswith(b"\x84") and b"kind" not in encode(old)
     # The first of BLAKE3's own test vectors.
     assert chunk_digest(b"", HashKind.BLAKE3).hex().startswith("af1349b9f5f9a1a6a0404dea36dcc949")
     assert (HashKind.from_digest(old.digest), HashKind.from_digest(new.digest)) == tuple(HashKind)
     assert decode(encode(new), new.digest) == new
-    with pytest.raises(BlixardError, match="its digest is by sha256, its chunks are by blake3"):
+    with pytest.raises(BlixardError, match="digest uses sha256, but its chunk digests use blake3"):
         decode(encode(new), chunk_digest(encode(new)).hex())
 
 
 @pytest.mark.parametrize("lab", HashKind, indirect=True)
-def test_a_holder_gives_the_kind_that_is_asked_for(lab: Lab) -> None:
-    lab.add_holder("a")
+def test_source_serves_the_requested_kind(lab: Lab) -> None:
+    lab.add_seed("a")
     other = manifest_of(lab.content, OTHER[lab.manifest.kind])
     order = replace(lab.order("a"), manifest_digest=other.digest)
     assert lab.add("b").fetch(order, lambda _: None).manifest_digest == other.digest
@@ -72,17 +72,17 @@ def test_a_holder_gives_the_kind_that_is_asked_for(lab: Lab) -> None:
 @pytest.mark.parametrize("kind", HashKind)
 def test_a_wrong_bit_is_found_in_any_chunk(root: Path, kind: HashKind) -> None:
     content = os.urandom(16 * CHUNK_BYTES - 1000)
-    arriving = open_incoming(root, manifest_of(content, kind), is_confirmed=True)
+    incoming = open_incoming(root, manifest_of(content, kind), is_confirmed=True)
     for index in range(16):
         wrong = bytearray(content)
         wrong[index * CHUNK_BYTES + index] ^= 1
         with pytest.raises(ChunkMismatchError, match=f"chunk {index} of"):
-            arriving.put(0, wrong)
-    assert arriving.missing().count() == 16
-    arriving.discard()
+            incoming.put(0, wrong)
+    assert incoming.missing().count() == 16
+    incoming.discard()
 
 
-def test_only_a_confirmed_manifest_is_taken_at_its_word(lab: Lab) -> None:
+def test_only_a_confirmed_manifest_is_trusted(lab: Lab) -> None:
     """The bytes of one image, with a manifest that names the SHA-256 of another."""
     forged = manifest_of(lab.content, HashKind.BLAKE3, sha256="ab" * 32)
     lab.add("liar")
@@ -91,47 +91,47 @@ def test_only_a_confirmed_manifest_is_taken_at_its_word(lab: Lab) -> None:
     layout.image(forged.sha256).write_bytes(lab.content)
     manifests.save(layout, forged)
     order = replace(lab.order("liar"), sha256=forged.sha256, manifest_digest=forged.digest)
-    for node, doubted in (
+    for node, unconfirmed in (
         ("a", order), ("b", replace(order, manifest_digest="", is_confirmed=True)),
     ):  # fmt: skip
-        with pytest.raises(BlixardError, match="it is not that of an image abab"):
-            lab.add(node).fetch(doubted, lambda _: None)
+        with pytest.raises(BlixardError, match="does not describe image abab"):
+            lab.add(node).fetch(unconfirmed, lambda _: None)
         assert not Layout(lab.path / node).find_images()
     assert lab.add("c").fetch(replace(order, is_confirmed=True), lambda _: None)
 
 
 @pytest.mark.parametrize("damage", ["a byte", "all of it"])
-def test_what_lay_on_the_disk_is_hashed_whole_all_the_same(root: Path, damage: str) -> None:
+def test_resumed_transfer_is_fully_hashed_even_if_confirmed(root: Path, damage: str) -> None:
     content = os.urandom(2 * CHUNK_BYTES)
     manifest = manifest_of(content, HashKind.BLAKE3)
-    arriving = open_incoming(root, manifest, is_confirmed=True)
-    arriving.put(0, content[:CHUNK_BYTES])
-    arriving.close()
+    incoming = open_incoming(root, manifest, is_confirmed=True)
+    incoming.put(0, content[:CHUNK_BYTES])
+    incoming.close()
     with (root / "arriving" / manifest.sha256).open("r+b") as file:
         file.write(bytes([content[0] ^ 1])) if damage == "a byte" else file.truncate(0)
-    arriving = open_incoming(root, manifest, is_confirmed=True)
-    arriving.put(1, content[CHUNK_BYTES:])
-    with pytest.raises(BlixardError, match="gives other bytes than were written"):
-        arriving.finish()
-    assert list(arriving.missing()) == [0]
-    arriving.discard()
+    incoming = open_incoming(root, manifest, is_confirmed=True)
+    incoming.put(1, content[CHUNK_BYTES:])
+    with pytest.raises(BlixardError, match="returned different data than was written"):
+        incoming.finish()
+    assert list(incoming.missing()) == [0]
+    incoming.discard()
 
 
 @pytest.mark.parametrize("kind", HashKind)
 def test_chunks_come_from_an_image_of_the_other_kind(root: Path, kind: HashKind) -> None:
-    old, stranger = (os.urandom(4 * SAMPLES * CHUNK_BYTES) for _ in range(2))
-    for content in (old, stranger):
-        arriving = open_incoming(root, manifest_of(content, OTHER[kind]))
-        arriving.put(0, content)
-        arriving.finish()
-        arriving.close()
+    old, unrelated = (os.urandom(4 * SAMPLES * CHUNK_BYTES) for _ in range(2))
+    for content in (old, unrelated):
+        incoming = open_incoming(root, manifest_of(content, OTHER[kind]))
+        incoming.put(0, content)
+        incoming.finish()
+        incoming.close()
     new = os.urandom(CHUNK_BYTES) + old[len(old) // 2 :]
-    arriving, steps = open_incoming(root, manifest_of(new, kind)), []
-    assert reuse_local_chunks(root, arriving, lambda: steps.append(1)) == (chunk_digest(old).hex(),)
-    assert list(arriving.missing()) == [0]
-    # Two samples, all of the old one, and what is copied: the stranger is not read whole.
+    incoming, steps = open_incoming(root, manifest_of(new, kind)), []
+    assert reuse_local_chunks(root, incoming, lambda: steps.append(1)) == (chunk_digest(old).hex(),)
+    assert list(incoming.missing()) == [0]
+    # Two samples, the complete old image, and the copy. The unrelated image is only sampled.
     assert len(steps) < (2 * 2 + 4 + 2) * SAMPLES
-    arriving.discard()
+    incoming.discard()
 
 
 @pytest.mark.parametrize("tail", [b"", b"\0" * 10, b"\1"])
@@ -141,10 +141,10 @@ def test_the_chunks_of_zeros_are_found(tail: bytes) -> None:
     assert list(manifest.zero_chunks()) == list(filter(manifest.is_zero, range(manifest.count)))
 
 
-def test_only_what_nobody_reads_soon_leaves_the_page_cache(
+def test_page_cache_is_dropped_only_if_no_reader_is_expected(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lab.add_holder("a")
+    lab.add_seed("a")
     advise, dropped = os.posix_fadvise, []
 
     def noted(fd: int, offset: int, length: int, advice: int) -> None:

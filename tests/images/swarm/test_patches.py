@@ -1,4 +1,4 @@
-"""A newer version of an image costs what is new in it, where that is worth it."""
+"""A new version of an image is transferred as patches when that is worthwhile."""
 
 from __future__ import annotations
 
@@ -30,20 +30,20 @@ if TYPE_CHECKING:
 
 
 def put(lab: Lab, node: str, content: bytes) -> Manifest:
-    """Give a node an image."""
+    """Store an image on a node."""
     chunker = Chunker()
     chunker.feed(content)
     manifest = chunker.finish(hashlib.sha256(content).hexdigest())
-    arriving = open_incoming(lab.path / node, manifest)
-    for index in arriving.missing():
-        arriving.put(index, content[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])
-    arriving.finish()
-    arriving.close()
+    incoming = open_incoming(lab.path / node, manifest)
+    for index in incoming.missing():
+        incoming.put(index, content[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])
+    incoming.finish()
+    incoming.close()
     return manifest
 
 
-def moved(old: bytes, start: int) -> bytes:
-    """A new version: from a place on all is elsewhere, with small changes."""
+def shifted(old: bytes, start: int) -> bytes:
+    """Return a new version in which the data after `start` is shifted and slightly changed."""
     new = bytearray(old[:start] + random.Random(3).randbytes(1000) + old[start:])
     for at in range(start + CHUNK_BYTES, len(new), 2000):
         new[at] ^= 1
@@ -51,7 +51,7 @@ def moved(old: bytes, start: int) -> bytes:
 
 
 class Versions:
-    """Two nodes with an old version, and one of them with the new one."""
+    """Two nodes that have the old version. Node a also has the new version."""
 
     def __init__(self, lab: Lab, old: bytes, new: bytes) -> None:
         self.lab = lab
@@ -62,31 +62,31 @@ class Versions:
         self.new = put(lab, "a", new)
 
     def fetch(self, max_bytes_per_second: int | None = 1 << 30) -> Transfer:
-        """Fetch the new version to the node that has the old one; how that ended."""
-        told: list[Transfer] = []
+        """Fetch the new version to node b, and return the final state of the transfer."""
+        updates: list[Transfer] = []
         order = FetchOrder(
             sha256=self.new.sha256,
             size_bytes=self.new.size_bytes,
             holders=("a",),
             max_bytes_per_second=max_bytes_per_second,
         )
-        self.node.fetch(order, told.append)
+        self.node.fetch(order, updates.append)
         new = Layout(self.lab.path / "b").image(self.new.sha256).read_bytes()
         assert hashlib.sha256(new).hexdigest() == self.new.sha256
-        return told[-1]
+        return updates[-1]
 
 
 @pytest.fixture
 def versions(lab: Lab) -> Versions:
     old = random.Random(3).randbytes(64 * CHUNK_BYTES)
-    return Versions(lab, old, moved(old, 4 * CHUNK_BYTES))
+    return Versions(lab, old, shifted(old, 4 * CHUNK_BYTES))
 
 
 @pytest.fixture
 def compressed_versions(lab: Lab, qemu_img: QemuImg) -> Versions:
     old = b"".join(b"m%x " % draw for draw in random.Random(3).choices(range(10**12), k=600_000))
     compressed = []
-    for content in (old, moved(old, 10 * CHUNK_BYTES)):
+    for content in (old, shifted(old, 10 * CHUNK_BYTES)):
         path = lab.path / "version"
         path.write_bytes(content + bytes(-len(content) % 512))
         qemu_img("convert", "-c", "-O", "qcow2", path, lab.path / "version.qcow2")
@@ -94,26 +94,26 @@ def compressed_versions(lab: Lab, qemu_img: QemuImg) -> Versions:
     return Versions(lab, compressed[0], compressed[1])
 
 
-def test_a_new_version_comes_as_patches_where_a_rate_is_set(versions: Versions) -> None:
+def test_new_version_is_sent_as_patches_under_a_rate_limit(versions: Versions) -> None:
     assert versions.fetch().wire_bytes < versions.new.size_bytes / 20
 
 
-def test_it_comes_whole_over_a_fast_wire(
+def test_fast_link_gets_complete_chunks(
     versions: Versions, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # How long a busy machine takes says nothing of the wire.
-    monkeypatch.setattr(BandwidthEstimator, "update", lambda wire, taken: None)
+    # Disable the estimator, because a busy host would make the link look slow.
+    monkeypatch.setattr(BandwidthEstimator, "update", lambda estimator, stats: None)
     transfer = versions.fetch(None)
     assert transfer.reused_bytes == 4 * CHUNK_BYTES
     assert transfer.wire_bytes == versions.new.size_bytes - transfer.reused_bytes
 
 
 @pytest.mark.slow
-def test_what_is_new_in_a_compressed_image_comes_as_patches(compressed_versions: Versions) -> None:
+def test_compressed_image_is_sent_as_patches(compressed_versions: Versions) -> None:
     assert compressed_versions.fetch().wire_bytes < compressed_versions.new.size_bytes / 5
 
 
-def test_a_node_that_packs_otherwise_gets_compressed_chunks(
+def test_node_with_a_different_compressor_gets_compressed_chunks(
     compressed_versions: Versions, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.images.swarm.patch_decoder.compress_cluster", zlib.compress)
@@ -122,7 +122,7 @@ def test_a_node_that_packs_otherwise_gets_compressed_chunks(
     assert transfer.sources[0].problem == ""
 
 
-def test_an_old_version_that_has_rotted_is_nobodys_fault(versions: Versions) -> None:
+def test_corrupt_local_base_is_not_blamed_on_the_peer(versions: Versions) -> None:
     path = Layout(versions.lab.path / "b").image(versions.old.sha256)
     path.chmod(0o600)
     with path.open("r+b") as file:
@@ -131,8 +131,8 @@ def test_an_old_version_that_has_rotted_is_nobodys_fault(versions: Versions) -> 
     assert versions.fetch().sources[0].problem == ""
 
 
-class Lying:
-    """A link whose patches are said to point elsewhere."""
+class TamperingLink:
+    """A link that changes fields of the patch messages."""
 
     def __init__(self, link: Link, change: dict[str, object]) -> None:
         self._link = link
@@ -144,10 +144,10 @@ class Lying:
         self.close = link.close
 
     def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
-        """The next frame, bent."""
+        """Return the next frame, modified."""
         frame = self._link.receive_snapshot()
-        if frame is not None and isinstance(said := m.decode_from_server(frame[0]), m.Patches):
-            return m.encode(structs.replace(said, **self._change)), frame[1]
+        if frame is not None and isinstance(output := m.decode_from_server(frame[0]), m.Patches):
+            return m.encode(structs.replace(output, **self._change)), frame[1]
         return frame
 
 
@@ -165,13 +165,15 @@ class Lying:
         {"parts": (m.PatchPart(0, (), 0),) * 1000 + (m.PatchPart(100, (1,), CHUNK_BYTES),)},
     ],
 )
-def test_whoever_sends_wrong_patches_is_left(versions: Versions, change: dict[str, object]) -> None:
-    versions.lab.board.wrap = lambda _, link: Lying(link, change)
-    with pytest.raises(BlixardError, match="a: it sent a wrong patch"):
+def test_peer_that_sends_invalid_patches_is_dropped(
+    versions: Versions, change: dict[str, object]
+) -> None:
+    versions.lab.network.wrap = lambda _, link: TamperingLink(link, change)
+    with pytest.raises(BlixardError, match="a: the peer sent an invalid patch"):
         versions.fetch()
 
 
-def test_a_damaged_image_is_repaired_with_what_is_sound_of_it(versions: Versions) -> None:
+def test_repair_reuses_the_undamaged_chunks(versions: Versions) -> None:
     layout = Layout(versions.lab.path / "b")
     path = layout.image(versions.old.sha256)
     path.chmod(0o600)
@@ -179,12 +181,12 @@ def test_a_damaged_image_is_repaired_with_what_is_sound_of_it(versions: Versions
         file.seek(20 * CHUNK_BYTES)
         file.write(b"rot")
     set_marker(layout.damage_marker(versions.old.sha256), True)
-    told: list[Transfer] = []
+    updates: list[Transfer] = []
     order = FetchOrder(
         sha256=versions.old.sha256, size_bytes=versions.old.size_bytes, holders=("a",)
     )
-    versions.node.fetch(order, told.append)
-    assert told[-1].wire_bytes == CHUNK_BYTES
+    versions.node.fetch(order, updates.append)
+    assert updates[-1].wire_bytes == CHUNK_BYTES
     assert hashlib.sha256(path.read_bytes()).hexdigest() == versions.old.sha256
     assert not layout.damage_marker(versions.old.sha256).exists()
 
@@ -193,7 +195,7 @@ MIB = 1 << 20
 
 
 @pytest.mark.parametrize(
-    ("taken", "patched"),
+    ("stats", "patched"),
     [
         (SendStats(MIB, 0.01), False),
         (SendStats(MIB, 0.08), True),
@@ -203,12 +205,12 @@ MIB = 1 << 20
     ],
     ids=["fast", "slow", "too little to tell", "far", "far and slow"],
 )
-def test_a_slow_wire_gets_patches(versions: Versions, taken: SendStats, patched: bool) -> None:
+def test_slow_link_gets_patches(versions: Versions, stats: SendStats, patched: bool) -> None:
     stored = open_stored(versions.lab.path / "a", versions.new.sha256)
     shared = SharedImage(stored.manifest, stored.fileno(), is_complete=True)
     patcher = PatchEncoder(shared, lambda _: None)
     patcher.update_bandwidth(SendStats(0, 0.0))
-    patcher.update_bandwidth(taken)
+    patcher.update_bandwidth(stats)
     zeros = memoryview(bytes(versions.new.length(0)))
     assert (patcher.encode(0, 1, zeros, ()) is not None) == patched
     patcher.close()

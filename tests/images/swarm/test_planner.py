@@ -1,4 +1,4 @@
-"""What a node asks of whom, and what a whole copy shows to whom."""
+"""Piece selection: what a node requests from which peer, and what a seed offers to which peer."""
 
 from __future__ import annotations
 
@@ -23,37 +23,37 @@ from blixard.model.transfer import Priority
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_rarity_counts(seed: int) -> None:
-    draw = random.Random(seed)
-    rarity, sets = RarityCounter(), [draw.getrandbits(100) for _ in range(20)]
-    for one in sets:
-        rarity.add(one)
-    for one in sets[:7]:
-        rarity.remove(one)
-    counts = [sum(one >> piece & 1 for one in sets[7:]) for piece in range(100)]
-    among = draw.getrandbits(100) | 1
+def test_rarity_counter_finds_the_rarest_pieces(seed: int) -> None:
+    rng = random.Random(seed)
+    rarity, sets = RarityCounter(), [rng.getrandbits(100) for _ in range(20)]
+    for pieces in sets:
+        rarity.add(pieces)
+    for pieces in sets[:7]:
+        rarity.remove(pieces)
+    counts = [sum(pieces >> piece & 1 for pieces in sets[7:]) for piece in range(100)]
+    among = rng.getrandbits(100) | 1
     least = min(counts[piece] for piece in range(100) if among >> piece & 1)
     expected = piece_set((p for p in range(100) if among >> p & 1 and counts[p] == least), 100)
     assert rarity.rarest(among) == expected
 
 
-def test_numbers_that_no_piece_has_are_left_out() -> None:
+def test_out_of_range_piece_numbers_are_ignored() -> None:
     assert piece_set([0, 9, 10, -1, 10**12], 10) == 1 | 1 << 9
 
 
-def test_the_rarest_is_asked_for_first_and_once() -> None:
+def test_rarest_piece_is_requested_first_and_once() -> None:
     planner = RequestPlanner((1 << 8) - 1)
     planner.join("a", 0.0)
     planner.join("b", 0.0)
     planner.record_offer("a", 0b1111)
     planner.record_offer("b", 0b0111)
     assert planner.next_requests("a", 0.0)[0] == 3
-    asked = planner.next_requests("b", 0.0)
-    assert asked
-    assert not set(asked) & set(planner.neighbours["a"].requested_at)
+    requested = planner.next_requests("b", 0.0)
+    assert requested
+    assert not set(requested) & set(planner.neighbours["a"].requested_at)
 
 
-def test_the_first_piece_comes_alone_where_it_tells_of_the_wire() -> None:
+def test_first_piece_is_requested_alone_to_probe_the_link() -> None:
     planner = RequestPlanner(0b1111, probe_first=True)
     planner.join("a", 0.0)
     planner.record_offer("a", 0b1111)
@@ -63,7 +63,7 @@ def test_the_first_piece_comes_alone_where_it_tells_of_the_wire() -> None:
     assert len(planner.next_requests("a", 1.0)) == 2
 
 
-def test_a_piece_that_takes_too_long_is_asked_of_another() -> None:
+def test_overdue_piece_is_requested_from_another_peer() -> None:
     planner = RequestPlanner(0b1)
     for node in ("a", "b"):
         planner.join(node, 0.0)
@@ -72,11 +72,11 @@ def test_a_piece_that_takes_too_long_is_asked_of_another() -> None:
     assert planner.next_requests("b", 0.1, retry_overdue=True) == []
     assert planner.next_requests("b", 60.0, retry_overdue=True) == [0]
     assert planner.stalled_since("a") == 0.0
-    assert planner.record_arrival("b", 0, 60.1) == ["a"], "who need not send it any more"
+    assert planner.record_arrival("b", 0, 60.1) == ["a"], "the request to a is cancelled"
     assert planner.missing == 0
 
 
-def test_what_was_asked_of_who_is_gone_is_asked_of_others() -> None:
+def test_requests_to_a_departed_peer_are_reassigned() -> None:
     planner = RequestPlanner(0b11)
     for node in ("a", "b"):
         planner.join(node, 0.0)
@@ -87,7 +87,7 @@ def test_what_was_asked_of_who_is_gone_is_asked_of_others() -> None:
     assert sorted(planner.next_requests("b", 0.0)) == [0, 1]
 
 
-def test_each_piece_is_shown_to_one_node() -> None:
+def test_each_piece_is_offered_to_one_node() -> None:
     offers = SuperSeeder(100)
     offers.join("a", 0.0)
     offers.join("b", 0.0)
@@ -95,15 +95,15 @@ def test_each_piece_is_shown_to_one_node() -> None:
     assert len(first) == len(second) == WINDOW_PIECES_MIN
     assert not set(first) & set(second)
     offers.leave("a")
-    assert first_piece(piece_set(first, 100)) in shown_after(offers, "b", second)
+    assert first_piece(piece_set(first, 100)) in offers_after(offers, "b", second)
 
 
-def shown_after(offers: SuperSeeder, node: str, got: list[int]) -> list[int]:
+def offers_after(offers: SuperSeeder, node: str, got: list[int]) -> list[int]:
     offers.record_received(node, piece_set(got, 100), 1.0)
     return offers.next_offers(node, 1.0)
 
 
-def test_what_is_late_goes_last_and_not_at_all_once_it_is_relayed() -> None:
+def test_overdue_pieces_are_offered_last_and_relayed_pieces_not_at_all() -> None:
     offers = SuperSeeder(16)
     for node in ("slow", "other", "third"):
         offers.join(node, 0.0)
@@ -119,7 +119,7 @@ def test_what_is_late_goes_last_and_not_at_all_once_it_is_relayed() -> None:
     assert last == late[0]
 
 
-def test_what_a_node_has_that_never_relayed_anything_is_shown_first() -> None:
+def test_pieces_of_a_node_that_never_relays_are_offered_again_first() -> None:
     offers = SuperSeeder(16)
     for node in ("silent", "other"):
         offers.join(node, 0.0)
@@ -127,7 +127,7 @@ def test_what_a_node_has_that_never_relayed_anything_is_shown_first() -> None:
     assert offers.next_offers("other", 10.0)[: len(kept)] == kept
 
 
-def test_a_neighbour_that_has_much_to_give_is_not_asked_for_each_piece() -> None:
+def test_requests_to_a_fast_peer_are_batched() -> None:
     planner = RequestPlanner((1 << 1000) - 1)
     planner.join("a", 0.0)
     planner.record_offer("a", planner.missing)
@@ -142,7 +142,7 @@ def test_a_neighbour_that_has_much_to_give_is_not_asked_for_each_piece() -> None
     assert planner.has_enough_requests("a")
 
 
-def test_copies_begin_with_other_pieces() -> None:
+def test_seeds_start_with_different_pieces() -> None:
     shown = []
     for place in range(3):
         offers = SuperSeeder(100)
@@ -151,7 +151,7 @@ def test_copies_begin_with_other_pieces() -> None:
     assert sorted(shown) == list(range(3 * WINDOW_PIECES_MIN))
 
 
-def test_who_cannot_be_reached_is_tried_later_each_time() -> None:
+def test_unreachable_peer_is_retried_with_backoff() -> None:
     contacts = Contacts(["a"], [])
     now = 0.0
     for factor in (1, 2, 4, 8):
@@ -168,7 +168,7 @@ def test_who_cannot_be_reached_is_tried_later_each_time() -> None:
     assert contacts.is_exhausted
 
 
-def test_who_was_not_there_is_tried_at_once_when_it_comes() -> None:
+def test_failed_peer_is_retried_at_once_when_it_connects() -> None:
     contacts = Contacts([], ["late", "bad"])
     assert contacts.take_due(0.0) == ["late", "bad"]
     contacts.ban("bad", "it sent wrong bytes")
@@ -179,10 +179,10 @@ def test_who_was_not_there_is_tried_at_once_when_it_comes() -> None:
         contacts.add(node)
     assert contacts.take_due(0.1) == ["late"]
     contacts.add("late")
-    assert contacts.take_due(100.0) == [], "there is a link to it"
+    assert contacts.take_due(100.0) == [], "the peer is already connected"
 
 
-def test_there_are_links_to_a_few_nodes_only() -> None:
+def test_number_of_links_is_limited() -> None:
     contacts = Contacts(["a"], [f"n{number}" for number in range(1000)])
     assert len(contacts.take_due(0.0)) == 1 + OTHER_LINKS_MAX
     contacts.record_failure("n0", "gone", 0.0)
@@ -190,59 +190,59 @@ def test_there_are_links_to_a_few_nodes_only() -> None:
 
 
 @pytest.mark.parametrize("rate", [0.1, 3.0, 500.0])
-def test_a_rate_is_kept(rate: float) -> None:
-    allowance, taken = TokenBucket(rate, 0.0), 0
+def test_token_bucket_keeps_the_rate(rate: float) -> None:
+    bucket, taken = TokenBucket(rate, 0.0), 0
     for step in range(1000):
-        available = allowance.available(step / 10)
+        available = bucket.available(step / 10)
         assert available is not None
-        allowance.take(available)
+        bucket.take(available)
         taken += available
     assert 0.97 * 99.9 * rate <= taken <= 99.9 * rate + 1
 
 
-def test_what_is_urgent_goes_first_and_starves_nobody() -> None:
-    precedence = PriorityGate()
+def test_urgent_traffic_goes_first_without_starving_the_rest() -> None:
+    gate = PriorityGate()
     boot, prefetch = priority_rank(Priority.BOOT), priority_rank(Priority.PREFETCH)
-    assert precedence.delay_seconds(prefetch, 5.0, 5.0) == 0
-    precedence.record_send(boot, 5.0)
-    assert precedence.delay_seconds(boot, 5.0, 5.0) == 0
-    assert precedence.delay_seconds(prefetch, 5.0, 5.0) == pytest.approx(QUIET_SECONDS)
-    precedence.record_send(URGENT, 5.9)
-    assert precedence.delay_seconds(boot, 5.9, 5.9) == pytest.approx(QUIET_SECONDS)
-    assert precedence.delay_seconds(prefetch, 5.0, 5.0 + DELAY_SECONDS_MAX) == 0
+    assert gate.delay_seconds(prefetch, 5.0, 5.0) == 0
+    gate.record_send(boot, 5.0)
+    assert gate.delay_seconds(boot, 5.0, 5.0) == 0
+    assert gate.delay_seconds(prefetch, 5.0, 5.0) == pytest.approx(QUIET_SECONDS)
+    gate.record_send(URGENT, 5.9)
+    assert gate.delay_seconds(boot, 5.9, 5.9) == pytest.approx(QUIET_SECONDS)
+    assert gate.delay_seconds(prefetch, 5.0, 5.0 + DELAY_SECONDS_MAX) == 0
 
 
-def test_far_neighbours_are_left_to_whose_turn_it_is() -> None:
+def test_distant_peers_are_first_asked_only_for_the_own_share() -> None:
     planner = RequestPlanner(0b11, own_share=0b01)
     planner.join("far", 0.0, is_distant=True)
     planner.record_offer("far", 0b11)
     assert planner.next_requests("far", 0.0) == [0]
     assert planner.next_requests("far", 1.0) == []
-    assert planner.next_requests("far", 10.0) == [1], "nobody near brings it"
+    assert planner.next_requests("far", 10.0) == [1], "no nearby peer supplied the piece"
 
 
-def test_what_came_in_fewer_bytes_is_given_back() -> None:
-    allowance = TokenBucket(10.0, 0.0)
-    allowance.take(3)
-    assert allowance.available(0.0) == 0
-    allowance.refund(2.9)
-    assert allowance.available(0.0) == 0, "a tenth of a piece is not paid for yet"
-    assert allowance.available(0.02) == 1
+def test_unused_tokens_are_refunded() -> None:
+    bucket = TokenBucket(10.0, 0.0)
+    bucket.take(3)
+    assert bucket.available(0.0) == 0
+    bucket.refund(2.9)
+    assert bucket.available(0.0) == 0, "a tenth of a piece is still owed"
+    assert bucket.available(0.02) == 1
 
 
-def test_what_a_silent_neighbour_owes_is_asked_of_others_all_at_once() -> None:
+def test_all_requests_to_a_silent_peer_are_reassigned_together() -> None:
     planner = RequestPlanner((1 << 20) - 1)
     for node in ("frozen", "well"):
         planner.join(node, 0.0)
         planner.record_offer(node, (1 << 20) - 1)
     owed = planner.next_requests("frozen", 0.0)
-    for at in range(18):  # the other one gives all else, in 3.6 s
+    for at in range(18):  # the healthy peer supplies the rest in 3.6 s
         piece = planner.next_requests("well", at * 0.2)[:1] or [
             next(iter(planner.neighbours["well"].requested_at))
         ]
         planner.record_arrival("well", piece[0], at * 0.2 + 0.1)
     assert planner.missing == sum(1 << piece for piece in owed)
-    assert planner.next_requests("well", 3.8) == [], "it may still come"
+    assert planner.next_requests("well", 3.8) == [], "the pieces are not overdue yet"
     assert sorted(
         planner.next_requests("well", FIRST_PIECE_SECONDS + 0.1, retry_overdue=True)
     ) == sorted(owed)
@@ -251,7 +251,7 @@ def test_what_a_silent_neighbour_owes_is_asked_of_others_all_at_once() -> None:
     assert planner.stalled_since("frozen") == 0.0
 
 
-def test_nobody_is_held_up_to_relay_to_who_is_silent() -> None:
+def test_silent_peer_does_not_slow_down_the_offers_to_others() -> None:
     offers = SuperSeeder(1000)
     for node in ("frozen", "well"):
         offers.join(node, 0.0)

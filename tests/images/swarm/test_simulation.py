@@ -1,6 +1,6 @@
-"""Whole swarms in simulation: how long they take, and what the holder sends.
+"""Simulated swarms: how long they take, and how much the seeds send.
 
-Ratios are to the time that the image takes at one node's bandwidth, below which nothing can be.
+Durations are ratios to the lower bound: the time to send the image at one node's bandwidth.
 """
 
 from __future__ import annotations
@@ -12,61 +12,61 @@ import pytest
 from tests.images.swarm.simulation import World
 
 PIECES = 2000
-RATE = 48.0  # of 256 KiB: 100 Mbit/s
+RATE = 48.0  # pieces of 256 KiB per second: 100 Mbit/s
 
 
 def swarm(receivers: int, *, holders: int = 1, seed: int = 0) -> World:
     world = World(PIECES, seed)
     for number in range(holders):
-        world.add(f"holder{number}", whole=True, up=RATE, down=RATE)
+        world.add(f"holder{number}", is_seed=True, up=RATE, down=RATE)
     for number in range(receivers):
         world.add(f"node{number}", up=RATE, down=RATE)
     return world
 
 
 def slowest(world: World, *without: str) -> float:
-    """How long the last node took, but for some, as a ratio."""
+    """Return the duration of the slowest node, excluding `without`, as a ratio."""
     took = (
         node.done_at - node.traits.joins_at
         for name, node in world.nodes.items()
-        if not node.whole and name not in without and node.traits.dies_at == math.inf
+        if not node.is_seed and name not in without and node.traits.dies_at == math.inf
     )
     return max(took) / (world.count / RATE)
 
 
 def copies_sent(world: World) -> float:
-    """How often the image left those who had it."""
-    return sum(node.sent for node in world.nodes.values() if node.whole) / world.count
+    """Return how many complete copies of the image the seeds sent."""
+    return sum(node.sent for node in world.nodes.values() if node.is_seed) / world.count
 
 
 @pytest.mark.parametrize("receivers", [1, 2, 4, 6, 12])
 @pytest.mark.slow
-def test_all_have_it_about_as_soon_as_one_could(receivers: int) -> None:
+def test_swarm_finishes_almost_as_fast_as_a_single_download(receivers: int) -> None:
     world = swarm(receivers)
     world.run()
     assert slowest(world) < 1.03
     assert copies_sent(world) < 1.03
 
 
-def test_all_holders_give() -> None:
+def test_all_seeds_share_the_load() -> None:
     world = swarm(6, holders=2)
     world.run()
     assert slowest(world) < 1.03
-    sent = [node.sent for node in world.nodes.values() if node.whole]
+    sent = [node.sent for node in world.nodes.values() if node.is_seed]
     assert min(sent) > 0.8 * max(sent)
 
 
 @pytest.mark.parametrize("receivers", [4, 6, 12])
 @pytest.mark.slow
-def test_a_slow_node_holds_up_nobody(receivers: int) -> None:
+def test_slow_node_does_not_delay_the_others(receivers: int) -> None:
     world = swarm(receivers)
     world.nodes["node0"].traits.up = world.nodes["node0"].traits.down = RATE / 10
     world.run()
     assert slowest(world, "node0") < 1.1
-    assert slowest(world) < 10.2, "it takes what its own line gives"
+    assert slowest(world) < 10.2, "the slow node is limited only by its own bandwidth"
 
 
-def test_busy_hosts_have_little_sent_again() -> None:
+def test_busy_hosts_cause_few_duplicate_transfers() -> None:
     world = swarm(12)
     for number in range(12):
         world.nodes[f"node{number}"].traits.rests = 4.0
@@ -75,7 +75,7 @@ def test_busy_hosts_have_little_sent_again() -> None:
 
 
 @pytest.mark.parametrize("receivers", [4, 6])
-def test_who_joins_late_holds_up_nobody(receivers: int) -> None:
+def test_late_joiners_do_not_delay_the_others(receivers: int) -> None:
     world = swarm(receivers)
     for number in range(receivers):
         world.nodes[f"node{number}"].traits.joins_at = number * PIECES / RATE / 8
@@ -84,7 +84,7 @@ def test_who_joins_late_holds_up_nobody(receivers: int) -> None:
 
 
 @pytest.mark.parametrize("dead", [0, 2])
-def test_a_border_is_crossed_about_once(dead: int) -> None:
+def test_each_piece_crosses_regions_about_once(dead: int) -> None:
     world = swarm(8)
     for number in range(4, 8):
         world.nodes[f"node{number}"].traits.region = 1
@@ -92,23 +92,23 @@ def test_a_border_is_crossed_about_once(dead: int) -> None:
         world.nodes[f"node{number}"].traits.dies_at = 0.0
     world.run()
     assert slowest(world) < (1.5 if dead else 1.05)
-    # Into the other region, and what was shown there first back again.
+    # Pieces cross into the other region, and those first offered there cross back.
     assert world.crossings / PIECES < 1.7 + dead
 
 
 @pytest.mark.parametrize("trait", ["lies", "stalls_at", "dies_at"])
-def test_a_third_of_the_nodes_is_no_good(trait: str) -> None:
+def test_swarm_tolerates_a_third_of_its_nodes_being_faulty(trait: str) -> None:
     world = swarm(6)
     for name in ("node0", "node1"):
         setattr(world.nodes[name].traits, trait, True if trait == "lies" else 20.0)
     world.run()
-    # Four uplinks and the holder's carry six downloads: 1.2 at best.
+    # Four uplinks and the seed's uplink carry six downloads: 1.2 at best.
     assert slowest(world) < 1.35
     assert copies_sent(world) < 1.1
 
 
 @pytest.mark.parametrize(
-    ("receivers", "sick", "trait", "at"),
+    ("receivers", "faulty", "trait", "at"),
     [
         (2, 1, "freezes_at", 1.0),
         (2, 1, "freezes_at", 20.0),
@@ -116,12 +116,12 @@ def test_a_third_of_the_nodes_is_no_good(trait: str) -> None:
         (6, 3, "freezes_at", 41.0),
     ],
 )
-def test_who_is_well_goes_on_whoever_else_is_sick(
-    receivers: int, sick: int, trait: str, at: float
+def test_healthy_nodes_finish_despite_frozen_or_dead_peers(
+    receivers: int, faulty: int, trait: str, at: float
 ) -> None:
-    """The source is well: what befalls others costs seconds, also right before the end."""
+    """With a healthy seed, failures of peers cost only seconds, even just before the end."""
     world = swarm(receivers)
-    names = [f"node{number}" for number in range(sick)]
+    names = [f"node{number}" for number in range(faulty)]
     for name in names:
         setattr(world.nodes[name].traits, trait, at)
     world.run()
@@ -129,7 +129,7 @@ def test_who_is_well_goes_on_whoever_else_is_sick(
     assert lost_seconds < 7.0
 
 
-def test_who_thaws_has_the_image_too() -> None:
+def test_thawed_node_completes_the_download() -> None:
     world = swarm(2)
     world.nodes["node0"].traits.freezes_at, world.nodes["node0"].traits.thaws_at = 15.0, 60.0
     world.run()
@@ -138,9 +138,9 @@ def test_who_thaws_has_the_image_too() -> None:
 
 
 @pytest.mark.slow
-def test_a_thousand_nodes_with_slow_late_and_lying_ones() -> None:
+def test_thousand_nodes_finish_despite_slow_late_and_faulty_peers() -> None:
     world = World(32)
-    world.add("holder", whole=True)
+    world.add("holder", is_seed=True)
     for number in range(1000):
         node = world.add(f"node{number}")
         if number % 50 == 1:

@@ -1,4 +1,4 @@
-"""xz files give their content with the xz program, and with Python's decoder if it is missing."""
+"""xz files are decompressed by the xz program, or by Python's decoder if the program is missing."""
 
 from __future__ import annotations
 
@@ -43,14 +43,14 @@ def content(data: bytes) -> bytes:
 
 
 @pytest.mark.usefixtures("_decoder")
-def test_streams_of_many_blocks_one_and_none(blocks: bytes) -> None:
-    whole_pieces = bytes(2 * PIECE_BYTES)
-    data = blocks + bytes(8) + lzma.compress(whole_pieces, preset=0) + lzma.compress(b"") + blocks
+def test_concatenated_multi_block_and_empty_streams_are_decompressed(blocks: bytes) -> None:
+    full_pieces = bytes(2 * PIECE_BYTES)
+    data = blocks + bytes(8) + lzma.compress(full_pieces, preset=0) + lzma.compress(b"") + blocks
     small_pieces = (data[at : at + 61] for at in range(0, len(data), 61))
-    assert content(data) == CONTENT + whole_pieces + CONTENT
+    assert content(data) == CONTENT + full_pieces + CONTENT
     assert (
         b"".join(decompress_streams(SourceFormat.XZ, small_pieces))
-        == CONTENT + whole_pieces + CONTENT
+        == CONTENT + full_pieces + CONTENT
     )
 
 
@@ -60,7 +60,7 @@ def test_damage_anywhere_is_found(blocks: bytes) -> None:
         changed = bytearray(blocks)
         changed[at] ^= 1
         for data in (blocks[:at], bytes(changed), blocks + blocks[:at]):
-            with pytest.raises(BlixardError, match="damaged or cut short"):
+            with pytest.raises(BlixardError, match="damaged or truncated"):
                 content(data)
 
 
