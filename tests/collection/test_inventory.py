@@ -80,4 +80,6 @@ def test_empty_variables_are_unset(
     nothing = {"BLIXARD_TOKEN": "", "BLIXARD_CA_FILE": "", "BLIXARD_CALLER": ""}
     server, _ = tls_api
     result = play([], "-i", str(source), BLIXARD_ENDPOINT=server.endpoint, **nothing)
-    assert "give the cluster's CA with ca_file" in result.stderr, "the system's CAs are used"
+    assert "set ca_file or BLIXARD_CA_FILE to the cluster's CA certificate" in result.stderr, (
+        "the system's CAs are used"
+    )

@@ -67,7 +67,7 @@ def test_ssh_failures_report_their_cause(
 
 
 def test_missing_remote_socket_is_reported_as_unavailable(home: SshHome, tmp_path: Path) -> None:
-    with pytest.raises(ApiError, match="is blixardd running there") as caught:
+    with pytest.raises(ApiError, match="is blixardd running on that host") as caught:
         Client([f"ssh://node1{tmp_path}/nothing"], retries=0).call(LIST, {})
     assert caught.value.code == "unavailable"
 

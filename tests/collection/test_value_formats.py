@@ -66,7 +66,7 @@ TIMES = {
     **dict.fromkeys(("1h 30m", "1h30m", "1.5h", "90 min", "1 hour 30 minutes", "5400"), 5400),
     **dict.fromkeys(("90 s", "90s", "90", "1m 30s", "1M30S", "90000ms"), 90),
     "1 day": 86400,
-    "1:30": Rejected("could be 1h30m or 1m30s"),
+    "1:30": Rejected("is ambiguous: write 1h30m or 1m30s"),
     "1,5h": Rejected("a thousands separator or a decimal mark"),
     "1 month": Rejected("use days"),
     "1h 30": Rejected("is not a duration"),
