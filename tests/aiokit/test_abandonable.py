@@ -1,4 +1,4 @@
-"""Blocking calls that a cancelled caller leaves behind, whose results somebody still undoes."""
+"""A cancelled caller abandons its blocking call, and the call's result is undone later."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from blixard.aiokit.abandonable import run_abandonable
 
 
-async def test_results_and_errors_come_back() -> None:
+async def test_results_and_errors_reach_the_caller() -> None:
     def fail() -> int:
         raise ValueError("no")
 
@@ -35,7 +35,7 @@ async def test_a_cancelled_caller_does_not_wait_and_the_result_is_undone() -> No
     assert await asyncio.to_thread(started.wait, 60)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
-        await task  # ends although the call has not
+        await task  # ends while the call is still running
     assert not undone.is_set()
     release.set()
     assert await asyncio.to_thread(undone.wait, 60)

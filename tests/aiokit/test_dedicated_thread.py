@@ -8,7 +8,7 @@ import pytest
 from blixard.aiokit.dedicated_thread import DedicatedThread
 
 
-async def test_calls_run_in_one_thread_that_is_not_the_loops() -> None:
+async def test_calls_run_in_one_thread_separate_from_the_event_loop() -> None:
     thread = DedicatedThread("own", lambda: None)
     first = await thread.run(threading.get_ident)
     assert first != threading.get_ident()
@@ -19,7 +19,7 @@ async def test_calls_run_in_one_thread_that_is_not_the_loops() -> None:
 
 
 @pytest.mark.parametrize("times", [1, 3])
-async def test_a_cancelled_caller_interrupts_the_call_and_sees_its_end(times: int) -> None:
+async def test_cancelled_caller_interrupts_the_call_and_waits_for_it(times: int) -> None:
     begun, interrupted = threading.Event(), threading.Event()
     ended = False
 

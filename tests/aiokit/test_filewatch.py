@@ -1,4 +1,4 @@
-"""Changes in a directory, by inotify."""
+"""Watching a directory for changes with inotify."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ def open_files() -> int:
     return len(os.listdir("/proc/self/fd"))
 
 
-async def soon(watch: FileWatch) -> bool:
+async def next_change(watch: FileWatch) -> bool:
     async with asyncio.timeout(60):
         return await watch.changed()
 
 
-async def nothing_comes(watch: FileWatch) -> bool:
+async def is_quiet(watch: FileWatch) -> bool:
     try:
         async with asyncio.timeout(0.1):
             await watch.changed()
@@ -36,38 +36,42 @@ async def test_each_kind_of_change_is_seen(tmp_path: Path) -> None:
     outside.write_bytes(b"x")
     async with FileWatch(tmp_path) as watch:
         (tmp_path / "new").touch()
-        assert await soon(watch)
+        assert await next_change(watch)
         with (tmp_path / "old").open("ab") as file:
             file.write(b"grows")
-        assert await soon(watch)
+        assert await next_change(watch)
         outside.rename(tmp_path / "moved in")
-        assert await soon(watch)
-        assert await nothing_comes(watch)
+        assert await next_change(watch)
+        assert await is_quiet(watch)
 
 
-async def test_any_number_of_changes_counts_once(tmp_path: Path) -> None:
+async def test_many_changes_are_coalesced(tmp_path: Path) -> None:
     async with FileWatch(tmp_path) as watch:
         for number in range(5_000):
             (tmp_path / f"file {number} with a longer name {'x' * 100}").touch()
-        assert await soon(watch)
-        while not await nothing_comes(watch):
+        assert await next_change(watch)
+        while not await is_quiet(watch):
             pass
 
 
-async def test_a_change_before_the_look_is_not_lost(tmp_path: Path) -> None:
+async def test_change_before_the_wait_is_not_lost(tmp_path: Path) -> None:
     async with FileWatch(tmp_path) as watch:
         (tmp_path / "a").touch()
         await asyncio.sleep(0.01)
-        assert await soon(watch)
+        assert await next_change(watch)
 
 
-@pytest.mark.parametrize("go", [shutil.rmtree, lambda path: path.rename(path.with_name("away"))])
-async def test_it_ends_with_the_directory_and_stays_ended(tmp_path: Path, go: object) -> None:
+@pytest.mark.parametrize(
+    "remove", [shutil.rmtree, lambda path: path.rename(path.with_name("away"))]
+)
+async def test_watch_ends_permanently_when_the_directory_is_removed(
+    tmp_path: Path, remove: object
+) -> None:
     directory = tmp_path / "watched"
     directory.mkdir()
     (directory / "file").touch()
     async with FileWatch(directory) as watch:
-        go(directory)  # type: ignore[operator]
+        remove(directory)  # type: ignore[operator]
         async with asyncio.timeout(60):
             async for _ in watch:
                 pass
@@ -83,7 +87,7 @@ async def test_a_missing_directory_is_an_error_and_leaves_no_descriptor(tmp_path
     assert open_files() == before
 
 
-async def test_descriptors_and_readers_go_with_the_watch(tmp_path: Path) -> None:
+async def test_closing_a_watch_releases_its_descriptor_and_reader(tmp_path: Path) -> None:
     before = open_files()
     for _ in range(20):
         async with FileWatch(tmp_path):
@@ -96,7 +100,7 @@ async def test_descriptors_and_readers_go_with_the_watch(tmp_path: Path) -> None
     await asyncio.sleep(0.01)
 
 
-async def test_two_watches_of_one_directory_both_hear(tmp_path: Path) -> None:
-    async with FileWatch(tmp_path) as one, FileWatch(tmp_path) as two:
+async def test_two_watches_of_one_directory_are_both_notified(tmp_path: Path) -> None:
+    async with FileWatch(tmp_path) as first, FileWatch(tmp_path) as second:
         (tmp_path / "a").touch()
-        assert await asyncio.gather(soon(one), soon(two)) == [True, True]
+        assert await asyncio.gather(next_change(first), next_change(second)) == [True, True]

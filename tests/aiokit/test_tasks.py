@@ -1,4 +1,4 @@
-"""Spawned tasks: kept alive, failures reported."""
+"""Spawned tasks are kept alive, and their failures are reported."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ async def test_a_failure_is_reported_once_and_a_result_is_not() -> None:
     assert [str(error) for error in failures] == ["broken"]
 
 
-async def test_a_cancelled_task_is_no_failure() -> None:
+async def test_cancellation_is_not_reported_as_a_failure() -> None:
     failures: list[BaseException] = []
     task = spawn(asyncio.Event().wait(), name="wait", on_failure=failures.append)
     await asyncio.sleep(0)
@@ -34,7 +34,7 @@ async def test_a_cancelled_task_is_no_failure() -> None:
     assert failures == []
 
 
-async def test_a_running_task_is_not_collected() -> None:
+async def test_running_task_is_not_garbage_collected() -> None:
     done: list[bool] = []
 
     async def work() -> None:

@@ -1,4 +1,4 @@
-"""The bell: one task that waits for work."""
+"""Wakeup: a signal for a single task that waits for work."""
 
 from __future__ import annotations
 
@@ -8,35 +8,35 @@ from blixard.aiokit.wakeup import Wakeup
 from tests.support.tasks import start_task
 
 
-async def test_who_waits_is_woken_once_it_rings() -> None:
-    bell = Wakeup()
-    waiting = start_task(bell.wait())
+async def test_wake_releases_the_waiter() -> None:
+    wakeup = Wakeup()
+    waiting = start_task(wakeup.wait())
     await asyncio.sleep(0)
     assert not waiting.done()
-    bell.wake()
-    bell.wake()
+    wakeup.wake()
+    wakeup.wake()
     await waiting
 
 
-async def test_a_ring_is_remembered_until_it_is_cleared() -> None:
-    bell = Wakeup()
-    bell.wake()
-    await bell.wait()
-    await bell.wait()
-    bell.clear()
-    waiting = start_task(bell.wait())
+async def test_wake_is_remembered_until_it_is_cleared() -> None:
+    wakeup = Wakeup()
+    wakeup.wake()
+    await wakeup.wait()
+    await wakeup.wait()
+    wakeup.clear()
+    waiting = start_task(wakeup.wait())
     await asyncio.sleep(0)
     assert not waiting.done()
-    bell.wake()
+    wakeup.wake()
     await waiting
 
 
-async def test_nobody_is_woken_who_waits_no_more() -> None:
-    bell = Wakeup()
-    waiting = start_task(bell.wait())
+async def test_wake_after_cancellation_is_kept_for_the_next_waiter() -> None:
+    wakeup = Wakeup()
+    waiting = start_task(wakeup.wait())
     await asyncio.sleep(0)
     waiting.cancel()
-    bell.wake()
+    wakeup.wake()
     await asyncio.wait([waiting])
     assert waiting.cancelled()
-    await bell.wait()
+    await wakeup.wait()

@@ -8,7 +8,7 @@ from blixard.aiokit.watermark import Watermark
 from tests.support.tasks import start_task
 
 
-async def test_it_only_grows() -> None:
+async def test_value_never_decreases() -> None:
     mark = Watermark(3)
     mark.advance(2)
     assert mark.value == 3
@@ -40,7 +40,7 @@ async def test_cancelling_one_waiter_leaves_the_others() -> None:
     assert first.cancelled()
 
 
-async def test_watchers_see_the_newest_each_at_their_own_pace() -> None:
+async def test_each_watcher_sees_the_newest_value_at_its_own_pace() -> None:
     mark = Watermark(1)
     slow, quick = mark.watch(), mark.watch()
     assert [await anext(slow), await anext(quick)] == [1, 1]
@@ -55,7 +55,7 @@ async def test_watchers_see_the_newest_each_at_their_own_pace() -> None:
     assert [value async for value in quick] == [5]
 
 
-async def test_who_minds_something_sleeps_through_other_changes() -> None:
+async def test_selective_watcher_ignores_unrelated_changes() -> None:
     mark, table = Watermark(), ["old"]
     changes = mark.watch(lambda: (table,))
     assert await anext(changes) == 0
@@ -69,7 +69,7 @@ async def test_who_minds_something_sleeps_through_other_changes() -> None:
     assert await waiting == 2
 
 
-async def test_what_is_minded_is_not_missed_by_who_is_busy_or_at_the_end() -> None:
+async def test_selective_watcher_misses_neither_a_change_while_busy_nor_the_close() -> None:
     mark, tables = Watermark(), ()
     changes = mark.watch(lambda: tables)
     await anext(changes)
@@ -83,24 +83,24 @@ async def test_what_is_minded_is_not_missed_by_who_is_busy_or_at_the_end() -> No
     assert await waiting is None
 
 
-async def test_a_cancelled_watcher_is_asked_no_more() -> None:
-    mark, asked = Watermark(), []
+async def test_selector_of_a_cancelled_watcher_is_not_called() -> None:
+    mark, calls = Watermark(), []
 
-    def minded() -> tuple[object, ...]:
-        asked.append(mark.value)
+    def select() -> tuple[object, ...]:
+        calls.append(mark.value)
         return ()
 
-    changes = mark.watch(minded)
+    changes = mark.watch(select)
     await anext(changes)
     waiting = start_task(anext(changes))
     await asyncio.sleep(0)
     waiting.cancel()
     await asyncio.wait({waiting})
     mark.advance(1)
-    assert 1 not in asked
+    assert 1 not in calls
 
 
-async def test_who_minds_what_is_always_new_still_waits_for_a_change() -> None:
+async def test_selector_that_always_differs_still_waits_for_a_change() -> None:
     mark = Watermark()
     changes = mark.watch(lambda: (object(),))
     await anext(changes)

@@ -1,4 +1,4 @@
-"""Address texts: the forms, what is refused, and that a token stays out of sight."""
+"""Endpoint addresses: valid forms, error messages, and keeping secrets out of output."""
 
 from __future__ import annotations
 
@@ -40,16 +40,16 @@ from blixard.model.errors import BlixardError, Code
         ("mdns:9C1F-2", Address("mdns", path="9c1f-2")),
     ],
 )
-def test_the_forms(text: str, endpoint: Address) -> None:
+def test_valid_addresses_round_trip(text: str, endpoint: Address) -> None:
     assert parse(text) == endpoint
     assert parse(str(endpoint)) == endpoint
 
 
-def test_several_endpoints_stand_in_one_text_or_in_a_sequence() -> None:
+def test_several_endpoints_can_be_given_as_one_string_or_a_sequence() -> None:
     found = parse_all("https://a, grpc://b:7,https://a:8001")
     assert [str(address) for address in found] == ["https://a:8001", "grpc://b:7"]
     assert parse_all(["https://a", "grpc://b:7"]) == found
-    with pytest.raises(BlixardError, match="one is wanted here, not 2"):
+    with pytest.raises(BlixardError, match="expected one endpoint, got 2"):
         parse("https://a,https://b")
 
 
@@ -65,30 +65,30 @@ def test_several_endpoints_stand_in_one_text_or_in_a_sequence() -> None:
         ("unix://", "absolute"),
         ("unix:///run/a?b", "unprintable"),
         ("http://demo1:8001", "use https://"),
-        ("https://", "names no host"),
-        ("https://demo 1", "'demo 1' is no host's name"),
+        ("https://", "has no host"),
+        ("https://demo 1", "'demo 1' is not a valid host name"),
         ("https://demo1:http", "the port 'http'"),
         ("https://demo1:", "the port ''"),
         ("https://demo1:0", "the port '0'"),
         ("https://demo1:65536", "the port '65536'"),
         ("https://demo1/v1", "'/v1'"),
-        ("https://anna@demo1", "names a user"),
-        ("https://demo1?x=1", "no host's name"),
+        ("https://anna@demo1", "contains a user name"),
+        ("https://demo1?x=1", "not a valid host name"),
         ("https://fd00::1:8001", "write [fd00::1]:8001 or [fd00::1:8001]"),
-        ("https://fd00:::1:x", "no IPv6 address"),
+        ("https://fd00:::1:x", "not a valid IPv6 address"),
         ("unix:run/api.sock", "absolute"),
         ("HTTP://demo1:8001", "use https://"),
         ("https://[fd00::1", "the brackets"),
         ("https://[demo1]", "the brackets"),
-        ("ssh://a b@node1", "no user's name"),
-        ("ssh://-oProxyCommand=x", "no host's name"),
-        ("dns:", "'' is no name"),
-        ("dns://server", "'' is no name"),
-        ("mdns://server", "'//server' is no cluster's id"),
+        ("ssh://a b@node1", "not a valid user name"),
+        ("ssh://-oProxyCommand=x", "not a valid host name"),
+        ("dns:", "'' is not a valid"),
+        ("dns://server", "'' is not a valid"),
+        ("mdns://server", "'//server' is not a valid cluster ID"),
         ("https://a,https://b:x", "'https://b:x': the port 'x'"),
     ],
 )
-def test_what_is_wrong_is_named(text: str, part: str) -> None:
+def test_invalid_address_error_names_the_problem(text: str, part: str) -> None:
     with pytest.raises(BlixardError) as caught:
         parse_all(text)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "endpoint")
@@ -96,7 +96,7 @@ def test_what_is_wrong_is_named(text: str, part: str) -> None:
 
 
 @given(st.text(alphabet="htps:/unixdm@[]%,.-0123456789 ab\\"))
-def test_any_text_is_an_address_or_refused_in_our_words(text: str) -> None:
+def test_any_text_is_parsed_or_raises_a_blixard_error(text: str) -> None:
     try:
         found = parse_all(text)
     except BlixardError as error:
@@ -105,19 +105,19 @@ def test_any_text_is_an_address_or_refused_in_our_words(text: str) -> None:
         assert parse_all(",".join(map(str, found))) == found
 
 
-def test_a_password_in_an_endpoint_is_not_repeated() -> None:
+def test_password_in_an_endpoint_is_not_echoed() -> None:
     for text in ("https://user:hush@demo1:http", "https://user:hu,sh@demo1", "https://hush@demo1"):
         with pytest.raises(BlixardError) as caught:
             parse_all(text)
         assert "hu" not in str(caught.value)
 
 
-def test_the_environment_names_everything() -> None:
+def test_settings_are_read_from_the_environment() -> None:
     environ = {"BLIXARD_ENDPOINT": "https://a", "BLIXARD_TOKEN": "t", "BLIXARD_CA_FILE": "c"}
     assert from_environment(environ) == {"endpoint": "https://a", "token": "t", "ca_file": "c"}
 
 
-def test_empty_and_foreign_variables_say_nothing() -> None:
+def test_empty_and_unrelated_variables_are_ignored() -> None:
     assert from_environment({"BLIXARD_ENDPOINT": "", "HOME": "/"}) == {}
 
 

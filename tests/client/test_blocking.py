@@ -1,4 +1,4 @@
-"""The blocking client: the same methods, from any thread, and nothing left behind."""
+"""The blocking client mirrors the asynchronous client, works from any thread and cleans up."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_both_clients_have_the_same_methods_and_parameters() -> None:
         assert blocking.__doc__ == asynchronous.__doc__
 
 
-async def test_a_script(socket: str, cluster: ApiNode) -> None:
+async def test_script_can_create_a_vm_and_read_its_console(socket: str, cluster: ApiNode) -> None:
     await cluster.add_image("tiny")
 
     def script() -> tuple[list[str], bytes]:
@@ -81,7 +81,7 @@ async def test_leaving_a_stream_cancels_it(socket: str, cluster: ApiNode) -> Non
     assert first == [BOOT_LOG]
 
 
-def test_a_closed_client_says_so_and_leaves_no_thread() -> None:
+def test_closed_client_rejects_calls_and_leaves_no_thread() -> None:
     client = Client("unix:///nowhere.sock")
     assert "blixard-client" in {thread.name for thread in threading.enumerate()}
     client.close()

@@ -1,4 +1,4 @@
-"""Directories as archives: packed, and unpacked whatever a guest has put into one."""
+"""Packing directories into archives, and safely unpacking archives from untrusted guests."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ def tree(root: Path) -> dict[str, object]:
     return found
 
 
-def unpacked(tmp_path: Path, *members: Member, mode: int = 0o644) -> DirectoryCopy:
-    """Into tmp_path/in/target, beside which lies a secret."""
+def unpack_members(tmp_path: Path, *members: Member, mode: int = 0o644) -> DirectoryCopy:
+    """Unpack an archive of `members` into tmp_path/in/target, which is next to a secret file."""
     archive = tmp_path / "archive"
     with tarfile.open(archive, "w") as tar:
         for name, kind, text in members:
@@ -34,9 +34,9 @@ def unpacked(tmp_path: Path, *members: Member, mode: int = 0o644) -> DirectoryCo
             member.type, member.mode = kind, mode
             member.linkname, member.size = ("", len(text)) if kind == FILE else (text, 0)
             tar.addfile(member, io.BytesIO(text.encode()))
-    place = tmp_path / f"place{len(list(tmp_path.iterdir()))}"
-    place.mkdir()
-    return directories.unpack(archive, place, tmp_path / "in" / "target")
+    staging = tmp_path / f"place{len(list(tmp_path.iterdir()))}"
+    staging.mkdir()
+    return directories.unpack(archive, staging, tmp_path / "in" / "target")
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def target(tmp_path: Path) -> Path:
     return tmp_path / "in" / "target"
 
 
-def test_a_directory_comes_back_as_it_was(tmp_path: Path) -> None:
+def test_directory_round_trips(tmp_path: Path) -> None:
     source = tmp_path / "source"
     (source / "d é" / "empty").mkdir(parents=True)
     (source / "d é" / ("long" * 60)).write_text("long")
@@ -59,7 +59,10 @@ def test_a_directory_comes_back_as_it_was(tmp_path: Path) -> None:
     os.mkfifo(source / "pipe")
     (tmp_path / "own").mkdir()
     packed = directories.pack(source, tmp_path / "own" / "archive")
-    assert (packed.files, packed.left_out) == (5, ("'pipe' is no file, directory or link",))
+    assert (packed.files, packed.left_out) == (
+        5,
+        ("'pipe' is not a regular file, directory or link",),
+    )
     target = tmp_path / "target"
     copy = directories.unpack(tmp_path / "own" / "archive", directories.workplace(target), target)
     assert (copy.files, copy.size_bytes, copy.left_out) == (5, packed.size_bytes, ())
@@ -81,18 +84,18 @@ def test_a_directory_comes_back_as_it_was(tmp_path: Path) -> None:
         [("a/" * 200 + "x", FILE, "")],
     ],
 )
-def test_names_that_lead_astray_end_the_copy(
+def test_unsafe_member_names_abort_the_copy(
     tmp_path: Path, target: Path, members: list[Member]
 ) -> None:
     secret = str(target.parent / "secret")
     named = [(name.replace("SECRET", secret), kind, text) for name, kind, text in members]
     with pytest.raises(BlixardError, match="nothing was copied"):
-        unpacked(tmp_path, ("fine", FILE, "x"), *named)
+        unpack_members(tmp_path, ("fine", FILE, "x"), *named)
     assert tree(target.parent) == {"target": True, "secret": b"mine"}
 
 
-def test_links_that_could_lead_out_and_devices_are_left_out(tmp_path: Path, target: Path) -> None:
-    copy = unpacked(
+def test_escaping_links_and_devices_are_skipped(tmp_path: Path, target: Path) -> None:
+    copy = unpack_members(
         tmp_path,
         ("out", LINK, ".."),
         ("out/secret", FILE, "theirs"),
@@ -107,7 +110,7 @@ def test_links_that_could_lead_out_and_devices_are_left_out(tmp_path: Path, targ
     assert (target.parent / "secret").read_text() == "mine"
     assert not (target / "out" / "secret").stat().st_mode & 0o7000
     assert len(copy.left_out) == 5
-    assert all(why.isprintable() for why in copy.left_out)
+    assert all(message.isprintable() for message in copy.left_out)
 
 
 def test_a_merge_replaces_files_and_follows_no_link(tmp_path: Path, target: Path) -> None:
@@ -115,17 +118,17 @@ def test_a_merge_replaces_files_and_follows_no_link(tmp_path: Path, target: Path
     (target / "file").symlink_to("../secret")
     (target / "way").symlink_to("..")
     with pytest.raises(BlixardError, match="way' is a directory on one side"):
-        unpacked(tmp_path, ("file", FILE, "new"), ("way/secret", FILE, "theirs"))
+        unpack_members(tmp_path, ("file", FILE, "new"), ("way/secret", FILE, "theirs"))
     assert (target / "file").is_symlink()
-    unpacked(tmp_path, ("file", FILE, "new"))
+    unpack_members(tmp_path, ("file", FILE, "new"))
     assert [(target / name).read_text() for name in ("kept", "file")] == ["kept", "new"]
     assert (target.parent / "secret").read_text() == "mine"
 
 
 @pytest.mark.parametrize("length", [0, 100, 700])
-def test_an_archive_that_is_cut_changes_nothing(tmp_path: Path, target: Path, length: int) -> None:
-    unpacked(tmp_path, ("file", FILE, "x" * 1000))
+def test_truncated_archive_changes_nothing(tmp_path: Path, target: Path, length: int) -> None:
+    unpack_members(tmp_path, ("file", FILE, "x" * 1000))
     os.truncate(tmp_path / "archive", length)
-    with pytest.raises(BlixardError, match="is no archive"):
+    with pytest.raises(BlixardError, match="is not a readable archive"):
         directories.unpack(tmp_path / "archive", directories.workplace(tmp_path), target)
     assert tree(target) == {"file": b"x" * 1000}

@@ -1,4 +1,4 @@
-"""Endpoints that were not written down: from a DNS server, and from members."""
+"""Discovering endpoints from DNS and from the cluster's member list."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NAME = f"{SERVICE}.cluster.test"
 
 
 class Nodes(NamedTuple):
-    """Two listeners of a cluster on one port of two addresses."""
+    """Two listeners of a cluster, on the same port of two addresses."""
 
     port: int
     first: HttpServer
@@ -59,7 +59,7 @@ def search(server: DnsServer) -> Address:
     return read(f"dns://127.0.0.1:{server.port}/cluster.test")
 
 
-async def test_records_name_hosts_ports_and_the_wire(server: DnsServer) -> None:
+async def test_dns_records_give_hosts_ports_and_the_scheme(server: DnsServer) -> None:
     server.records[NAME, "SRV"] = ["20 0 7001 c.test.", "10 0 7001 a.test.", "15 0 7002 b.test."]
     server.records[NAME, "TXT"] = ['"v=1" "scheme=grpc"']
     found = await look_up(search(server))
@@ -74,25 +74,25 @@ async def test_records_name_hosts_ports_and_the_wire(server: DnsServer) -> None:
 
 
 @pytest.mark.parametrize(
-    ("records", "words"),
+    ("records", "expected"),
     [
         ({}, "does not exist"),
         ({(NAME, "TXT"): ['"scheme=https"']}, "does not contain an answer"),
-        ({(NAME, "SRV"): ["0 0 0 ."]}, "no such service"),
+        ({(NAME, "SRV"): ["0 0 0 ."]}, "the service is not available"),
         ({(NAME, "SRV"): ["0 0 0 a.test."]}, "the port '0'"),
         ({(NAME, "SRV"): ["0 0 1 a.test."], (NAME, "TXT"): ['"scheme=ftp"']}, "'ftp'"),
     ],
 )
-async def test_what_is_wrong_is_said(
-    server: DnsServer, records: dict[tuple[str, str], list[str]], words: str
+async def test_lookup_error_names_the_problem(
+    server: DnsServer, records: dict[tuple[str, str], list[str]], expected: str
 ) -> None:
     server.records = records
-    with pytest.raises(BlixardError, match=words) as caught:
+    with pytest.raises(BlixardError, match=expected) as caught:
         await look_up(search(server))
     assert (caught.value.code, caught.value.field) == (Code.UNAVAILABLE, "endpoint")
 
 
-async def test_a_client_finds_its_node_by_a_name(
+async def test_client_finds_its_node_through_dns(
     server: DnsServer, nodes: Nodes, cluster: ApiNode, ca_file: str
 ) -> None:
     server.records[NAME, "SRV"] = [f"0 0 {nodes.port} localhost."]
@@ -106,14 +106,14 @@ async def test_a_client_finds_its_node_by_a_name(
     assert server.queries == [(NAME, "SRV"), (NAME, "TXT")]
 
 
-def test_nobody_is_searched_for_who_could_not_prove_himself() -> None:
+def test_discovery_requires_a_token_and_a_ca_file() -> None:
     for missing, given in (("token", {}), ("ca_file", {"token": "blx_x"})):
         with pytest.raises(BlixardError) as caught:
             AsyncClient("dns:cluster.test", **given)
         assert caught.value.field == missing
 
 
-async def test_a_client_survives_the_loss_of_the_node_it_was_given(
+async def test_client_fails_over_to_a_discovered_member(
     nodes: Nodes, cluster: ApiNode, ca_file: str
 ) -> None:
     members = (replies.member("127.0.0.1"), replies.member("127.0.0.2"))
@@ -125,14 +125,14 @@ async def test_a_client_survives_the_loss_of_the_node_it_was_given(
         retry=NEVER,
     ) as client:
         await client.health()
-        while len(client.addresses) == 1:  # it asks in the background
+        while len(client.addresses) == 1:  # members are listed in the background
             await client.health()
         await nodes.first.close(grace_seconds=0.0)
         await client.health()
         assert client.addresses[0].host == "127.0.0.2"
 
 
-async def test_old_results_are_looked_up_again_and_kept_where_that_fails() -> None:
+async def test_expired_results_are_refreshed_and_kept_if_the_lookup_fails() -> None:
     clock, answers = [0.0], [Found(read_all("https://a"), 60.0), Found(read_all("https://b"), 60.0)]
 
     async def scripted(_: Address) -> Found:
@@ -150,10 +150,10 @@ async def test_old_results_are_looked_up_again_and_kept_where_that_fails() -> No
     assert await directory.endpoints() == read_all("https://b,https://c")
 
 
-async def test_a_search_for_nothing_is_an_error_where_nothing_else_is_known() -> None:
-    async def nothing(_: Address) -> Found:
+async def test_failed_lookup_is_an_error_only_without_other_endpoints() -> None:
+    async def failing_lookup(_: Address) -> Found:
         raise BlixardError(Code.UNAVAILABLE, "no answer")
 
     with pytest.raises(BlixardError, match="no answer"):
-        await Directory(read_all("dns:x"), nothing).endpoints()
-    assert await Directory(read_all("dns:x,https://c"), nothing).endpoints()
+        await Directory(read_all("dns:x"), failing_lookup).endpoints()
+    assert await Directory(read_all("dns:x,https://c"), failing_lookup).endpoints()

@@ -1,4 +1,4 @@
-"""A file that appears whole and proved, or not at all."""
+"""A downloaded file appears complete and verified, or not at all."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ async def image(cluster: ApiNode) -> Image:
     return await cluster.add_image("x", "1", CONTENT)
 
 
-async def refusal(client: AsyncClient, path: Path) -> BlixardError:
+async def export_error(client: AsyncClient, path: Path) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
         await client.export_image("x", "1", path)
     return caught.value
 
 
-async def test_exported_with_its_holes(client: AsyncClient, image: Image, tmp_path: Path) -> None:
+async def test_export_is_sparse(client: AsyncClient, image: Image, tmp_path: Path) -> None:
     path = tmp_path / "out" / "x.raw"
     path.parent.mkdir()
-    told: list[tuple[int, int]] = []
-    progress = lambda done, total: told.append((done, total))  # noqa: E731
+    reported: list[tuple[int, int]] = []
+    progress = lambda done, total: reported.append((done, total))  # noqa: E731
     assert await client.export_image("x", "1", path, progress=progress) == image
     assert path.read_bytes() == CONTENT
     assert os.listdir(path.parent) == ["x.raw"]
@@ -45,7 +45,7 @@ async def test_exported_with_its_holes(client: AsyncClient, image: Image, tmp_pa
     mask = os.umask(0o022)
     os.umask(mask)
     assert stat.S_IMODE(path.stat().st_mode) == 0o666 & ~mask
-    assert told[-1] == (len(CONTENT), len(CONTENT))
+    assert reported[-1] == (len(CONTENT), len(CONTENT))
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ async def test_exported_with_its_holes(client: AsyncClient, image: Image, tmp_pa
     [EXTENTS[:-1], [*EXTENTS, (1, b"")], [(5 * MIB, b"boos"), *EXTENTS[1:]], []],
     ids=["less", "more", "other", "none"],
 )
-async def test_another_content_never_appears(
+async def test_content_with_the_wrong_checksum_leaves_no_file(
     client: AsyncClient,
     image: Image,
     cluster: ApiNode,
@@ -65,18 +65,18 @@ async def test_another_content_never_appears(
     )
     folder = tmp_path / "out"
     folder.mkdir()
-    error = await refusal(client, folder / "x.raw")
+    error = await export_error(client, folder / "x.raw")
     assert (error.code, SHA in error.message) == (Code.INTERNAL, True)
     assert os.listdir(folder) == []
 
 
-async def test_a_file_that_is_there_stays_unless_told(
+async def test_existing_file_is_replaced_only_with_overwrite(
     client: AsyncClient, image: Image, tmp_path: Path
 ) -> None:
     path = tmp_path / "x.raw"
     path.write_text("mine")
     before = sorted(os.listdir(tmp_path))
-    error = await refusal(client, path)
+    error = await export_error(client, path)
     assert (error.code, error.field) == (Code.ALREADY_EXISTS, "path")
     assert path.read_text() == "mine"
     await client.export_image("x", "1", path, overwrite=True)
@@ -84,7 +84,7 @@ async def test_a_file_that_is_there_stays_unless_told(
     assert sorted(os.listdir(tmp_path)) == before
 
 
-def test_a_file_that_came_meanwhile_is_not_replaced(tmp_path: Path) -> None:
+def test_file_created_during_the_download_is_not_replaced(tmp_path: Path) -> None:
     path = tmp_path / "x.raw"
     target = FileTarget(path)
     target.write(0, b"new")
@@ -96,12 +96,14 @@ def test_a_file_that_came_meanwhile_is_not_replaced(tmp_path: Path) -> None:
     assert (os.listdir(tmp_path), path.read_text()) == (["x.raw"], "mine")
 
 
-async def test_what_cannot_be_written(client: AsyncClient, image: Image, tmp_path: Path) -> None:
-    error = await refusal(client, tmp_path / "none" / "x.raw")
+async def test_unwritable_path_is_an_invalid_argument(
+    client: AsyncClient, image: Image, tmp_path: Path
+) -> None:
+    error = await export_error(client, tmp_path / "none" / "x.raw")
     assert (error.code, error.field) == (Code.INVALID_ARGUMENT, "path")
 
 
-def test_a_full_disk_is_told_and_leaves_nothing(
+def test_full_disk_is_reported_and_leaves_no_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     target = FileTarget(tmp_path / "x.raw")

@@ -1,4 +1,4 @@
-"""The order in which endpoints are asked."""
+"""The order in which endpoints are tried."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from blixard.client.preference import Preference
 A, B, C = ALL = parse_all("https://a,https://b,https://c")
 
 
-def test_the_given_order_stays_until_something_is_known() -> None:
+def test_given_order_is_used_initially() -> None:
     assert Preference().order(ALL) == [A, B, C]
     assert not Preference().certain
 
 
-def test_who_answered_last_comes_first_and_who_failed_since_last() -> None:
+def test_last_responsive_endpoint_is_first_and_failed_endpoints_are_last() -> None:
     preference = Preference()
     preference.failed(A)
     preference.answered(B)
@@ -24,7 +24,7 @@ def test_who_answered_last_comes_first_and_who_failed_since_last() -> None:
     assert preference.order(ALL) == [A, C, B]
 
 
-def test_an_old_failure_does_not_make_another_answer_doubtful() -> None:
+def test_failure_of_another_endpoint_keeps_the_preferred_one_certain() -> None:
     preference = Preference()
     preference.answered(A)
     preference.failed(B)

@@ -1,4 +1,4 @@
-"""The greeting of the relay, after whatever a login shell prints."""
+"""Finding the relay's greeting after any output of a login shell."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ import pytest
 from blixard.client.relay import NOISE_BYTES_MAX, Greeting
 
 
-def answer(said: bytes) -> int | None:
+def parse_greeting(output: bytes) -> int | None:
     greeting = Greeting()
-    for at in range(len(said)):
-        if (number := greeting.feed(said[at : at + 1])) is not None:
+    for at in range(len(output)):
+        if (number := greeting.feed(output[at : at + 1])) is not None:
             return number
     return None
 
 
-def test_the_number_is_found_after_noise() -> None:
-    assert answer(b"blixard-relay:0\n") == 0
-    assert answer(b"Welcome!\nno newline: blixard-relay:13\n") == 13
-    assert answer(b"blixard-relay:1") is None
+def test_greeting_is_found_after_shell_output() -> None:
+    assert parse_greeting(b"blixard-relay:0\n") == 0
+    assert parse_greeting(b"Welcome!\nno newline: blixard-relay:13\n") == 13
+    assert parse_greeting(b"blixard-relay:1") is None
 
 
-def test_a_far_side_that_ends_or_never_greets_is_refused() -> None:
+def test_missing_greeting_is_an_error() -> None:
     with pytest.raises(ValueError, match="did not start"):
         Greeting().feed(b"")
     with pytest.raises(ValueError, match="did not start"):
-        answer(b"x" * (NOISE_BYTES_MAX + 1))
+        parse_greeting(b"x" * (NOISE_BYTES_MAX + 1))

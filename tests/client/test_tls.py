@@ -1,4 +1,4 @@
-"""TLS endpoints: the token and the CA that a client is given decide."""
+"""TLS endpoints require the right token and CA."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from blixard.client.aio import AsyncClient
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.transport.grpc.server import GrpcServer
 from blixard.transport.http.server import HttpServer
 from tests.client.conftest import QUICK
@@ -39,20 +39,24 @@ def ca_file(tmp_path: Path) -> str:
     return str(path)
 
 
-async def test_the_right_token_and_ca(endpoint: str, cluster: ApiNode, ca_file: str) -> None:
+async def test_right_token_and_ca_are_accepted(
+    endpoint: str, cluster: ApiNode, ca_file: str
+) -> None:
     async with AsyncClient(endpoint, token=await cluster.add_token(), ca_file=ca_file) as client:
         assert (await client.health()).healthy
     assert cluster.calls[0].principal.name == "ci"
 
 
-async def test_a_wrong_token(endpoint: str, ca_file: str) -> None:
+async def test_wrong_token_is_unauthenticated(endpoint: str, ca_file: str) -> None:
     async with AsyncClient(endpoint, token="blx_other", ca_file=ca_file) as client:
         with pytest.raises(BlixardError) as caught:
             await client.health()
     assert caught.value.code is Code.UNAUTHENTICATED
 
 
-async def test_another_clusters_ca(endpoint: str, cluster: ApiNode, tmp_path: Path) -> None:
+async def test_server_of_another_ca_receives_no_call(
+    endpoint: str, cluster: ApiNode, tmp_path: Path
+) -> None:
     path = tmp_path / "other.pem"
     path.write_bytes(certificates("Other CA").ca)
     client = AsyncClient(endpoint, token=await cluster.add_token(), ca_file=str(path), retry=QUICK)
@@ -60,10 +64,11 @@ async def test_another_clusters_ca(endpoint: str, cluster: ApiNode, tmp_path: Pa
         with pytest.raises(BlixardError) as caught:
             await client.health()
     assert caught.value.code is Code.UNAVAILABLE
+    assert caught.value.reason == Reason.BAD_CERTIFICATE
     assert cluster.calls == []
 
 
-def test_grpc_wants_the_ca_by_name() -> None:
+def test_grpc_endpoint_requires_a_ca_file() -> None:
     with pytest.raises(BlixardError) as caught:
         AsyncClient("grpc://127.0.0.1:7001", token="blx_x")
     assert caught.value.field == "ca_file"

@@ -1,4 +1,4 @@
-"""Uploads from files: every byte, in order, and nothing half-sent taken for whole."""
+"""File uploads send every byte in order, and a partial upload is never treated as complete."""
 
 from __future__ import annotations
 
@@ -25,7 +25,9 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
-async def test_the_bytes_arrive_and_progress_is_told(client: AsyncClient, file: Path) -> None:
+async def test_upload_delivers_the_bytes_and_reports_progress(
+    client: AsyncClient, file: Path
+) -> None:
     seen: list[tuple[int, int]] = []
     reply = await client.upload_image(
         file, "disk", "1", metadata={"os": "debian"}, progress=lambda *done: seen.append(done)
@@ -37,7 +39,7 @@ async def test_the_bytes_arrive_and_progress_is_told(client: AsyncClient, file: 
     assert seen == [(n, total) for n in (0, CHUNK_BYTES, 2 * CHUNK_BYTES, total)]
 
 
-async def test_a_second_attempt_sends_the_file_from_its_start(
+async def test_retry_sends_the_file_from_the_start(
     client: AsyncClient, cluster: ApiNode, file: Path
 ) -> None:
     cluster.scripted = [BlixardError(Code.UNAVAILABLE, "no leader")]
@@ -47,14 +49,14 @@ async def test_a_second_attempt_sends_the_file_from_its_start(
     assert len({call.request_id for call in cluster.calls}) == 1
 
 
-async def test_the_server_judges_the_checksum(client: AsyncClient, file: Path) -> None:
+async def test_server_verifies_the_checksum(client: AsyncClient, file: Path) -> None:
     with pytest.raises(BlixardError) as caught:
         await client.upload_image(file, "disk", "1", sha256="0" * 64)
     assert caught.value.field == "sha256"
 
 
 @pytest.mark.parametrize("kind", ["missing", "directory", "fifo"])
-async def test_what_is_no_file_is_refused_before_any_call(
+async def test_path_that_is_not_a_regular_file_is_rejected_before_any_call(
     client: AsyncClient, cluster: ApiNode, tmp_path: Path, kind: str
 ) -> None:
     path = tmp_path / kind
@@ -84,15 +86,15 @@ async def test_a_file_that_changes_fails_the_upload(
     assert cluster.images == {}
 
 
-async def test_an_upload_given_up_closes_its_file(file: Path) -> None:
-    def open_here() -> int:
+async def test_abandoned_upload_closes_its_file(file: Path) -> None:
+    def open_count() -> int:
         return sum(link == str(file) for link in open_files())
 
-    before = open_here()
+    before = open_count()
     body = FileBody(file)()
     await anext(body)
-    assert open_here() == before + 1
+    assert open_count() == before + 1
     await body.aclose()
     async with asyncio.timeout(60):
-        while open_here() != before:
-            await asyncio.sleep(0.01)  # a thread closes it
+        while open_count() != before:
+            await asyncio.sleep(0.01)  # a worker thread closes the file

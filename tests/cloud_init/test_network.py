@@ -1,4 +1,4 @@
-"""network-config: judged, its addresses found, its MACs replaced, and written for many cards."""
+"""network-config: validation, static addresses, MAC replacement and generated DHCP settings."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ network:
     "text",
     [
         "",
-        V1.lower(),  # it compares MAC addresses letter by letter
+        V1.lower(),  # cloud-init compares MAC addresses case-sensitively
         V2,
         "version: 2\nethernets: {}\n",
         "network: {config: disabled}\n",
@@ -47,12 +47,12 @@ network:
         "# nothing\n",
     ],
 )
-def test_what_cloud_init_reads_is_passed_in_silence(text: str) -> None:
+def test_valid_config_causes_no_warning(text: str) -> None:
     assert problems(text) == ()
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "says"),
+    ("text", "line", "expected"),
     [
         ("auto eth0\niface eth0 inet static\n address 10.0.0.5\n", 1, "/etc/network/interfaces"),
         ("# mine\n\niface eth0 inet dhcp\n", 3, "/etc/network/interfaces"),
@@ -63,38 +63,42 @@ def test_what_cloud_init_reads_is_passed_in_silence(text: str) -> None:
         ("version: 2\nethernets:\n\tlan: {}\n", 3, "tab"),
     ],
 )
-def test_what_cloud_init_ignores_is_named_by_its_line(text: str, line: int, says: str) -> None:
+def test_config_that_cloud_init_ignores_is_reported_with_its_line(
+    text: str, line: int, expected: str
+) -> None:
     (problem,) = problems(text)
     assert problem.startswith(f"line {line}: ")
-    assert says in problem
+    assert expected in problem
 
 
-def test_the_addresses_that_a_guest_gives_itself() -> None:
+def test_static_addresses_are_extracted() -> None:
     assert static_addresses(V1) == {"10.0.0.5"}
     assert static_addresses(V2) == {"10.0.0.5", "2001:db8::5", "10.1.0.5"}
     for text in ("", "version: 2\nethernets: [\n", dhcp_config(["52:54:00:00:00:01"])):
         assert static_addresses(text) == frozenset()
 
 
-def test_only_macs_are_replaced_however_they_are_written() -> None:
-    one, two = "52:54:00:aa:bb:01", "52:54:00:aa:bb:02"
-    assert with_macs(V1, {one: two}) == V1.replace("52:54:00:AA:bb:01", two)
-    assert with_macs(f"{one} {two}", {one: two, two: one}) == f"{two} {one}"
+def test_only_macs_are_replaced_regardless_of_case() -> None:
+    first, second = "52:54:00:aa:bb:01", "52:54:00:aa:bb:02"
+    assert with_macs(V1, {first: second}) == V1.replace("52:54:00:AA:bb:01", second)
+    assert with_macs(f"{first} {second}", {first: second, second: first}) == f"{second} {first}"
     assert with_macs(V2, {}) == V2
 
 
-def test_every_card_asks_for_its_address_and_the_first_has_the_default_route() -> None:
+def test_every_interface_uses_dhcp_and_the_first_has_the_default_route() -> None:
     macs = ["52:54:00:00:00:01", "52:54:00:00:00:02", "52:54:00:00:00:03"]
     text = dhcp_config(macs)
     assert problems(text) == ()
-    cards = list(yaml.safe_load(text)["ethernets"].values())
-    assert [card["match"]["macaddress"] for card in cards] == macs
-    assert all(card["dhcp4"] for card in cards)
-    metrics = [card.get("dhcp4-overrides", {}).get("route-metric", 100) for card in cards]
+    interfaces = list(yaml.safe_load(text)["ethernets"].values())
+    assert [interface["match"]["macaddress"] for interface in interfaces] == macs
+    assert all(interface["dhcp4"] for interface in interfaces)
+    metrics = [
+        interface.get("dhcp4-overrides", {}).get("route-metric", 100) for interface in interfaces
+    ]
     assert metrics == [100, 200, 300]
 
 
 @given(st.text(alphabet=st.characters(exclude_categories=("Cs",)), max_size=200))
-def test_any_text_is_judged(text: str) -> None:
+def test_no_text_crashes_the_check(text: str) -> None:
     problems(text)
     static_addresses(f"version: 2\n{text}")

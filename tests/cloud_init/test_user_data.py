@@ -1,4 +1,4 @@
-"""User-data that cloud-init would ignore is found, and other programs' is left alone."""
+"""User-data that cloud-init would ignore is reported, and other programs' formats are accepted."""
 
 from __future__ import annotations
 
@@ -44,46 +44,48 @@ GZIP = "H4sIAAAAAAAAA1NOzskvTdFNzs9Ly0znAgA4HbGvDwAAAA=="
         "just any text",
     ],
 )
-def test_what_a_guest_can_read_is_passed_in_silence(text: str) -> None:
+def test_valid_user_data_causes_no_warning(text: str) -> None:
     assert problems(text) == ()
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "says"),
+    ("text", "line", "expected"),
     [
         ("users:\n  - name: ops\npackages: [nginx]\n", 1, "first line is #cloud-config"),
         ("# mine\n#cloud-config\npackages: [nginx]\n", 2, "first line is #cloud-config"),
         ("# cloud-config\npackages: [nginx]\n", 1, "first line is #cloud-config"),
         ("---\n#cloud-config\npackages: [nginx]\n", 2, "first line is #cloud-config"),
-        ("\n#!/bin/sh\nid\n", 1, "very beginning"),
+        ("\n#!/bin/sh\nid\n", 1, "first two characters"),
         ("#!/bin/sh\rid\r", 1, "carriage return"),
         ("#cloud-config\nusers:\n\t- name: anna\n", 3, "tab"),
         ("#cloud-config\nusers: [ops\nruncmd: - x\n", 3, "the bracket [ of line 2"),
         ("#cloud-config\npassword: 'secret-word\n", 3, "the quote of line 2"),
         ("#cloud-config\nhostname: a: secret-word\n", 2, "colon"),
-        ("#cloud-config\npassword: %secret-word\n", 2, "can begin nothing"),
+        ("#cloud-config\npassword: %secret-word\n", 2, "cannot start a YAML key or value"),
         ("#cloud-config\nhostname: {{ secret-word }}\n", 2, "quote"),
         ("#cloud-config\nhostname: !vault secret-word\n", 2, "!"),
-        ("#cloud-config\n- secret-word\n", 2, "keys with values"),
-        ("#cloud-config\nsecret-word\n", 2, "keys with values"),
-        ("#cloud-config\nruncmd: [" + "[" * 5000, 2, "too many levels"),
+        ("#cloud-config\n- secret-word\n", 2, "a mapping of keys to values"),
+        ("#cloud-config\nsecret-word\n", 2, "a mapping of keys to values"),
+        ("#cloud-config\nruncmd: [" + "[" * 5000, 2, "nested too deeply"),
         ("#cloud-config\nhostname: a\x07b\n", 2, "control character"),
         ("#cloud-config\nrüncmd: ü\nhostname: a\x07b\n", 3, "control character"),
-        ("#cloud-config\nruncmd: [a]\nusers: []\nruncmd: [b]\n", 4, "replaces that of line 2"),
-        ("#cloud-config\nhostname: a\nhostname: b\n", 3, "hostname is there again"),
-        ("#cloud-config\nusers:\n- name: a\n  name: b\n", 4, "name is there again"),
-        ('#cloud-config\n{"apt": {"s3cret": 1,\n "s3cret": 2}}', 3, "a key is there again"),
+        ("#cloud-config\nruncmd: [a]\nusers: []\nruncmd: [b]\n", 4, "replaces the value on line 2"),
+        ("#cloud-config\nhostname: a\nhostname: b\n", 3, "hostname is a duplicate"),
+        ("#cloud-config\nusers:\n- name: a\n  name: b\n", 4, "name is a duplicate"),
+        ('#cloud-config\n{"apt": {"s3cret": 1,\n "s3cret": 2}}', 3, "a key is a duplicate"),
         ("#cloud-config-archive\npackages: [nginx]\n", 2, "a list"),
     ],
 )
-def test_what_cloud_init_ignores_is_named_by_its_line(text: str, line: int, says: str) -> None:
+def test_user_data_that_cloud_init_ignores_is_reported_with_its_line(
+    text: str, line: int, expected: str
+) -> None:
     (problem,) = problems(text)
     assert problem.startswith(f"line {line}: ")
-    assert says in problem
+    assert expected in problem
     assert "secret-word" not in problem, "user-data is secret"
 
 
 @given(st.text(alphabet=st.characters(exclude_categories=("Cs",)), max_size=200))
-def test_any_text_is_judged(text: str) -> None:
+def test_no_text_crashes_the_check(text: str) -> None:
     problems(text)
     problems(f"#cloud-config\n{text}")

@@ -1,4 +1,4 @@
-"""Loading: what is accepted, what is refused with which words, and who wins."""
+"""Loading the configuration: accepted values, error messages and the precedence of sources."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ max_cache_size_gb = 100
 """
 
 
-def loaded(
+def load_settings(
     path: Path | None = None,
     env: Mapping[str, str] | None = None,
     flags: Mapping[str, str] | None = None,
@@ -51,7 +51,7 @@ def problems(
     host_name: str = "host-7",
 ) -> tuple[str, ...]:
     with pytest.raises(ConfigError) as caught:
-        loaded(path, env, flags, host_name)
+        load_settings(path, env, flags, host_name)
     assert caught.value.code is Code.INVALID_ARGUMENT
     assert str(caught.value) == "\n".join(caught.value.problems)
     return caught.value.problems
@@ -63,7 +63,7 @@ def file(tmp_path: Path) -> Path:
 
 
 def test_defaults_are_derived_from_host_name_and_directories() -> None:
-    result = loaded(flags={"node.run_dir": "/run/x/", "node.data_dir": "/srv/x"})
+    result = load_settings(flags={"node.run_dir": "/run/x/", "node.data_dir": "/srv/x"})
     settings = result.settings
     assert settings.node.name == "host-7"
     assert settings.transport.grpc.unix_socket == "/run/x/grpc.sock"
@@ -73,8 +73,8 @@ def test_defaults_are_derived_from_host_name_and_directories() -> None:
     assert result.warnings == ()
 
 
-def test_values_given_are_not_derived() -> None:
-    settings = loaded(
+def test_explicit_values_override_derived_defaults() -> None:
+    settings = load_settings(
         flags={
             "node.name": "n1",
             "transport.grpc.unix_socket": "/a.sock",
@@ -86,9 +86,9 @@ def test_values_given_are_not_derived() -> None:
     assert settings.p2p.image_cache_dir == "/b"
 
 
-def test_example_of_the_original_loads_word_for_word(file: Path) -> None:
+def test_example_of_the_original_project_loads_verbatim(file: Path) -> None:
     file.write_text(ORIGINAL_EXAMPLE)
-    result = loaded(file)
+    result = load_settings(file)
     transport, p2p = result.settings.transport, result.settings.p2p
     assert transport.mode == "dual"
     assert transport.grpc.bind_address == "0.0.0.0:7001"
@@ -109,23 +109,23 @@ def test_example_of_the_original_loads_word_for_word(file: Path) -> None:
     assert warned == [[f"{file}:10", 'transport.iroh.home_relay = "https://relay.example"']]
 
 
-def test_quic_alone_and_switched_off_leaves_nothing(file: Path) -> None:
+def test_iroh_mode_with_iroh_disabled_is_rejected(file: Path) -> None:
     file.write_text('[transport]\nmode = "iroh"\niroh.enabled = false')
     (problem,) = problems(file)
-    assert "leaves no transport" in problem
+    assert "disables all transports" in problem
 
 
-def test_a_setting_that_asks_for_nothing_new_is_not_warned_about(file: Path) -> None:
+def test_supported_values_cause_no_warning(file: Path) -> None:
     file.write_text(
         '[transport]\nmode = "grpc"\niroh.enabled = false\nstrategy.raft_transport = "always_grpc"'
     )
-    assert loaded(file).warnings == ()
+    assert load_settings(file).warnings == ()
 
 
 def test_flags_win_over_environment_over_file_over_default(file: Path) -> None:
     file.write_text("[consensus]\nsnapshot_every_entries = 1\nresult_window_seconds = 61\n")
     env = {"BLIXARD_CONSENSUS_SNAPSHOT_EVERY_ENTRIES": "2", "BLIXARD_VM_STOP_TIMEOUT_SECONDS": "7"}
-    result = loaded(file, env, {"consensus.snapshot_every_entries": "3"})
+    result = load_settings(file, env, {"consensus.snapshot_every_entries": "3"})
     assert result.settings.consensus.snapshot_every_entries == 3
     assert result.settings.consensus.result_window_seconds == 61
     assert result.settings.vm.stop_timeout_seconds == 7
@@ -135,8 +135,8 @@ def test_flags_win_over_environment_over_file_over_default(file: Path) -> None:
         "consensus.result_window_seconds": f"{file}:3",
         "vm.stop_timeout_seconds": "environment BLIXARD_VM_STOP_TIMEOUT_SECONDS",
     }
-    assert loaded(file, env).settings.consensus.snapshot_every_entries == 2
-    assert loaded(file).settings.consensus.snapshot_every_entries == 1
+    assert load_settings(file, env).settings.consensus.snapshot_every_entries == 2
+    assert load_settings(file).settings.consensus.snapshot_every_entries == 1
 
 
 def test_all_problems_are_reported_at_once_with_their_lines(file: Path) -> None:
@@ -175,11 +175,12 @@ bind_address = "x:1"
         "environment BLIXARD_LOG_LEVEL: log.level: expected one of "
         '"debug", "error", "info", "warning", got "loud"',
         "command line: log.fromat: unknown key; did you mean format?",
-        "command line: node.labels.a: a table is set whole: node.labels=key=value,key=value",
+        "command line: node.labels.a: set the complete table at once: "
+        "node.labels=key=value,key=value",
     )
 
 
-def test_a_setting_of_an_unknown_table_names_the_tables_that_there_are(file: Path) -> None:
+def test_unknown_table_error_lists_the_known_tables(file: Path) -> None:
     file.write_text("")
     found = problems(file, {}, {"transport.quic.bind_address": "x:1", "transport.grcp.port": "1"})
     assert found == (
@@ -231,8 +232,8 @@ def test_a_value_of_another_type_or_form_is_refused(file: Path, key: str, value:
 @pytest.mark.parametrize(
     "address", ["127.0.0.1:0", "[::]:65535", "[fe80::1%eth0]:1", "localhost:1", "a-b.example:22"]
 )
-def test_bind_addresses_accepted(address: str) -> None:
-    settings = loaded(flags={"transport.grpc.bind_address": address}).settings
+def test_valid_bind_addresses_are_accepted(address: str) -> None:
+    settings = load_settings(flags={"transport.grpc.bind_address": address}).settings
     assert settings.transport.grpc.bind_address == address
 
 
@@ -252,13 +253,13 @@ def test_bind_addresses_accepted(address: str) -> None:
         "1.2.3:1",
     ],
 )
-def test_bind_addresses_refused(address: str) -> None:
+def test_invalid_bind_addresses_are_rejected(address: str) -> None:
     (found,) = problems(flags={"transport.grpc.bind_address": address})
     assert "expected host:port" in found
 
 
-def test_text_values_of_every_kind() -> None:
-    settings = loaded(
+def test_environment_values_of_every_type_are_parsed() -> None:
+    settings = load_settings(
         env={
             "BLIXARD_TRANSPORT_GRPC_BIND_ADDRESS": "127.0.0.1:1",
             "BLIXARD_IMAGES_IMPORT_DIRS": "/a, /b",
@@ -299,20 +300,23 @@ def test_labels_in_a_file_may_be_written_as_in_a_flag(file: Path) -> None:
     assert load(file, {}, {}).settings.node.labels == {"rack": "a1", "zone": "b"}
 
 
-def test_short_variables_and_their_disagreement() -> None:
-    assert loaded(env={"BLIXARD_DATA_DIR": "/d"}).settings.node.data_dir == "/d"
-    assert loaded(env={"BLIXARD_NODE_NAME": "n9"}).settings.node.name == "n9"
-    assert loaded(env={"BLIXARD_GRPC_BIND": "h:1"}).settings.transport.grpc.bind_address == "h:1"
+def test_short_variables_work_and_must_not_conflict_with_long_ones() -> None:
+    assert load_settings(env={"BLIXARD_DATA_DIR": "/d"}).settings.node.data_dir == "/d"
+    assert load_settings(env={"BLIXARD_NODE_NAME": "n9"}).settings.node.name == "n9"
+    assert (
+        load_settings(env={"BLIXARD_GRPC_BIND": "h:1"}).settings.transport.grpc.bind_address
+        == "h:1"
+    )
     same = {"BLIXARD_DATA_DIR": "/d", "BLIXARD_NODE_DATA_DIR": "/d"}
-    assert loaded(env=same).settings.node.data_dir == "/d"
+    assert load_settings(env=same).settings.node.data_dir == "/d"
     assert problems(env=same | {"BLIXARD_DATA_DIR": "/e"}) == (
         "environment BLIXARD_NODE_DATA_DIR: node.data_dir: "
-        "environment BLIXARD_DATA_DIR says something else",
+        "conflicts with environment BLIXARD_DATA_DIR",
     )
 
 
-def test_variables_of_the_client_are_ignored_and_look_alikes_warned_about() -> None:
-    result = loaded(
+def test_client_variables_are_ignored_and_misspellings_cause_a_warning() -> None:
+    result = load_settings(
         env={
             "BLIXARD_ENDPOINT": "https://h:8001",
             "BLIXARD_TOKEN": "blx_secret",
@@ -343,7 +347,7 @@ def test_variables_of_the_client_are_ignored_and_look_alikes_warned_about() -> N
         (b"a = " + b"[" * 5000 + b"]" * 5000, ": nested too deeply"),
     ],
 )
-def test_syntax_errors_are_placed(file: Path, content: bytes, where: str) -> None:
+def test_syntax_errors_include_their_position(file: Path, content: bytes, where: str) -> None:
     file.write_bytes(content)
     (found,) = problems(file)
     assert found.startswith(f"{file}{where}")
@@ -355,7 +359,7 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
     assert problems(tmp_path) == (f"{tmp_path}: cannot be read: Is a directory",)
 
 
-def test_a_quoted_key_with_a_dot_is_not_taken_for_a_path(file: Path) -> None:
+def test_quoted_key_with_a_dot_is_not_treated_as_a_path(file: Path) -> None:
     file.write_text('"log.level" = "debug"\n')
     (found,) = problems(file)
     assert found.startswith(f'{file}:1: "log.level": unknown key')
@@ -372,18 +376,18 @@ def test_a_quoted_key_with_a_dot_is_not_taken_for_a_path(file: Path) -> None:
         ("0.0.0.0:1", "0.0.0.0:2", False),
     ],
 )
-def test_two_listeners_on_one_address(grpc: str, http: str, clash: bool) -> None:
+def test_listeners_must_not_share_an_address(grpc: str, http: str, clash: bool) -> None:
     flags = {"transport.grpc.bind_address": grpc, "transport.http.bind_address": http}
     if clash:
         (found,) = problems(flags=flags)
         assert found.startswith("command line: transport.http.bind_address: ")
     else:
-        loaded(flags=flags)
+        load_settings(flags=flags)
 
 
 def test_socket_paths_must_fit_and_differ() -> None:
     longest = "/" + "r" * (107 - len("/grpc.sock") - 1)
-    loaded(flags={"node.run_dir": longest})
+    load_settings(flags={"node.run_dir": longest})
     found = problems(flags={"node.run_dir": longest + "r"})
     assert [text.split(": ")[1] for text in found] == ["transport.grpc.unix_socket"]
     flags = {"transport.grpc.unix_socket": "/s", "transport.http.unix_socket": "/s"}
@@ -398,60 +402,63 @@ def test_socket_paths_must_fit_and_differ() -> None:
         ("http://127.0.0.1:2379", True),
         ("http://localhost:2379", True),
         ("http://[::1]:2379", True),
-        ("http://10.0.0.1:2379", False),  # whoever listens there could be the administrator
+        ("http://10.0.0.1:2379", False),  # without TLS, an eavesdropper could become administrator
         ("https://etcd1.example.org", False),
         ("https://etcd1.example.org:2379/v3", False),
         ("https://user:secret@etcd1.example.org:2379", False),
         ("127.0.0.1:2379", False),
     ],
 )
-def test_an_etcd_on_another_host_wants_tls(url: str, good: bool) -> None:
+def test_remote_etcd_requires_tls(url: str, good: bool) -> None:
     flags = {"consensus.etcd.endpoints": url}
     if good:
-        assert loaded(flags=flags).settings.consensus.etcd.endpoints == (url,)
+        assert load_settings(flags=flags).settings.consensus.etcd.endpoints == (url,)
     else:
         (found,) = problems(flags=flags)
         assert "https://HOST:2379" in found
 
 
-def test_what_lets_a_node_into_etcd_comes_in_pairs() -> None:
+def test_etcd_credentials_must_be_set_in_pairs() -> None:
     for flags in ({"consensus.etcd.user": "u"}, {"consensus.etcd.key_file": "/k"}):
         (found,) = problems(flags=flags)
         assert "set both, or neither" in found
-    loaded(flags={"consensus.etcd.user": "u", "consensus.etcd.password_file": "/p"})
+    load_settings(flags={"consensus.etcd.user": "u", "consensus.etcd.password_file": "/p"})
 
 
-def test_a_bad_value_hides_clashes_with_its_default() -> None:
+def test_invalid_value_causes_no_follow_up_error_about_its_default() -> None:
     found = problems(
         flags={"transport.grpc.bind_address": "x", "transport.http.bind_address": "h:7001"}
     )
     assert len(found) == 1
 
 
-def test_a_host_name_that_cannot_name_a_node_asks_for_a_name() -> None:
+def test_node_name_is_required_if_the_host_name_is_not_a_valid_node_name() -> None:
     (found,) = problems(host_name="my_host.example")
     assert found.startswith("defaults: node.name: ")
     assert "set node.name" in found
-    assert loaded(flags={"node.name": "n1"}, host_name="my_host").settings.node.name == "n1"
+    assert load_settings(flags={"node.name": "n1"}, host_name="my_host").settings.node.name == "n1"
 
 
-def test_networks_are_tables_of_their_own(file: Path) -> None:
+def test_each_network_has_its_own_table(file: Path) -> None:
     file.write_text('[networks.lan]\nbridge = "br0"\n\n[networks.dmz]\nbridge = "br-dmz.7"\n')
-    networks = loaded(file).settings.networks
-    assert {name: one.bridge for name, one in networks.items()} == {"lan": "br0", "dmz": "br-dmz.7"}
+    networks = load_settings(file).settings.networks
+    assert {name: network.bridge for name, network in networks.items()} == {
+        "lan": "br0",
+        "dmz": "br-dmz.7",
+    }
     for given in ({"env": {"BLIXARD_NETWORKS": "lan=br1"}}, {"flags": {"networks": "lan=br1"}}):
-        networks = loaded(file, **given).settings.networks
-        assert {name: one.bridge for name, one in networks.items()} == {"lan": "br1"}
-    assert loaded().settings.networks == {}
+        networks = load_settings(file, **given).settings.networks
+        assert {name: network.bridge for name, network in networks.items()} == {"lan": "br1"}
+    assert load_settings().settings.networks == {}
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ('[networks.user]\nbridge = "br0"\n', "user: this network is built in"),
-        ('[networks.nat]\nbridge = "br0"\n', "nat: this network is built in"),
-        ('[networks.LAN]\nbridge = "br0"\n', "LAN: not a name of a network: 1 to 32"),
-        ('[networks."a b"]\nbridge = "br0"\n', "'a b': not a name of a network"),
+        ('[networks.user]\nbridge = "br0"\n', "user: this name belongs to a built-in network"),
+        ('[networks.nat]\nbridge = "br0"\n', "nat: this name belongs to a built-in network"),
+        ('[networks.LAN]\nbridge = "br0"\n', "LAN: not a valid network name: 1 to 32"),
+        ('[networks."a b"]\nbridge = "br0"\n', "'a b': not a valid network name"),
         ('[networks.lan]\nbrigde = "br0"\n', "lan: unknown key 'brigde'; known: bridge"),
         ("[networks.lan]\n", 'lan: expected bridge = "br0"'),
         ("[networks.lan]\nbridge = 7\n", 'lan: expected bridge = "br0"'),
@@ -470,14 +477,14 @@ def test_a_bad_network_is_named(file: Path, text: str, message: str) -> None:
 @pytest.mark.parametrize(
     "subnet", ["192.168.147.1/24", "192.168.147.0/30", "fd00::/64", "10.0.0.0", "x", ""]
 )
-def test_a_subnet_without_room_or_with_host_bits_is_refused(subnet: str) -> None:
+def test_subnet_that_is_too_small_or_has_host_bits_is_rejected(subnet: str) -> None:
     (found,) = problems(flags={"vm.nat_subnet": subnet})
     assert "vm.nat_subnet: expected an IPv4 network such as 192.168.147.0/24" in found
 
 
-def test_a_value_of_old_is_taken_and_its_new_name_said(file: Path) -> None:
+def test_deprecated_value_is_accepted_with_a_warning(file: Path) -> None:
     file.write_text('[consensus]\nengine = "single"\n')
-    result = loaded(file)
+    result = load_settings(file)
     assert result.settings.consensus.engine == "single"
     (warning,) = result.warnings
     assert warning.startswith(f'{file}:2: consensus.engine = "single" is "raft" now')

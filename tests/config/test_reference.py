@@ -1,4 +1,4 @@
-"""The shipped texts list every key as the settings have it."""
+"""The reference page and the sample file list every setting."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_reference_page_is_current_and_names_every_key() -> None:
         assert "*Not yet: " in next(line for line in page.splitlines() if f"`{name}`" in line)
 
 
-def test_sample_is_current_and_loads_as_it_stands() -> None:
+def test_sample_is_current_and_loads_unmodified() -> None:
     assert SAMPLE.read_text() == reference.sample()
     result = load(SAMPLE, {}, {}, host_name=lambda: "h")
     assert (dict(result.sources), result.warnings) == ({}, ())

@@ -32,7 +32,7 @@ def without_legacy_files(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("without_legacy_files")
-def test_an_old_name_is_stored_as_a_zone_that_every_host_has() -> None:
+def test_legacy_name_is_stored_as_a_zone_that_every_host_has() -> None:
     assert zone_name("US/Eastern") == zone_name("new york") == "America/New_York"
     assert zone_name("Asia/Calcutta") == "Asia/Kolkata"
     assert zone_name("Europe/Oslo") == "Europe/Oslo"

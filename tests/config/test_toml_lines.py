@@ -1,4 +1,4 @@
-"""The line reported for a key is the line on which a reader finds it."""
+"""The line number reported for a TOML key is the line on which the key appears."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ WORDS = st.sampled_from(
 
 @dataclass
 class Writer:
-    """Writes a document and remembers the line of each key, counting lines by itself."""
+    """Writes a document, and independently records the line of each key."""
 
     text: str = ""
     lines: dict[tuple[str, ...], int] = field(default_factory=dict)
@@ -124,14 +124,14 @@ def test_every_key_of_a_generated_document_has_its_line(data: st.DataObject) -> 
             writer.put(data.draw(st.sampled_from(["=", " = "])))
             write_value(data, writer, (*table, *parts), 2)
             writer.put(data.draw(st.sampled_from(["\n", " # = x\n", "  \n"])))
-    tomllib.loads(writer.text)  # the generator writes TOML, or this test proves nothing
+    tomllib.loads(writer.text)  # the test is meaningful only for valid TOML
     assert key_lines(writer.text) == writer.lines
     assert key_lines(writer.text.replace("\n", "\r\n")) == writer.lines
 
 
 @given(st.text(st.sampled_from("ab.= \n[]{}\"'#,\\1"), max_size=40))
 @example('a = """\n"""\nb = 1')
-def test_whatever_tomllib_accepts_is_scanned_to_its_end(text: str) -> None:
+def test_any_valid_document_is_scanned_completely(text: str) -> None:
     try:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError:

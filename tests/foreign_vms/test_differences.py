@@ -49,7 +49,7 @@ def spec_of(text: str) -> VmSpec:
     return conversion.spec_for(machine_of(text), "sample", ())
 
 
-def listed(text: str, root_disk: str = "") -> str:
+def differences_of(text: str, root_disk: str = "") -> str:
     machine = machine_of(text, root_disk)
     spec = conversion.spec_for(machine, "sample", ())
     return "\n".join(conversion.differences(machine, spec, BootState()))
@@ -59,7 +59,7 @@ def labels(text: str, root_disk: str = "") -> list[str]:
     return [part.label for part in machine_of(text, root_disk).disks]
 
 
-def refusal(text: str, root_disk: str = "") -> str:
+def error_message(text: str, root_disk: str = "") -> str:
     with pytest.raises(BlixardError) as caught:
         machine_of(text, root_disk)
     return caught.value.message
@@ -67,7 +67,7 @@ def refusal(text: str, root_disk: str = "") -> str:
 
 @pytest.mark.parametrize("text", [domain(), proxmox("numa: 0", "agent: 1"), ovf_text()])
 def test_nothing_is_listed_for_a_machine_that_is_imported_completely(text: str) -> None:
-    assert listed(text) == ""
+    assert differences_of(text) == ""
 
 
 def test_ovf_disks_are_ordered_by_controller_and_address() -> None:
@@ -81,11 +81,11 @@ def test_ovf_disks_are_ordered_by_controller_and_address() -> None:
     assert labels(text.replace("</VirtualSystem>", boot))[0] == "ten"
 
 
-def test_a_root_disk_among_several_controller_types_is_called_a_guess() -> None:
+def test_guessed_root_disk_among_several_controller_types_is_reported() -> None:
     sata = item(4, 20, Address=0, ResourceSubType="vmware.sata.ahci")
     text = ovf_text(sata, disk_item("d2", 0, 4), disks=("d2",))
-    assert "--root-disk" in listed(text)
-    assert "--root-disk" not in listed(text, "d1")
+    assert "--root-disk" in differences_of(text)
+    assert "--root-disk" not in differences_of(text, "d1")
 
 
 def test_domain_disks_are_ordered_as_libvirt_boots_them() -> None:
@@ -107,7 +107,9 @@ def test_domain_disks_are_ordered_as_libvirt_boots_them() -> None:
 def test_the_user_names_the_root_disk(text: str, name: str, expected: list[str]) -> None:
     assert labels(text, name) == expected
     assert machine_of(text, name).parts == machine_of(text).parts
-    assert f"names no disk: give one of {expected[1]}, {expected[0]}" in refusal(text, "other")
+    assert f"names no disk: give one of {expected[1]}, {expected[0]}" in error_message(
+        text, "other"
+    )
 
 
 def test_files_keep_the_indexes_that_older_clients_and_daemons_use() -> None:
@@ -132,7 +134,7 @@ def test_files_keep_the_indexes_that_older_clients_and_daemons_use() -> None:
     ],
     ids=range(3),
 )
-def test_cards_are_ordered_by_address(text: str) -> None:
+def test_interfaces_are_ordered_by_address(text: str) -> None:
     assert [nic.mac for nic in spec_of(text).nics] == [MAC_1, MAC_2]
 
 
@@ -151,15 +153,15 @@ def test_cards_are_ordered_by_address(text: str) -> None:
     ids=range(8),
 )
 def test_a_tpm_in_any_form_is_imported_with_a_warning(text: str) -> None:
-    assert spec_of(text).tpm and "BitLocker" in listed(text)
+    assert spec_of(text).tpm and "BitLocker" in differences_of(text)
 
 
-def test_what_is_no_tpm() -> None:
+def test_disabled_tpm_or_similar_name_is_not_a_tpm() -> None:
     assert not spec_of(virtualbox("<TrustedPlatformModule type='None'/>")).tpm
     assert not spec_of(ovf_text(item(9, 10, ElementName="TPM network"))).tpm
 
 
-def test_virtualbox_has_its_own_mac_addresses_and_clock() -> None:
+def test_virtualbox_mac_addresses_and_clock_are_read() -> None:
     adapters = (
         "<Adapter slot='0' enabled='false' MACAddress='080027000000'/>"
         "<Adapter slot='1' enabled='true' MACAddress='0800270000AB'/>"
@@ -181,19 +183,19 @@ def test_virtualbox_has_its_own_mac_addresses_and_clock() -> None:
     ],
     ids=range(4),
 )
-def test_an_unplugged_card_is_never_connected(text: str) -> None:
+def test_disconnected_interface_is_not_imported(text: str) -> None:
     assert spec_of(text).nics == ()
-    assert "unplugged" in listed(text) and MAC_1 in listed(text)
+    assert "disconnected" in differences_of(text) and MAC_1 in differences_of(text)
     assert conversion.connected_networks(machine_of(text), ("lan",)) == ()
 
 
-def test_networks_may_be_given_with_or_without_unplugged_cards() -> None:
+def test_networks_may_be_given_with_or_without_disconnected_interfaces() -> None:
     machine = machine_of(proxmox("net0: virtio,link_down=1", "net1: virtio", "net2: virtio"))
     for given in (("a", "b", "c"), ("b", "c")):
         assert conversion.connected_networks(machine, given) == ("b", "c")
 
 
-def test_current_and_maximum_sizes() -> None:
+def test_current_and_maximum_sizes_are_imported() -> None:
     spec = spec_of(domain(top="<vcpu current='3'>12</vcpu><currentMemory>524288</currentMemory>"))
     assert (spec.vcpus, spec.max_vcpus, spec.memory_mib, spec.max_memory_mib) == (3, 12, 512, 8192)
     given = conversion.with_overrides(spec, {"vcpus": 20})
@@ -209,11 +211,11 @@ def test_proxmox_keywords_are_read_in_any_case() -> None:
     )
 
 
-def test_onboot_and_tags() -> None:
+def test_onboot_becomes_autostart_and_tags_become_labels() -> None:
     text = proxmox("onboot: 1", "tags: web;eu-1;c++")
     assert spec_of(text).autostart is Autostart.ALWAYS
     assert spec_of(text).labels == {"web": "true", "eu-1": "true"}
-    assert "autostart always" in listed(text) and "as labels: c++" in listed(text)
+    assert "autostart always" in differences_of(text) and "as labels: c++" in differences_of(text)
     assert spec_of(proxmox("onboot: 0")).autostart is Autostart.PREVIOUS
 
 
@@ -246,14 +248,14 @@ def test_onboot_and_tags() -> None:
     ],
     ids=range(20),
 )
-def test_whatever_is_not_imported_is_named(text: str, names: str) -> None:
-    said = listed(text)
-    assert [name for name in names.split() if name not in said] == [], said
+def test_everything_that_is_not_imported_is_listed(text: str, names: str) -> None:
+    differences = differences_of(text)
+    assert [name for name in names.split() if name not in differences] == [], differences
 
 
-def test_values_of_unknown_settings_are_not_repeated() -> None:
+def test_values_of_unknown_settings_are_not_echoed() -> None:
     for text in (proxmox("cipassword: hunter2"), domain("<graphics type='vnc' passwd='hunter2'/>")):
-        assert "passw" in listed(text) and "hunter2" not in listed(text)
+        assert "passw" in differences_of(text) and "hunter2" not in differences_of(text)
 
 
 def test_the_list_of_differences_is_capped() -> None:
@@ -267,10 +269,10 @@ def test_empty_disks_with_an_empty_reference_or_a_property_as_capacity() -> None
     text = ovf_text(disk_item("d2", 1), disks=("d2",), system=f"{product}</ProductSection>")
     text = text.replace('"1048576" ovf:fileRef="file-d2"', '"${app.mib}" ovf:fileRef=""')
     assert (machine_of(text).disks[1].file, spec_of(text).disks[0].size_mib) == ("", 7)
-    assert "has no default value" in refusal(text.replace("7340032", ""))
+    assert "has no default value" in error_message(text.replace("7340032", ""))
 
 
-def test_ovf_0_9() -> None:
+def test_ovf_0_9_is_supported() -> None:
     old = ovf_text(disk_item("d2", 1), disks=("d2",)).replace("InstanceID", "InstanceId")
     for name, tag in (
         ("DiskSection", "Section"),
@@ -280,9 +282,9 @@ def test_ovf_0_9() -> None:
         old = old.replace(f"<{name}", f'<{tag} xsi:type="ovf:{name}_Type"')
         old = old.replace(f"</{name}", f"</{tag}")
     assert spec_of(old) == spec_of(ovf_text(disk_item("d2", 1), disks=("d2",)))
-    assert "OVF 0.9" in refusal('<Envelope><Content type="VirtualSystem_Type"/></Envelope>')
+    assert "OVF 0.9" in error_message('<Envelope><Content type="VirtualSystem_Type"/></Envelope>')
 
 
-def test_a_machine_without_a_name_needs_the_option() -> None:
+def test_machine_without_a_name_requires_the_name_option() -> None:
     with pytest.raises(BlixardError, match="--name"):
         conversion.name_for(machine_of("sata0: local:a"))

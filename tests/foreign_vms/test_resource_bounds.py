@@ -30,7 +30,7 @@ from tests.support.vm.archives import pack_tar
 from tests.support.vm.ovf import disk_item, item, ovf_text
 
 GROWTH_MAX = 25
-"""Ten times the input may cost this factor more. Quadratic cost is a factor of 100."""
+"""The maximum cost factor for ten times the input. Quadratic cost would be a factor of 100."""
 
 Case = tuple[Callable[[Any], object], Callable[[int], Any]]
 
@@ -121,7 +121,7 @@ CASES: dict[str, Case] = {
         lambda n: MIME + repeated(MULTIPART, n // 4) + "x\n" * n,
     ),
 }
-# These spend their time inside one call of C code, where no lines are counted.
+# These cases spend their time inside a single C call, where no lines are counted.
 SEARCHES: dict[str, Case] = {
     "keys without an end": (public_keys.read, lambda n: "---- BEGIN SSH2 PUBLIC KEY ----\n" * n),
     "a long MIME header": (
@@ -168,7 +168,7 @@ def peak_bytes(run: Callable[[], None]) -> int:
 
 
 def cpu_nanoseconds(run: Callable[[], None]) -> int:
-    """The least of several runs, since other processes only ever add to it."""
+    """Return the minimum of several runs, because other processes can only add time."""
     times = []
     for _ in range(7):
         start = time.thread_time_ns()
@@ -180,7 +180,7 @@ def cpu_nanoseconds(run: Callable[[], None]) -> int:
 @pytest.mark.parametrize("case", CASES)
 @settings(max_examples=2, deadline=None)
 @given(size=st.integers(40, 80))
-def test_work_and_memory_grow_with_the_input(case: str, size: int) -> None:
+def test_work_and_memory_grow_linearly(case: str, size: int) -> None:
     read, make = CASES[case]
     small, large = (partial(attempt, read, make(n)) for n in (size, 10 * size))
     small()  # fills the caches of regular expressions and paths
@@ -189,25 +189,25 @@ def test_work_and_memory_grow_with_the_input(case: str, size: int) -> None:
 
 
 @pytest.mark.parametrize("case", SEARCHES)
-def test_searches_grow_with_the_input(case: str) -> None:
+def test_search_time_grows_linearly(case: str) -> None:
     read, make = SEARCHES[case]
     small, large = (partial(attempt, read, make(n)) for n in (300, 3000))
     assert cpu_nanoseconds(large) <= 2 * GROWTH_MAX * cpu_nanoseconds(small)
 
 
 @pytest.mark.parametrize(
-    ("description", "says"),
+    ("description", "expected"),
     [
         (domain(f"<{'a' * (text.NAME_MAX + 1)}/>"), "name of more than"),
         (domain("<a>" * text.DEPTH_MAX + "</a>" * text.DEPTH_MAX), "nested more than"),
         (domain("<a/>" * text.NODES_MAX), "elements and attributes"),
         (domain(devices="<disk><boot order='x'/></disk>" * 17), "18 disks"),
         (ovf_text(item(9, 17) * 17), "18 disks"),
-        (ovf_text(item(9, 10) * 9), "9 network cards"),
+        (ovf_text(item(9, 10) * 9), "9 network interfaces"),
         (f"sata0: local:{'a' * 5000}", "file name of sata0"),
     ],
     ids=range(7),
 )
-def test_limits_are_checked_before_the_content(description: str, says: str) -> None:
-    with pytest.raises(BlixardError, match=says):
+def test_limits_are_checked_before_the_content(description: str, expected: str) -> None:
+    with pytest.raises(BlixardError, match=expected):
         describe(description)

@@ -1,4 +1,4 @@
-"""Checksums as vendors publish them, read alike by the daemon and by the collection."""
+"""The daemon and the Ansible collection parse vendors' checksum formats identically."""
 
 from __future__ import annotations
 
@@ -45,14 +45,14 @@ iQIzBAEBCAAdFiEE
         (SIGNED, A),
     ],
 )
-def test_what_is_read(text: str, digits: str) -> None:
+def test_supported_formats_are_parsed(text: str, digits: str) -> None:
     found = checksums.parse(text, NAME)
     assert (found.sha256, found.sha512) == ((digits, "") if digits == A else ("", digits))
     assert collection.parse(text, NAME, "checksum") == digits
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "expected"),
     [
         (A[:-1], "63 hexadecimal digits are not a valid checksum"),
         (f"sha512:{A}", "64 hexadecimal digits are not a valid sha512"),
@@ -63,16 +63,16 @@ def test_what_is_read(text: str, digits: str) -> None:
         (f"{A}  a/{NAME}\n{B}  b/{NAME}", "2 different checksums for the file"),
     ],
 )
-def test_what_is_refused(text: str, why: str) -> None:
-    with pytest.raises(BlixardError, match=why):
+def test_invalid_or_ambiguous_checksums_are_rejected(text: str, expected: str) -> None:
+    with pytest.raises(BlixardError, match=expected):
         checksums.parse(text, NAME)
     with pytest.raises(ApiError) as caught:
         collection.parse(text, NAME, "checksum")
-    assert why in caught.value.message
+    assert expected in caught.value.message
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_list_as_any_system_saves_it(encoding: str) -> None:
+def test_checksum_list_is_decoded_from_common_encodings(encoding: str) -> None:
     data = f"{A}  {NAME}\r\n{B}  other\r\n".encode(encoding)
     name = checksums.name_in("https://h/d%C3%A9bian%2013.qcow2.xz?sig=a/b")
     assert checksums.parse(checksums.decoded(data), name).sha256 == A

@@ -1,4 +1,4 @@
-"""Durations: what is read and what is refused."""
+"""Parsing durations."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from blixard.model.errors import BlixardError, Code
         ("0", 0),
     ],
 )
-def test_durations_that_people_write(text: str, seconds: int) -> None:
+def test_valid_durations_are_parsed(text: str, seconds: int) -> None:
     assert parse_seconds(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["", "d", "1.5s", "-1d", "30x", "1h 30", "5m!", "1" * 10])
-def test_anything_else_is_refused(text: str) -> None:
+def test_invalid_durations_are_rejected(text: str) -> None:
     with pytest.raises(BlixardError) as caught:
         parse_seconds(text, field="--ttl")
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "--ttl")

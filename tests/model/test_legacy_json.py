@@ -1,4 +1,4 @@
-"""What says nothing new reads as it always did."""
+"""A request that uses no newer fields is encoded exactly as older versions encoded it."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from blixard.model.placement import PlacementSpec
 from blixard.model.vm import Power, VmSpec
 from blixard.schema.methods import METHODS
 
-SINCE = {"tenant", "tenants", "certificate_request", "on_node", "placing", "placing_mask"}
-SINCE |= {"new_tenant", "delegated", "platform", "home", "given"}
-SINCE |= {"from_snapshot", "directory"}
-SINCE |= {"page_size", "page_token"}
+NEWER_FIELDS = {"tenant", "tenants", "certificate_request", "on_node", "placing", "placing_mask"}
+NEWER_FIELDS |= {"new_tenant", "delegated", "platform", "home", "given"}
+NEWER_FIELDS |= {"from_snapshot", "directory"}
+NEWER_FIELDS |= {"page_size", "page_token"}
 IMPORTS = {"tenant", "checksum"}
-OLDER = {
+NEWER_FIELDS_BY_REQUEST = {
     r.ShareVmImageRequest: IMPORTS,
     r.ApplyVmImageRequest: IMPORTS | {"placing", "placing_mask"},
     r.FetchVmImageRequest: IMPORTS | {"username", "password", "headers"},
@@ -36,19 +36,22 @@ OLDER = {
     r.RenewCertificateRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"},
 }
-"""What these have since. The first two have had a certificate_request always."""
+"""The newer fields of requests that differ from the rule in NEWER_FIELDS.
+
+JoinClusterRequest and RenewCertificateRequest have always had `certificate_request`.
+"""
 
 
 @pytest.mark.parametrize("cls", sorted({m.request for m in METHODS}, key=lambda c: c.__name__))
 def test_empty_newer_fields_are_left_out(cls: type[Value]) -> None:
     sent = msgspec.json.decode(older_form(msgspec.json.encode(cls())))
-    left = set(cls.__struct_fields__) - set(sent)
-    newer = set() if cls.__module__ == g.__name__ else SINCE & set(cls.__struct_fields__)
-    assert left == OLDER.get(cls, newer)
+    omitted = set(cls.__struct_fields__) - set(sent)
+    newer = set() if cls.__module__ == g.__name__ else NEWER_FIELDS & set(cls.__struct_fields__)
+    assert omitted == NEWER_FIELDS_BY_REQUEST.get(cls, newer)
 
 
-def test_a_spec_that_says_nothing_newer_has_its_older_form() -> None:
-    """In the middle of a request, and not in a text that looks like it."""
+def test_spec_without_newer_values_has_its_older_form() -> None:
+    """Fields are removed from a nested spec, but not from a string that resembles them."""
     newer = {"autostart", "autostart_order", "autostart_delay_seconds", "placement"}
     newest = {*hardware.FIELDS, "protect", *quiesce.FIELDS}
     spec = VmSpec(name="web1", description='","autostart":"previous","autostart_order":0,')
@@ -74,13 +77,13 @@ def test_a_spec_that_says_nothing_newer_has_its_older_form() -> None:
         g.GetTenantQuotaRequest(),
     ],
 )
-def test_what_is_said_stays(request_: Value) -> None:
+def test_fields_with_values_are_kept(request_: Value) -> None:
     data = msgspec.json.encode(request_)
     assert older_form(data) == data
 
 
-def test_a_member_of_the_last_version_hears_what_it_knows() -> None:
-    """Each version has added its fields at the end."""
+def test_only_the_empty_fields_of_later_versions_are_dropped() -> None:
+    """Each version appends its fields to the end of the request."""
     sent = msgspec.json.decode(
         older_form(msgspec.json.encode(r.CreateTokenRequest(tenants=("a",))))
     )

@@ -20,7 +20,7 @@ def test_the_example_of_rfc_9562_appendix_a_6() -> None:
 
 
 @given(st.integers(0, (1 << 48) - 1), st.binary(min_size=10, max_size=10))
-def test_an_id_is_a_uuid_of_version_7_and_tells_its_time(now_ms: int, random: bytes) -> None:
+def test_id_is_a_uuid_v7_that_contains_its_time(now_ms: int, random: bytes) -> None:
     text = request_id.new(now_ms, random)
     parsed = uuid.UUID(text)
     assert (parsed.version, parsed.variant) == (7, uuid.RFC_4122)
@@ -32,7 +32,7 @@ def test_ids_sort_by_their_time(now_ms: int, first: bytes, second: bytes) -> Non
     assert request_id.new(now_ms, first) < request_id.new(now_ms + 1, second)
 
 
-def test_every_random_bit_that_has_a_place_counts() -> None:
+def test_id_has_74_random_bits() -> None:
     zero = uuid.UUID(request_id.new(0, bytes(10))).int
     ones = uuid.UUID(request_id.new(0, b"\xff" * 10)).int
     assert (zero ^ ones).bit_count() == 74
@@ -51,7 +51,7 @@ def test_every_random_bit_that_has_a_place_counts() -> None:
         "017f22e2-79b0-7cc3-98c4-dc0c0c07398f ",
     ],
 )
-def test_anything_else_is_refused(text: str) -> None:
+def test_other_id_formats_are_rejected(text: str) -> None:
     with pytest.raises(BlixardError) as caught:
         request_id.issued_at_ms(text)
     assert caught.value.code is Code.INVALID_ARGUMENT
@@ -59,6 +59,6 @@ def test_anything_else_is_refused(text: str) -> None:
 
 
 @pytest.mark.parametrize(("now_ms", "size"), [(-1, 10), (1 << 48, 10), (0, 9), (0, 11)])
-def test_a_wrong_draw_is_a_defect(now_ms: int, size: int) -> None:
+def test_invalid_time_or_random_length_raises_value_error(now_ms: int, size: int) -> None:
     with pytest.raises(ValueError):
         request_id.new(now_ms, bytes(size))

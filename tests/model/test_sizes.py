@@ -1,4 +1,4 @@
-"""Sizes: what is read, what is refused, and that what is shown can be read again."""
+"""Parsing and formatting sizes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from blixard.model.sizes import format_bytes, format_mib, parse_mib
         ("0", 0),
     ],
 )
-def test_sizes_that_people_write(text: str, mib: int) -> None:
+def test_valid_sizes_are_parsed(text: str, mib: int) -> None:
     assert parse_mib(text) == mib
 
 
@@ -48,7 +48,7 @@ def test_sizes_that_people_write(text: str, mib: int) -> None:
         ("9" * 16 + "G", "is not a size"),
     ],
 )
-def test_sizes_that_are_refused_say_why(text: str, part: str) -> None:
+def test_invalid_size_error_names_the_problem(text: str, part: str) -> None:
     with pytest.raises(BlixardError, match=part) as caught:
         parse_mib(text, field="--memory")
     assert caught.value.code is Code.INVALID_ARGUMENT
@@ -56,19 +56,19 @@ def test_sizes_that_are_refused_say_why(text: str, part: str) -> None:
 
 
 @given(st.integers(0, 10**9))
-def test_a_shown_size_reads_back_exactly(mib: int) -> None:
+def test_formatted_size_round_trips(mib: int) -> None:
     assert parse_mib(format_mib(mib)) == mib
 
 
 @given(st.integers(0, 10**6), st.sampled_from([("K", 10), ("MiB", 20), ("g", 30), ("tib", 40)]))
 def test_units_are_powers_of_1024(number: int, unit: tuple[str, int]) -> None:
     name, shift = unit
-    whole, rest = divmod(number << shift, 1 << 20)
+    mib, rest = divmod(number << shift, 1 << 20)
     if rest:
         with pytest.raises(BlixardError):
             parse_mib(f"{number}{name}")
     else:
-        assert parse_mib(f"{number}{name}") == whole
+        assert parse_mib(f"{number}{name}") == mib
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_format_mib(mib: int, text: str) -> None:
         (1023, "1023 B"),
         (1024, "1.0 KiB"),
         (1536, "1.5 KiB"),
-        (1048575, "1.0 MiB"),  # 1024.0 KiB would be no unit's business
+        (1048575, "1.0 MiB"),  # rounds up to the next unit instead of 1024.0 KiB
         (3 << 30, "3.0 GiB"),
         (5 << 70, "5120.0 EiB"),
     ],

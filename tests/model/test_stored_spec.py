@@ -1,4 +1,4 @@
-"""Commands that members of an older version read."""
+"""Commands stay readable for members that run an older version."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from blixard.model.vm import Autostart, VmSpec
 NEWER = {"autostart", "autostart_order", "autostart_delay_seconds", "placement", "protect"}
 
 
-def written(spec: VmSpec) -> set[str]:
-    """The fields of the spec in the log."""
+def written_fields(spec: VmSpec) -> set[str]:
+    """Return the fields of the spec that are written to the log."""
     body = c.ChangeVm(uuid="u", expect_revision=1, spec=spec)
     command = c.Command(level=8, at_ms=1, proposer="n1", body=body)
     data = c.encode(command)
@@ -19,6 +19,6 @@ def written(spec: VmSpec) -> set[str]:
     return set(msgspec.msgpack.decode(data)["body"]["spec"])
 
 
-def test_a_command_that_says_nothing_newer_is_as_before() -> None:
-    assert not written(VmSpec(name="web1", cdrom="tools:1")) & NEWER
-    assert written(VmSpec(name="web1", autostart=Autostart.NEVER)) & NEWER == {"autostart"}
+def test_newer_spec_fields_are_written_only_when_set() -> None:
+    assert not written_fields(VmSpec(name="web1", cdrom="tools:1")) & NEWER
+    assert written_fields(VmSpec(name="web1", autostart=Autostart.NEVER)) & NEWER == {"autostart"}

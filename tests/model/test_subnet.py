@@ -1,4 +1,4 @@
-"""The addresses of a NAT network: whose they are, and in which order one is looked for."""
+"""The addresses of a NAT network: host and guest ranges, and the order of allocation."""
 
 from __future__ import annotations
 
@@ -20,15 +20,16 @@ def test_the_host_has_the_first_address_and_guests_the_others() -> None:
     ]
 
 
-def test_each_address_has_its_turn_once() -> None:
+def test_allocation_order_visits_each_address_once() -> None:
     found = list(in_turn("10.9.0.8/29", "52:54:00:00:00:07"))
     assert sorted(found) == [f"10.9.0.{last}" for last in (10, 11, 12, 13, 14)]
     assert len(found) == room("10.9.0.8/29")
 
 
-def test_the_first_is_the_one_that_dnsmasq_gives() -> None:
-    """As dnsmasq 2.90 did; tests/hypervisor/libvirt/networks/test_networks.py asks the host's
-    own.
+def test_first_candidate_matches_the_choice_of_dnsmasq() -> None:
+    """These values come from dnsmasq 2.90.
+
+    tests/hypervisor/libvirt/networks/test_networks.py checks the installed dnsmasq.
     """
     given = {
         "52:54:00:a6:03:ef": "10.217.250.29",
@@ -38,5 +39,5 @@ def test_the_first_is_the_one_that_dnsmasq_gives() -> None:
     assert {mac: next(in_turn("10.217.250.0/24", mac)) for mac in given} == given
 
 
-def test_a_large_network_is_not_gone_through_for_one_address() -> None:
+def test_candidates_of_a_large_network_are_generated_lazily() -> None:
     assert len(list(islice(in_turn("10.0.0.0/8", "52:54:00:00:00:07"), 3))) == 3

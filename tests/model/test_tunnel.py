@@ -1,4 +1,4 @@
-"""An offer of another node is judged before anybody connects to anything."""
+"""A tunnel offer from another node is validated before any connection is made."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ OFFER = TunnelOffer(node="n2", operation="move-1", host="", port=7004, ticket=by
 
 
 @pytest.mark.parametrize("port", [0, -1, 65_536, 70_000])
-def test_a_port_that_there_is_not_is_refused(port: int) -> None:
+def test_port_out_of_range_is_rejected(port: int) -> None:
     OFFER.check()
     replace(OFFER, port=65_535).check()
-    with pytest.raises(BlixardError) as refused:
+    with pytest.raises(BlixardError) as caught:
         replace(OFFER, port=port).check()
-    assert refused.value.code is Code.UNAVAILABLE
+    assert caught.value.code is Code.UNAVAILABLE

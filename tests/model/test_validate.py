@@ -1,4 +1,4 @@
-"""Every syntax rule: what passes, what does not, and that a refusal helps."""
+"""Every validation rule: valid values, invalid values and helpful error messages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from blixard.model.vm import NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, FieldType
 
 LOOK_ALIKES = ["wеb", "ｗeb", "web\N{ZERO WIDTH SPACE}", "wéb", "web\u0301", "web١", "ᴡeb", "ﬁ"]
-NASTY = [
+UNSAFE = [
     "../etc",
     "a/b",
     "a\0b",
@@ -33,13 +33,13 @@ NASTY = [
 DIGITS = "0123456789abcdef"
 
 
-def refused(check: Callable[[], object]) -> BlixardError:
+def expect_invalid(check: Callable[[], object]) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
         check()
     error = caught.value
     assert error.code is Code.INVALID_ARGUMENT
     assert error.field
-    assert error.message.isascii(), "a refusal quotes nothing that a terminal could act on"
+    assert error.message.isascii(), "an error must not contain terminal control characters"
     assert error.message.isprintable()
     assert len(error.message) < 500
     return error
@@ -68,24 +68,24 @@ NAMES: dict[str, tuple[Callable[[str], object], list[str], list[str]]] = {
 
 
 @pytest.mark.parametrize("rule", NAMES)
-def test_good_names_pass(rule: str) -> None:
+def test_valid_names_are_accepted(rule: str) -> None:
     check, good, _ = NAMES[rule]
     for value in good:
         check(value)
 
 
 @pytest.mark.parametrize("rule", NAMES)
-def test_bad_names_are_refused_with_the_value_and_what_is_right(rule: str) -> None:
+def test_invalid_name_error_shows_the_value_and_the_rule(rule: str) -> None:
     check, good, bad = NAMES[rule]
-    for value in [*bad, *LOOK_ALIKES, *NASTY, "a" * 10_000, good[0] + "\n", good[0] + "\0"]:
-        message = refused(lambda value=value: check(value)).message
+    for value in [*bad, *LOOK_ALIKES, *UNSAFE, "a" * 10_000, good[0] + "\n", good[0] + "\0"]:
+        message = expect_invalid(lambda value=value: check(value)).message
         assert ascii(value[:60])[1:-1] in message, value
         assert len(message) > len(ascii(value[:60])) + 15
-    assert refused(lambda: check("")).message.startswith("missing: ")
+    assert expect_invalid(lambda: check("")).message.startswith("missing: ")
 
 
 @given(st.text(max_size=80))
-def test_what_passes_as_a_vm_name_is_a_dns_label(value: str) -> None:
+def test_every_valid_vm_name_is_a_dns_label(value: str) -> None:
     try:
         v.vm_name(value)
     except BlixardError:
@@ -103,15 +103,15 @@ def test_what_passes_as_a_vm_name_is_a_dns_label(value: str) -> None:
         ("sha256:" + DIGITS * 4, ("", "", DIGITS * 4)),
     ],
 )
-def test_image_references(reference: str, parts: tuple[str, str, str]) -> None:
+def test_image_references_are_split_into_parts(reference: str, parts: tuple[str, str, str]) -> None:
     assert v.image_reference(reference) == parts
 
 
 @pytest.mark.parametrize(
-    "bad", ["", ":", "tiny:", ":1", "a:b:c", "sha256", "sha256:", "sha256:12", *NASTY]
+    "bad", ["", ":", "tiny:", ":1", "a:b:c", "sha256", "sha256:", "sha256:12", *UNSAFE]
 )
-def test_bad_image_references(bad: str) -> None:
-    assert refused(lambda: v.image_reference(bad)).field == "spec.image"
+def test_invalid_image_references_are_rejected(bad: str) -> None:
+    assert expect_invalid(lambda: v.image_reference(bad)).field == "spec.image"
 
 
 @given(st.text(max_size=300))
@@ -141,11 +141,13 @@ def test_any_text_is_a_reference_or_refused(text: str) -> None:
         {f"key{number}": "" for number in range(65)},
     ],
 )
-def test_bad_maps(bad: dict[str, str]) -> None:
-    assert refused(lambda: v.string_map(bad, "labels", entries=64)).field.startswith("labels")
+def test_invalid_maps_are_rejected(bad: dict[str, str]) -> None:
+    assert expect_invalid(lambda: v.string_map(bad, "labels", entries=64)).field.startswith(
+        "labels"
+    )
 
 
-def test_good_maps() -> None:
+def test_valid_maps_are_accepted() -> None:
     v.string_map({"a/b.c-d_e": "ä" * 512, "x": ""}, "labels", entries=2)
 
 
@@ -159,7 +161,7 @@ def test_integers_have_limits(row: object) -> None:
     for good in (row.minimum, row.maximum):
         v.vm_spec(*spec(**{row.name: good}))
     for bad, limit in ((row.minimum - 1, row.minimum), (row.maximum + 1, row.maximum)):
-        error = refused(lambda bad=bad: v.vm_spec(*spec(**{row.name: bad})))
+        error = expect_invalid(lambda bad=bad: v.vm_spec(*spec(**{row.name: bad})))
         assert error.field == f"spec.{row.name}"
         assert str(bad) in error.message and f"{limit} {row.unit}".rstrip() in error.message
 
@@ -169,17 +171,19 @@ def test_texts_have_limits_in_bytes_and_are_not_quoted(name: str) -> None:
     limit = BY_NAME[name].maximum
     v.vm_spec(*spec(**{name: "ä" * (limit // 2)}))
     for bad in ("secret" * limit, "secret\0", "secret\udcff"):
-        error = refused(lambda bad=bad: v.vm_spec(*spec(**{name: bad})))
+        error = expect_invalid(lambda bad=bad: v.vm_spec(*spec(**{name: bad})))
         assert error.field == f"spec.{name}"
         assert "secret" not in str(error)
         assert "secret" not in repr(error.__cause__)
-    assert str(limit) in refused(lambda: v.vm_spec(*spec(**{name: "x" * (limit + 1)}))).message
+    assert (
+        str(limit) in expect_invalid(lambda: v.vm_spec(*spec(**{name: "x" * (limit + 1)}))).message
+    )
 
 
-def test_only_cloud_init_texts_have_lines() -> None:
+def test_only_cloud_init_texts_may_have_several_lines() -> None:
     v.vm_spec(*spec(user_data="#cloud-config\nusers: []\n", network_config="a:\n\tb\n"))
     for bad in ("a\nb", "a\x1b[31m", "a\x9b31m", "a\x7f"):
-        refused(lambda bad=bad: v.vm_spec(*spec(description=bad)))
+        expect_invalid(lambda bad=bad: v.vm_spec(*spec(description=bad)))
 
 
 @pytest.mark.parametrize(
@@ -203,41 +207,41 @@ def test_only_cloud_init_texts_have_lines() -> None:
         ((NicSpec(),) * 9, "spec.nics"),
     ],
 )
-def test_bad_interfaces(nics: tuple[NicSpec, ...], field: str) -> None:
-    assert refused(lambda: v.vm_spec(*spec(nics=nics))).field == field
+def test_invalid_interfaces_are_rejected(nics: tuple[NicSpec, ...], field: str) -> None:
+    assert expect_invalid(lambda: v.vm_spec(*spec(nics=nics))).field == field
 
 
-def test_good_interfaces() -> None:
+def test_valid_interfaces_are_accepted() -> None:
     v.vm_spec(*spec(nics=(NicSpec(mac="52:54:00:00:00:01", network="lan-2"), *[NicSpec()] * 7)))
 
 
-def test_only_given_fields_count() -> None:
+def test_only_given_fields_are_validated() -> None:
     bad = VmSpec(name="web1", vcpus=-1, image="!", hostname="!")
     v.vm_spec(bad, frozenset())
-    assert refused(lambda: v.vm_spec(bad, frozenset({"hostname"}))).field == "spec.hostname"
-    assert refused(lambda: v.vm_spec(VmSpec(), frozenset())).field == "spec.name"
+    assert expect_invalid(lambda: v.vm_spec(bad, frozenset({"hostname"}))).field == "spec.hostname"
+    assert expect_invalid(lambda: v.vm_spec(VmSpec(), frozenset())).field == "spec.name"
 
 
-def test_masks_name_fields() -> None:
+def test_update_masks_must_name_mutable_fields() -> None:
     v.mask([row.name for row in FIELDS if row.name != "name"])
     for bad in ("name", "", "vcpu", "spec.vcpus", "x" * 10_000, *LOOK_ALIKES):
-        error = refused(lambda bad=bad: v.mask(["vcpus", bad]))
+        error = expect_invalid(lambda bad=bad: v.mask(["vcpus", bad]))
         assert (error.field, "vcpus, memory_mib" in error.message) == ("update_mask", True)
 
 
 @pytest.mark.parametrize("bad", [-1, -0.1, math.nan, math.inf, 60.1, 10**30])
 def test_durations_have_limits(bad: float) -> None:
-    error = refused(lambda: v.seconds(bad, "timeout_seconds", maximum=60))
+    error = expect_invalid(lambda: v.seconds(bad, "timeout_seconds", maximum=60))
     assert "0 to 60 seconds" in error.message
 
 
-def test_good_durations_and_large_limits_are_written_out() -> None:
+def test_valid_durations_are_accepted_and_large_limits_are_printed_in_full() -> None:
     for good in (0, 0.5, 60):
         v.seconds(good, "timeout_seconds", maximum=60)
-    assert "315360000" in refused(lambda: v.seconds(-1, "t", maximum=315_360_000)).message
+    assert "315360000" in expect_invalid(lambda: v.seconds(-1, "t", maximum=315_360_000)).message
 
 
-def test_long_values_are_cut() -> None:
+def test_long_values_are_truncated_in_messages() -> None:
     assert v.shown("x" * 61) == f"'{'x' * 60}' (cut, 61 characters)"
     assert v.shown("\x1b") == r"'\x1b'"
 

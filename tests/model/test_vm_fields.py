@@ -1,4 +1,4 @@
-"""The field table against VmSpec, and against the rules that read it."""
+"""The field table is consistent with VmSpec and with the validation rules."""
 
 from __future__ import annotations
 
@@ -61,7 +61,9 @@ def example(row: Field) -> object:
 def test_examples_are_valid(row: Field) -> None:
     spec = VmSpec(**{"name": "web1", row.name: example(row)})  # type: ignore[arg-type]
     validate.vm_spec(spec, frozenset({row.name}))
-    assert getattr(spec, row.name) != getattr(VmSpec(), row.name), "an example says something"
+    assert getattr(spec, row.name) != getattr(VmSpec(), row.name), (
+        "an example must differ from the default"
+    )
 
 
 @pytest.mark.parametrize("row", FIELDS, ids=lambda row: row.name)
@@ -73,7 +75,9 @@ def test_rows_are_complete(row: Field) -> None:
     if row.required:
         assert row.default is None and row.change is Change.NEVER
     elif row.type in {FieldType.STRING, FieldType.INTEGER, FieldType.CHOICE}:
-        assert (row.default is None) == bool(row.default_text), "one default, in one form"
+        assert (row.default is None) == bool(row.default_text), (
+            "a field has either a default or a default text"
+        )
     if isinstance(row.default, int):
         assert row.minimum <= row.default <= row.maximum
     if row.default is not None:

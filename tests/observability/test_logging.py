@@ -1,4 +1,4 @@
-"""What reaches the stream: one line an event, levels, libraries' messages, and no secret."""
+"""Log output: one line per event, levels, messages of libraries, and no secrets."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_positional_arguments_are_formatted_and_redacted(stream: io.StringIO) ->
 
 
 @pytest.mark.parametrize("form", ["text", "json"])
-def test_no_secret_reaches_the_stream_by_any_road(
+def test_no_secret_reaches_the_stream_by_any_path(
     stream: io.StringIO, form: Literal["text", "json"]
 ) -> None:
     configure("debug", form, stream)
@@ -80,7 +80,7 @@ def test_no_secret_reaches_the_stream_by_any_road(
     assert "blx_0123456789ab_[redacted]" in text
 
 
-def test_the_level_holds_for_us_and_for_libraries(stream: io.StringIO) -> None:
+def test_level_applies_to_blixard_and_to_libraries(stream: io.StringIO) -> None:
     configure("warning", "json", stream)
     for logger in (structlog.get_logger("blixard"), logging.getLogger("somebody")):
         logger.info("quiet")
@@ -110,7 +110,7 @@ def test_warnings_of_python_are_logged(stream: io.StringIO) -> None:
     assert "old habit" in str(lines(stream)[0]["event"])
 
 
-def test_a_text_event_is_one_line_whatever_it_holds(stream: io.StringIO) -> None:
+def test_text_event_is_always_one_line(stream: io.StringIO) -> None:
     configure("info", "text", stream)
     structlog.get_logger("blixard").info("a\nb", name="c\r\n\x1b[31m\u2028d")
     text = stream.getvalue()
@@ -128,7 +128,9 @@ def test_a_second_configuration_replaces_the_first(stream: io.StringIO) -> None:
     assert [event["event"] for event in lines(second)] == ["once"]
 
 
-def test_debugging_does_not_wake_the_logger_that_tells_tokens(stream: io.StringIO) -> None:
+def test_debug_level_does_not_enable_the_hpack_logger_that_prints_tokens(
+    stream: io.StringIO,
+) -> None:
     importlib.import_module("blixard.transport.grpc.http2.session")
     configure("debug", "json", stream=stream)
     assert not logging.getLogger("hpack.hpack").isEnabledFor(logging.DEBUG)

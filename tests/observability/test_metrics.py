@@ -1,4 +1,4 @@
-"""The exposition as a scraper reads it."""
+"""The metrics exposition, as a Prometheus scraper parses it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from blixard.state.cluster import ClusterState
 from tests.support.migration.operations import migration_record
 
 
-def scraped(metrics: Metrics) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
+def scrape(metrics: Metrics) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
     families = text_string_to_metric_families(metrics.render().decode())
     return {
         (sample.name, frozenset(sample.labels.items())): sample.value
@@ -35,7 +35,7 @@ def test_every_name_is_exposed_with_its_value() -> None:
     metrics.applied_index.set(17)
     metrics.commit_seconds.observe(0.004)
     metrics.cluster.set_images(2, 1 << 40)
-    values = scraped(metrics)
+    values = scrape(metrics)
     assert values[key("blixard_build_info", version="1.2.3", node="n1")] == 1
     assert values[key("blixard_requests_total", **call, code="ok")] == 2
     assert values[key("blixard_request_seconds_count", **call)] == 2
@@ -51,19 +51,19 @@ def test_every_name_is_exposed_with_its_value() -> None:
     assert values[key("blixard_process_start_time_seconds")] > 1e9
 
 
-def test_each_move_is_counted_once_by_the_node_that_has_the_vm() -> None:
+def test_each_migration_is_counted_once_by_the_node_that_has_the_vm() -> None:
     done = {"created_at_ms": 1000, "since_ms": 13_300, "progress": Progress(downtime_ms=240)}
     live = {"way": MigrationWay.LIVE, "state": OperationState.COMPLETED, **done}
     before, after = migration_record("1", "x", **live), migration_record("2", "x", **live)
     failed = migration_record("3", "x", state=OperationState.FAILED)
-    under_way = migration_record("4", "x", state=OperationState.SWITCHING)
+    in_progress = migration_record("4", "x", state=OperationState.SWITCHING)
     seen = {}
     for node in ("n1", "n5"):
         metrics = Metrics(version="1", node=node)
-        for known in ((before,), (before, after, failed, under_way), (after, failed)):
-            state = ClusterState(operations=HashTrieMap({one.id: one for one in known}))
+        for known in ((before,), (before, after, failed, in_progress), (after, failed)):
+            state = ClusterState(operations=HashTrieMap({record.id: record for record in known}))
             update_state_gauges(metrics, state, applied_index=1, local_node=node)
-        seen[node] = scraped(metrics)
+        seen[node] = scrape(metrics)
     assert seen["n5"][key("blixard_migrations_total", result="completed")] == 1
     assert seen["n5"][key("blixard_migration_seconds_sum")] == 12.3
     assert seen["n5"][key("blixard_migration_downtime_seconds_sum")] == 0.24
@@ -79,35 +79,35 @@ def test_overdue_migrations_are_counted_until_they_end() -> None:
             operations=HashTrieMap({"1": overdue, "2": migration_record("2", "y")})
         )
         update_state_gauges(metrics, state, applied_index=1, local_node="n1")
-        assert scraped(metrics)[key("blixard_migrations_overdue")] == count
+        assert scrape(metrics)[key("blixard_migrations_overdue")] == count
 
 
-def test_what_transports_carried_is_exposed_and_read_back() -> None:
+def test_transport_metrics_are_exposed_and_readable() -> None:
     metrics = Metrics(version="1", node="n")
     for transport in ("grpc", "iroh"):
         metrics.transports.calls.labels(transport, "status").inc(2)
     metrics.transports.errors.labels("iroh", "status").inc()
     metrics.transports.seconds.labels("grpc", "status").observe(0.5)
     metrics.transports.connection_callback("grpc")(True)
-    values, own = scraped(metrics), {"transport": "iroh", "group": "status"}
-    assert values[key("blixard_transport_calls_total", **own)] == 2
-    assert values[key("blixard_transport_errors_total", **own)] == 1
+    values, labels = scrape(metrics), {"transport": "iroh", "group": "status"}
+    assert values[key("blixard_transport_calls_total", **labels)] == 2
+    assert values[key("blixard_transport_errors_total", **labels)] == 1
     assert values[key("blixard_transport_connections", transport="grpc")] == 1
-    figures = metrics.transports.samples()
-    assert figures["iroh", "status"]["calls_total"] == 2
-    assert figures["grpc", "status"]["answer_seconds_sum"] == 0.5
+    samples = metrics.transports.samples()
+    assert samples["iroh", "status"]["calls_total"] == 2
+    assert samples["grpc", "status"]["answer_seconds_sum"] == 0.5
 
 
 def test_a_state_without_vms_falls_to_zero() -> None:
     metrics = Metrics(version="1", node="n")
     metrics.set_vms({"running": 2, "stopped": 1})
     metrics.set_vms({"running": 3})
-    values = scraped(metrics)
+    values = scrape(metrics)
     assert values[key("blixard_vms", state="running")] == 3
     assert values[key("blixard_vms", state="stopped")] == 0
 
 
-def test_two_daemons_in_a_process_count_apart() -> None:
-    one, other = Metrics(version="1", node="a"), Metrics(version="1", node="b")
-    one.applied_index.set(5)
-    assert scraped(other)[key("blixard_consensus_applied_index")] == 0
+def test_two_daemons_in_one_process_have_separate_metrics() -> None:
+    first, other = Metrics(version="1", node="a"), Metrics(version="1", node="b")
+    first.applied_index.set(5)
+    assert scrape(other)[key("blixard_consensus_applied_index")] == 0

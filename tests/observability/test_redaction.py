@@ -1,4 +1,4 @@
-"""No secret leaves by the log, whatever key, nesting or form it comes in."""
+"""Secrets are redacted from logs under any key, nesting or type."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_an_absent_secret_shows_as_absent() -> None:
     assert redact_item("token", "") == ""
 
 
-PLACES = st.recursive(
+NESTED_TOKENS = st.recursive(
     st.sampled_from([TOKEN, f"x{TOKEN}", f"a {TOKEN} b", TOKEN.encode(), ValueError(TOKEN)]),
     lambda inner: st.one_of(
         st.lists(inner, min_size=1, max_size=2),
@@ -54,14 +54,14 @@ PLACES = st.recursive(
 )
 
 
-@given(PLACES)
-def test_tokens_are_hidden_wherever_they_stand(value: object) -> None:
+@given(NESTED_TOKENS)
+def test_tokens_are_hidden_at_any_nesting(value: object) -> None:
     shown = repr(redact(value))
     assert SECRET not in shown
     assert f"blx_0123456789ab_{REDACTED}" in shown
 
 
-def test_credentials_of_http_and_private_keys_are_hidden() -> None:
+def test_http_credentials_and_private_keys_are_hidden() -> None:
     assert redact_text("Authorization: Bearer abc.def-1234") == f"Authorization: Bearer {REDACTED}"
     assert redact_text("basic dXNlcjpwYXNz!") == f"basic {REDACTED}!"
     pem = "-----BEGIN PRIVATE KEY-----\nMIGH\nAgEA\n-----END PRIVATE KEY-----"
@@ -70,5 +70,5 @@ def test_credentials_of_http_and_private_keys_are_hidden() -> None:
 
 
 @given(st.one_of(st.integers(), st.booleans(), st.none(), st.text("abc xyz/:.", max_size=30)))
-def test_harmless_values_stay_as_they_are(value: object) -> None:
+def test_harmless_values_are_unchanged(value: object) -> None:
     assert redact(value) == value

@@ -1,4 +1,4 @@
-"""Every public field has its twin, and what crosses the converter comes back equal."""
+"""The model's Structs match the protobuf schema, and values round-trip through the converter."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ VALUES = sorted(
         and item is not Value
         and not item.__name__.endswith("Record")
     }
-    | {Retention, ScheduledVm, Standby},  # their modules have commands too
+    | {Retention, ScheduledVm, Standby},  # their modules also contain commands
     key=lambda cls: cls.__name__,
 )
 
@@ -62,18 +62,18 @@ def test_compiled_descriptors_are_up_to_date() -> None:
 
 
 @pytest.mark.parametrize("cls", VALUES, ids=lambda cls: cls.__name__)
-def test_no_field_without_its_twin(cls: type[Value]) -> None:
+def test_struct_and_message_have_the_same_fields(cls: type[Value]) -> None:
     fields = {field.name for field in msgspec.structs.fields(cls)}
     assert fields == set(descriptor(cls.__name__).fields_by_name)
 
 
-def test_no_message_without_its_struct() -> None:
+def test_every_message_has_a_struct() -> None:
     messages = {message.name for file in file_set().file for message in file.message_type}
     frames = {f"{m.name}Frame" for m in METHODS if m.kind is Kind.UPLOAD}
     assert messages == {cls.__name__ for cls in VALUES} | frames
 
 
-def test_no_rpc_without_its_row_and_no_row_without_its_rpc() -> None:
+def test_rpcs_match_the_method_table() -> None:
     declared = {}
     for file in file_set().file:
         for service in file.service:
@@ -95,28 +95,30 @@ _INTEGERS = {"uint32": (0, 2**32 - 1), "uint64": (0, 2**63 - 1), "int64": (-(2**
 
 def _values(cls: type[Value]) -> st.SearchStrategy[Value]:
     hints = typing.get_type_hints(cls)
-    twins = descriptor(cls.__name__).fields_by_name
-    return st.builds(cls, **{name: _of(hint, twins[name].type) for name, hint in hints.items()})
+    proto_fields = descriptor(cls.__name__).fields_by_name
+    return st.builds(
+        cls, **{name: _strategy_for(hint, proto_fields[name].type) for name, hint in hints.items()}
+    )
 
 
-def _of(hint: typing.Any, proto_type: int) -> st.SearchStrategy[typing.Any]:
+def _strategy_for(hint: typing.Any, proto_type: int) -> st.SearchStrategy[typing.Any]:
     if hint is int:
         low, high = _INTEGERS[{13: "uint32", 4: "uint64", 3: "int64"}[proto_type]]
         return st.integers(low, high)
     if hint is float:
         return st.floats(allow_nan=False)
     if typing.get_origin(hint) is tuple:
-        return st.lists(_of(hint.__args__[0], proto_type), max_size=3).map(tuple)
+        return st.lists(_strategy_for(hint.__args__[0], proto_type), max_size=3).map(tuple)
     if isinstance(hint, type) and issubclass(hint, Value):
         return _values(hint)
     if hint == str | UnsetType:
         return st.just(UNSET) | st.text(min_size=1)
     arms = typing.get_args(hint)
     if UnsetType in arms:
-        return _of(arms[0], proto_type).map(lambda items: items or UNSET)
+        return _strategy_for(arms[0], proto_type).map(lambda items: items or UNSET)
     if type(None) in arms:
         (arm,) = (a for a in arms if a is not type(None))
-        return st.none() | _of(arm, proto_type)
+        return st.none() | _strategy_for(arm, proto_type)
     return st.from_type(hint)
 
 

@@ -1,4 +1,4 @@
-"""The default set in Cedar decides as the tables do, and the operator's policies beside it."""
+"""The default Cedar policies match the role tables, and custom policies extend them."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ def caller(role: Role, *tenants: str, name: str = "ci", delegated: bool = False)
     return Principal(kind="token", name=name, role=role, tenants=tenants, delegated=delegated)
 
 
-def own(text: str, name: str = "night") -> PolicySet:
+def custom_policies(text: str, name: str = "night") -> PolicySet:
     return PolicySet([PolicyRecord(name=name, text=text)])
 
 
-def may(principal: Principal, permission: Permission, resource: Resource) -> bool:
+def is_allowed(principal: Principal, permission: Permission, resource: Resource) -> bool:
     try:
         policy.check(principal, permission, resource)
     except BlixardError:
@@ -41,34 +41,37 @@ def may(principal: Principal, permission: Permission, resource: Resource) -> boo
 
 
 @pytest.mark.slow
-def test_the_default_set_says_what_the_tables_say() -> None:
+def test_default_policies_match_the_role_tables() -> None:
     compiled = PolicySet([])
     callers = [caller(role, *tenants) for role in Role for tenants in TENANTS]
     callers += [caller(role, "acme", delegated=True) for role in Role]
-    for who in callers:
+    for principal in callers:
         for permission in BY_ROLE:
             for owner in OWNERS:
                 for kind in ("vm", "image", "volume", "cluster"):
-                    about = Resource(kind=kind, name="x", tenant=owner)
-                    found = compiled.decide(who, permission.value, permission.value, about)
-                    assert (found is None) == may(who, permission, about), (who, about)
+                    resource = Resource(kind=kind, name="x", tenant=owner)
+                    found = compiled.decide(principal, permission.value, permission.value, resource)
+                    assert (found is None) == is_allowed(principal, permission, resource), (
+                        principal,
+                        resource,
+                    )
 
 
-def test_each_default_policy_is_one_that_would_be_taken() -> None:
+def test_every_default_policy_is_valid() -> None:
     for text in DEFAULT_SET.values():
         assert cedar.check(text, ACTIONS) == 1
 
 
 def test_own_policies_permit_and_forbid_by_name_method_and_tenant() -> None:
-    compiled = own(
+    compiled = custom_policies(
         'forbid (principal, action == Action::"VmService/ExecInVm", resource)\n'
         'when { resource.tenant == "acme" };\n'
         'permit (principal == Caller::"token:ci", action in Action::"vm.write", resource)\n'
         'when { resource.name == "web1" };'
     )
 
-    def decide(who: Principal, method: str, about: Resource = VM) -> str | None:
-        return compiled.decide(who, method, ACTIONS[method], about)
+    def decide(principal: Principal, method: str, resource: Resource = VM) -> str | None:
+        return compiled.decide(principal, method, ACTIONS[method], resource)
 
     operator, viewer = caller(Role.OPERATOR), caller(Role.VIEWER)
     assert decide(operator, "VmService/ExecInVm") == "night"
@@ -79,13 +82,13 @@ def test_own_policies_permit_and_forbid_by_name_method_and_tenant() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected"),
     [
-        ("permit (principal", "not a policy in Cedar: line 1, column 18: unexpected end of input"),
+        ("permit (principal", "invalid Cedar syntax: line 1, column 18: unexpected end of input"),
         ("// a;\nhello (x);", "line 2, column 1: invalid policy effect"),
         (
             f"{FORBID}\nwhen {{ true }}\n\npermit (principal, action, resource);",
-            "line 2, column 14: a policy ends with a semicolon",
+            "line 2, column 14: missing semicolon at the end of the policy",
         ),
         (f"{FORBID}\nwhen {{ foo(1) }};", "line 2, column 8: `foo` is not a valid function"),
         (f"{FORBID};\n{FORBID} when {{ resource.name == 1 }};", "line 2, column 1: the types"),
@@ -95,69 +98,79 @@ def test_own_policies_permit_and_forbid_by_name_method_and_tenant() -> None:
         ('forbid (principal, action == Action::"Fly", resource);', "Fly"),
     ],
 )
-def test_what_is_no_policy_here_is_refused(text: str, said: str) -> None:
+def test_invalid_policy_is_rejected(text: str, expected: str) -> None:
     with pytest.raises(BlixardError) as caught:
         cedar.check(text, ACTIONS)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "text")
-    assert said in caught.value.message
+    assert expected in caught.value.message
 
 
-def test_an_error_is_said_once_and_where_it_is() -> None:
+def test_error_is_reported_once_with_its_position() -> None:
     text = f'{FORBID} when {{ "colour;" == "" }};\n{FORBID}\nwhen {{ resource.colour == 1 }};'
     with pytest.raises(BlixardError) as caught:
         cedar.check(text, ACTIONS)
-    assert caught.value.message.endswith("is not: line 3, column 17: attribute `colour` not found")
+    assert caught.value.message.endswith(
+        "Cedar schema: line 3, column 17: attribute `colour` not found"
+    )
 
 
 @pytest.mark.parametrize(
-    ("condition", "said"),
+    ("condition", "expected"),
     [
-        ('principal == Caller::"lab-ops"', 'is nobody: write Caller::"token:lab-ops" or'),
-        ('principal == Caller::"token:lab-opps"', "is nobody yet: there is lab-ops"),
-        ('principal == Caller::"unix:root"', "is bound by no policy"),
+        ('principal == Caller::"lab-ops"', 'matches no caller: write Caller::"token:lab-ops" or'),
+        (
+            'principal == Caller::"token:lab-opps"',
+            "matches no existing caller: known callers include lab-ops",
+        ),
+        ('principal == Caller::"unix:root"', "is not subject to policies"),
         ('resource == Image::"debian"', 'as in Image::"debian:1"'),
-        ('principal.role == "opertor"', '"opertor" is no role: there is admin, operator, viewer'),
-        ('["admin", "opertor"].contains(principal.role)', '"opertor" is no role'),
-        ('"tokn" != principal.kind', "is no kind: there is token, certificate"),
+        (
+            'principal.role == "opertor"',
+            '"opertor" is not a valid role: expected one of admin, operator, viewer',
+        ),
+        ('["admin", "opertor"].contains(principal.role)', '"opertor" is not a valid role'),
+        ('"tokn" != principal.kind', "is not a valid kind: expected one of token, certificate"),
         ('principal == Caller::"certificate:lab-ops"', ""),
         ('principal.role == "operator" && resource.name == "opertor"', ""),
     ],
 )
-def test_what_never_matches_is_told(condition: str, said: str) -> None:
+def test_condition_that_can_never_match_causes_a_warning(condition: str, expected: str) -> None:
     text = f"{FORBID};\n{FORBID} when {{ {condition} }};"
     assert cedar.check(text, ACTIONS) == 2
     found = cedar.warnings(text, {"lab-ops"})
-    assert len(found) == bool(said)
-    assert all(one.startswith("line 2, column ") and said in one for one in found)
+    assert len(found) == bool(expected)
+    assert all(entry.startswith("line 2, column ") and expected in entry for entry in found)
 
 
-def test_a_policy_of_another_version_stops_all_who_are_judged_by_it() -> None:
-    with pytest.raises(BlixardError, match="policy night cannot be read") as caught:
-        own("permit (principal")
+def test_unparsable_stored_policy_blocks_authorization() -> None:
+    with pytest.raises(BlixardError, match="cannot parse policy night") as caught:
+        custom_policies("permit (principal")
     assert caught.value.code is Code.FAILED_PRECONDITION
 
 
-def test_a_policy_that_fails_forbids() -> None:
-    """Cedar would leave it out, and it may have been one that forbids."""
+def test_policy_that_fails_to_evaluate_denies() -> None:
+    """Cedar would skip the policy, which is unsafe for a forbid policy."""
     text = (
         "forbid (principal, action, resource) when { 9223372036854775807 + 1 == principal.name };"
     )
-    assert own(text).decide(caller(Role.ADMIN), "read", "read", VM) == "night"
+    assert custom_policies(text).decide(caller(Role.ADMIN), "read", "read", VM) == "night"
 
 
-def test_the_time_is_the_hour_and_the_day_in_utc() -> None:
-    night = own("forbid (principal, action, resource) when { context.hour >= 22 };")
-    sunday = own('forbid (principal, action, resource) when { context.weekday == "sunday" };')
+def test_policy_context_has_the_hour_and_weekday_in_utc() -> None:
+    night = custom_policies("forbid (principal, action, resource) when { context.hour >= 22 };")
+    sunday = custom_policies(
+        'forbid (principal, action, resource) when { context.weekday == "sunday" };'
+    )
     first = 1_700_000_000 // 3600  # a Tuesday, 22:13
     for later, at_night, on_sunday in ((0, True, False), (2, False, False), (5 * 24, True, True)):
         decided = [
-            one.decide(caller(Role.ADMIN), "read", "read", VM, first + later) == "night"
-            for one in (night, sunday)
+            entry.decide(caller(Role.ADMIN), "read", "read", VM, first + later) == "night"
+            for entry in (night, sunday)
         ]
         assert decided == [at_night, on_sunday]
 
 
-def test_members_that_know_no_labels_get_no_policy_with_them() -> None:
+def test_policy_attributes_determine_the_required_feature_level() -> None:
     for condition, level in (
         ('resource.tenant == "acme"', TENANTS_LEVEL),
         ('resource.labels.contains("a=b")', POLICY_WORDS_LEVEL),
@@ -168,9 +181,9 @@ def test_members_that_know_no_labels_get_no_policy_with_them() -> None:
         assert cedar.required_level(f"{FORBID} when {{ {condition} }};", ACTIONS) == level
 
 
-def test_the_examples_of_the_documentation_are_good() -> None:
+def test_documentation_examples_are_valid() -> None:
     page = (Path(__file__).parents[2] / "docs/operations/access-control.md").read_text()
-    examples = [one for one in re.findall(r"```\n(.*?)```", page, re.S) if "forbid (" in one]
+    examples = [entry for entry in re.findall(r"```\n(.*?)```", page, re.S) if "forbid (" in entry]
     assert len(examples) >= 3
     for text in examples:
         cedar.check(text, ACTIONS)

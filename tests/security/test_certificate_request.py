@@ -1,4 +1,4 @@
-"""Requests for certificates: what comes through, and what is refused."""
+"""Which certificate signing requests are accepted and rejected."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from blixard.security.certificate_request import NAMES_MAX, new_request, read_re
 from blixard.security.certificates import new_key
 
 
-def test_a_request_comes_through() -> None:
+def test_valid_request_round_trips() -> None:
     key = new_key()
     requested = read_request(new_request(key, name="n1", names=("::1", "N1.example.org", "::1")))
     assert requested.key == key.public_key()
@@ -45,22 +45,25 @@ def tampered() -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("make", "says"),
+    ("make", "expected"),
     [
-        (lambda: b"", "no PEM"),
-        (lambda: b"-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n", "no PEM"),
+        (lambda: b"", "not a PEM certificate signing request"),
+        (
+            lambda: b"-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n",
+            "not a PEM certificate signing request",
+        ),
         (lambda: pem([], curve=ec.SECP384R1), "P-256"),
         (tampered, "not signed by the key"),
         (lambda: pem([], subject=()), "common name"),
         (lambda: pem([], subject=("n1", "n2")), "common name"),
         (lambda: pem([x509.UniformResourceIdentifier("blixard://c/n/2")]), "neither a DNS name"),
-        (lambda: pem([x509.DNSName("2.c1.blixard.internal")]), "would name a member"),
+        (lambda: pem([x509.DNSName("2.c1.blixard.internal")]), "is reserved for the node names"),
         (lambda: pem([x509.DNSName("*.example.org")]), "neither a DNS name"),
         (lambda: pem([x509.DNSName(f"h{n}") for n in range(NAMES_MAX + 1)]), "at most"),
     ],
 )
-def test_what_is_refused(make: Callable[[], bytes], says: str) -> None:
-    with pytest.raises(BlixardError, match=says) as caught:
+def test_invalid_request_is_rejected(make: Callable[[], bytes], expected: str) -> None:
+    with pytest.raises(BlixardError, match=expected) as caught:
         read_request(make())
     assert (caught.value.code, caught.value.field) == (
         Code.INVALID_ARGUMENT,

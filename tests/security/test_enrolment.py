@@ -1,4 +1,4 @@
-"""Enrolment tokens: form, proof of possession, and which CA they pin."""
+"""Enrolment tokens: format, proof of possession and CA pinning."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_every_minted_token_parses_matches_and_pins_its_ca() -> None:
         lambda t: t.upper(),
     ],
 )
-def test_other_texts_are_refused_without_repeating_them(change: Callable[[str], str]) -> None:
+def test_malformed_token_is_rejected_without_echoing_it(change: Callable[[str], str]) -> None:
     text = change(mint(secrets.token_bytes, CA)[0])
     with pytest.raises(BlixardError) as caught:
         parse(text)
@@ -52,7 +52,7 @@ def test_other_texts_are_refused_without_repeating_them(change: Callable[[str], 
     assert not text or text.strip() not in str(caught.value)
 
 
-def test_neither_kind_of_token_passes_for_the_other() -> None:
+def test_enrolment_and_api_tokens_are_not_interchangeable() -> None:
     with pytest.raises(BlixardError):
         tokens.parse(mint(secrets.token_bytes, CA)[0])
     with pytest.raises(BlixardError):

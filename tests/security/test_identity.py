@@ -1,4 +1,4 @@
-"""Who a caller is, and which tokens are refused with which words."""
+"""How callers are identified, and the messages with which tokens are rejected."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ def test_unix_peers_are_administrators_by_name_or_uid() -> None:
 def test_a_token_acts_with_the_name_and_role_of_its_record() -> None:
     expected = Principal(kind="token", name="ci", role=Role.OPERATOR, token=RECORD.id)
     assert identity.from_token(PRESENTED, RECORD, now_ms=8_999) == expected
-    for_ever = msgspec.structs.replace(RECORD, expires_at_ms=0)
-    assert identity.from_token(PRESENTED, for_ever, now_ms=1 << 50) == expected
+    never_expires = msgspec.structs.replace(RECORD, expires_at_ms=0)
+    assert identity.from_token(PRESENTED, never_expires, now_ms=1 << 50) == expected
 
 
 OTHER = tokens.parse(tokens.mint(secrets.token_bytes)[0])
@@ -47,15 +47,15 @@ REVOKED = msgspec.structs.replace(RECORD, revoked=True)
 @pytest.mark.parametrize(
     ("presented", "record", "now_ms", "message"),
     [
-        (PRESENTED, None, 2_000, "the token is unknown here"),
-        (OTHER, RECORD, 2_000, "the token is unknown here"),
-        (OTHER, REVOKED, 2_000, "the token is unknown here"),
-        (OTHER, RECORD, 9_000, "the token is unknown here"),
+        (PRESENTED, None, 2_000, "the token is unknown to this cluster"),
+        (OTHER, RECORD, 2_000, "the token is unknown to this cluster"),
+        (OTHER, REVOKED, 2_000, "the token is unknown to this cluster"),
+        (OTHER, RECORD, 9_000, "the token is unknown to this cluster"),
         (PRESENTED, REVOKED, 2_000, "token ci has been revoked"),
         (PRESENTED, RECORD, 9_000, "token ci has expired"),
     ],
 )
-def test_tokens_refused(
+def test_unknown_revoked_or_expired_token_is_rejected(
     presented: tokens.PresentedToken, record: TokenRecord | None, now_ms: int, message: str
 ) -> None:
     with pytest.raises(BlixardError) as caught:
@@ -64,8 +64,8 @@ def test_tokens_refused(
     assert str(caught.value) == message
 
 
-def test_members_are_not_told_a_tokens_id() -> None:
-    """One that is 0.3.0 refuses fields that it does not know."""
-    who = identity.from_token(PRESENTED, RECORD, now_ms=2_000)
-    told = msgspec.msgpack.decode(who.encode())
-    assert told == {"kind": "token", "name": "ci", "role": "operator"}
+def test_token_id_is_not_sent_to_other_members() -> None:
+    """Version 0.3.0 rejects unknown fields."""
+    principal = identity.from_token(PRESENTED, RECORD, now_ms=2_000)
+    encoded = msgspec.msgpack.decode(principal.encode())
+    assert encoded == {"kind": "token", "name": "ci", "role": "operator"}

@@ -1,4 +1,4 @@
-"""Whose certificate it is: one form, and everything else refused."""
+"""The node identity in a certificate has exactly one valid form."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def certificate(uris: Sequence[str]) -> x509.Certificate:
 
 
 @pytest.mark.parametrize("number", [1, 77, 2**53 - 1])
-def test_a_nodes_certificate_says_whose_it_is(number: int) -> None:
+def test_node_certificate_contains_its_identity(number: int) -> None:
     ca_key, key = new_key(), new_key()
     ca = new_ca(ca_key, cluster_id=CLUSTER, now=NOW)
     identity = NodeIdentity(cluster_id=CLUSTER, name="Host-1", number=number)
@@ -43,7 +43,7 @@ def test_a_nodes_certificate_says_whose_it_is(number: int) -> None:
     "uris",
     [
         [],
-        ["blixard://c1/n1"],  # as version 0.2.0 wrote it
+        ["blixard://c1/n1"],  # the form that version 0.2.0 wrote
         ["blixard://c1"],
         ["blixard://c1/n1/0"],
         ["blixard://c1/n1/07"],
@@ -63,13 +63,13 @@ def test_a_nodes_certificate_says_whose_it_is(number: int) -> None:
         ["blixard://c1/n1/7", "https://example.org"],
     ],
 )
-def test_anything_else_is_nobody(uris: list[str]) -> None:
+def test_any_other_uri_is_unauthenticated(uris: list[str]) -> None:
     with pytest.raises(BlixardError) as caught:
         identity_of(certificate(uris))
     assert caught.value.code is Code.UNAUTHENTICATED
 
 
-def test_what_is_no_certificate_is_nobody() -> None:
+def test_unparsable_certificate_is_rejected() -> None:
     with pytest.raises(BlixardError, match="cannot be parsed"):
         identity_from_pem(b"garbage")
 
@@ -77,7 +77,7 @@ def test_what_is_no_certificate_is_nobody() -> None:
 @pytest.mark.parametrize(
     "change", [{"number": 0}, {"number": 2**53}, {"name": "a/b"}, {"name": ""}, {"cluster_id": "é"}]
 )
-def test_no_certificate_is_made_for_a_bad_identity(change: dict[str, object]) -> None:
+def test_invalid_identity_has_no_uri(change: dict[str, object]) -> None:
     fields: dict[str, object] = {"cluster_id": "c1", "name": "n1", "number": 1}
     identity = NodeIdentity(**fields | change)  # type: ignore[arg-type]
     with pytest.raises(BlixardError) as caught:

@@ -1,4 +1,4 @@
-"""The CA and node certificates: their profile, a real TLS handshake, renewal, and kills."""
+"""The CA and node certificates: profiles, TLS handshakes, renewal and crash safety."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ DAY = timedelta(days=1)
 NAMES = ("n1.example.org", "localhost", "127.0.0.1", "::1")
 
 
-def made(
+def start_node(
     directory: Path,
     *,
     names: Sequence[str] = NAMES,
@@ -57,9 +57,9 @@ def pki(tmp_path: Path) -> Path:
     return tmp_path / "pki"
 
 
-def test_first_start_makes_private_files_and_the_second_keeps_them(pki: Path) -> None:
-    first = made(pki)
-    second = made(pki, now=NOW + DAY)
+def test_first_start_creates_private_files_and_the_second_keeps_them(pki: Path) -> None:
+    first = start_node(pki)
+    second = start_node(pki, now=NOW + DAY)
     assert first.issue_reason
     assert not second.issue_reason
     assert (first.cert_pem, first.ca_cert_pem) == (second.cert_pem, second.ca_cert_pem)
@@ -74,8 +74,8 @@ def test_first_start_makes_private_files_and_the_second_keeps_them(pki: Path) ->
     assert first.key_pem.decode() not in repr(first)
 
 
-def test_profile_of_the_certificates(pki: Path) -> None:
-    credentials = made(pki)
+def test_certificates_have_the_expected_profile(pki: Path) -> None:
+    credentials = start_node(pki)
     ca = x509.load_pem_x509_certificate(credentials.ca_cert_pem)
     node = x509.load_pem_x509_certificate(credentials.cert_pem)
     constraints = ca.extensions.get_extension_for_class(x509.BasicConstraints)
@@ -108,7 +108,7 @@ def test_profile_of_the_certificates(pki: Path) -> None:
 
 
 def handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> str | None:
-    """Run a handshake over a socket pair; the TLS version agreed on."""
+    """Run a handshake over a socket pair, and return the negotiated TLS version."""
     ours, theirs = socket.socketpair()
     with ours, theirs:
         ours.settimeout(10)
@@ -119,7 +119,7 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> str 
                 with server.wrap_socket(theirs, server_side=True) as connection:
                     connection.sendall(b"hello")
             except OSError:
-                theirs.close()  # the client refused; its side of the test says how
+                theirs.close()  # the client rejected the handshake and reports the error
 
         thread = threading.Thread(target=serve)
         thread.start()
@@ -140,14 +140,14 @@ def strict_client(credentials: NodeCredentials) -> ssl.SSLContext:
 
 @pytest.mark.parametrize("name", ["localhost", "n1.example.org", "127.0.0.1", "::1"])
 def test_strict_clients_that_trust_the_ca_connect(pki: Path, name: str) -> None:
-    credentials = made(pki, now=datetime.now(UTC))
+    credentials = start_node(pki, now=datetime.now(UTC))
     version = handshake(server_ssl_context(credentials), strict_client(credentials), name)
     assert version == "TLSv1.3"
 
 
 def test_clients_refuse_other_names_and_other_clusters(pki: Path, tmp_path: Path) -> None:
-    credentials = made(pki, now=datetime.now(UTC))
-    other = made(tmp_path / "other", now=datetime.now(UTC))
+    credentials = start_node(pki, now=datetime.now(UTC))
+    other = start_node(tmp_path / "other", now=datetime.now(UTC))
     server = server_ssl_context(credentials)
     with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
         handshake(server, strict_client(credentials), "n2.example.org")
@@ -156,7 +156,7 @@ def test_clients_refuse_other_names_and_other_clusters(pki: Path, tmp_path: Path
 
 
 def test_tls_1_2_is_refused(pki: Path) -> None:
-    credentials = made(pki, now=datetime.now(UTC))
+    credentials = start_node(pki, now=datetime.now(UTC))
     client = strict_client(credentials)
     client.maximum_version = ssl.TLSVersion.TLSv1_2
     with pytest.raises(ssl.SSLError):
@@ -166,78 +166,78 @@ def test_tls_1_2_is_refused(pki: Path) -> None:
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"names": (*NAMES, "10.0.0.1")}, "the names changed"),
-        ({"names": NAMES[:-1]}, "the names changed"),
-        ({"node_name": "n2"}, "the names changed"),
+        ({"names": (*NAMES, "10.0.0.1")}, "the host names or addresses changed"),
+        ({"names": NAMES[:-1]}, "the host names or addresses changed"),
+        ({"node_name": "n2"}, "the host names or addresses changed"),
         ({"names": tuple(reversed(NAMES))}, ""),
         ({"names": ("LOCALHOST.", *NAMES)}, ""),
         ({"now": NOW + 243 * DAY}, ""),
-        ({"now": NOW + 244 * DAY}, "less than a third of its life is left"),
-        ({"now": NOW + 700 * DAY}, "its life has ended"),
+        ({"now": NOW + 244 * DAY}, "less than a third of the certificate's lifetime is left"),
+        ({"now": NOW + 700 * DAY}, "the current certificate has expired"),
     ],
 )
-def test_when_the_certificate_is_issued_anew(
+def test_certificate_is_reissued_when_its_names_change_or_it_nears_expiry(
     pki: Path, changes: dict[str, Any], reason: str
 ) -> None:
-    first = made(pki)
-    second = made(pki, **changes)
+    first = start_node(pki)
+    second = start_node(pki, **changes)
     assert second.issue_reason == reason
     assert (second.cert_pem != first.cert_pem) == bool(reason)
     assert (second.key_pem != first.key_pem) == bool(reason)
     assert second.ca_fingerprint == first.ca_fingerprint
 
 
-def test_no_certificate_outlives_the_ca_or_is_issued_in_vain(pki: Path) -> None:
-    made(pki)
-    late = made(pki, now=NOW + 3600 * DAY)
+def test_certificate_never_outlives_the_ca_and_is_not_reissued_needlessly(pki: Path) -> None:
+    start_node(pki)
+    late = start_node(pki, now=NOW + 3600 * DAY)
     assert late.not_after == NOW + 3650 * DAY
-    assert made(pki, now=NOW + 3649 * DAY).cert_pem == late.cert_pem
+    assert start_node(pki, now=NOW + 3649 * DAY).cert_pem == late.cert_pem
     with pytest.raises(BlixardError, match="correct the clock"):
-        made(pki, now=NOW + 3650 * DAY)
+        start_node(pki, now=NOW + 3650 * DAY)
     with pytest.raises(BlixardError, match="correct the clock"):
-        made(pki, now=NOW - DAY)
+        start_node(pki, now=NOW - DAY)
 
 
 def test_damaged_or_foreign_node_certificate_is_replaced(pki: Path, tmp_path: Path) -> None:
-    other = made(tmp_path / "other")
-    first = made(pki)
+    other = start_node(tmp_path / "other")
+    first = start_node(pki)
     node = pki / "node.pem"
-    whole = node.read_bytes()
-    for damage in (b"", whole[:200], other.key_pem + first.cert_pem):
+    intact = node.read_bytes()
+    for damage in (b"", intact[:200], other.key_pem + first.cert_pem):
         node.write_bytes(damage)
-        assert made(pki).issue_reason == "there is none that can be read"
-    node.write_bytes(whole[:-40])
-    assert made(pki).issue_reason == "the CA's certificate is missing beside the one held"
+        assert start_node(pki).issue_reason == "there is no readable certificate"
+    node.write_bytes(intact[:-40])
+    assert start_node(pki).issue_reason == "the CA certificate is missing from the certificate file"
     node.write_bytes(other.node_file.read_bytes())
-    assert made(pki).issue_reason == "the one held is not this CA's"
+    assert start_node(pki).issue_reason == "the current certificate was not issued by this CA"
     node.unlink()
-    assert made(pki).issue_reason
-    assert made(pki).ca_fingerprint == first.ca_fingerprint
+    assert start_node(pki).issue_reason
+    assert start_node(pki).ca_fingerprint == first.ca_fingerprint
 
 
 def test_a_broken_ca_is_an_error_and_never_replaced(pki: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
-    made(other)
-    made(pki)
+    start_node(other)
+    start_node(pki)
     for name in ("ca.pem", "ca.key"):
         path = pki / name
-        whole = path.read_bytes()
-        for damage in (None, b"", whole[:100], (other / name).read_bytes()):
+        intact = path.read_bytes()
+        for damage in (None, b"", intact[:100], (other / name).read_bytes()):
             path.unlink(missing_ok=True)
             if damage is not None:
                 path.touch(0o600)
                 path.write_bytes(damage)
             with pytest.raises(BlixardError, match="restore the directory from a backup") as caught:
-                made(pki)
+                start_node(pki)
             assert caught.value.code is Code.FAILED_PRECONDITION
             assert "PRIVATE" not in str(caught.value)
-        path.write_bytes(whole)
-    assert not made(pki).issue_reason
+        path.write_bytes(intact)
+    assert not start_node(pki).issue_reason
 
 
 def test_the_certificate_of_version_0_2_0_is_replaced(pki: Path) -> None:
-    """It has neither a number nor the CA's certificate behind it."""
-    made(pki)
+    """That certificate has no node number, and its file lacks the CA certificate."""
+    start_node(pki)
     ca = authority.load(pki, cluster_id="c1", now=NOW)
     assert ca.key is not None
     key = new_key()
@@ -254,69 +254,74 @@ def test_the_certificate_of_version_0_2_0_is_replaced(pki: Path) -> None:
         .sign(ca.key, hashes.SHA256())
     )
     (pki / "node.pem").write_bytes(key_pem(key) + certificate_pem(old))
-    again = made(pki)
-    assert again.issue_reason == "the names changed"
+    again = start_node(pki)
+    assert again.issue_reason == "the host names or addresses changed"
     assert again.ca_fingerprint == ca.sha256
 
 
-def keyless(pki: Path) -> None:
-    """Make a directory as a node has it that is no voter."""
+def remove_ca_key(pki: Path) -> None:
+    """Make the directory look like that of a node that is not a voter."""
     (pki / "ca.key").unlink()
     (pki / "ca.key.with-voters").touch()
 
 
-def test_a_node_without_the_cas_key_keeps_its_certificate_and_says_when_it_is_due(
+def test_node_without_the_ca_key_keeps_its_certificate_and_reports_when_renewal_is_due(
     pki: Path,
 ) -> None:
-    first = made(pki)
-    keyless(pki)
-    assert (made(pki).renewal_reason, made(pki).cert_pem) == ("", first.cert_pem)
+    first = start_node(pki)
+    remove_ca_key(pki)
+    assert (start_node(pki).renewal_reason, start_node(pki).cert_pem) == ("", first.cert_pem)
     for changes, reason in (
-        ({"names": NAMES[:-1]}, "the names changed"),
-        ({"now": NOW + 300 * DAY}, "less than a third of its life is left"),
+        ({"names": NAMES[:-1]}, "the host names or addresses changed"),
+        ({"now": NOW + 300 * DAY}, "less than a third of the certificate's lifetime is left"),
     ):
-        later = made(pki, **changes)  # type: ignore[arg-type]
+        later = start_node(pki, **changes)  # type: ignore[arg-type]
         assert (later.renewal_reason, later.issue_reason, later.cert_pem) == (
             reason,
             "",
             first.cert_pem,
         )
-    with pytest.raises(BlixardError, match=r"its life has ended.*let it join anew"):
-        made(pki, now=NOW + 365 * DAY)
+    with pytest.raises(BlixardError, match=r"has expired.*join it again"):
+        start_node(pki, now=NOW + 365 * DAY)
 
 
-def test_a_node_without_the_cas_key_takes_what_a_voter_issues(pki: Path, tmp_path: Path) -> None:
-    made(pki)
+def test_node_without_the_ca_key_installs_a_certificate_from_a_voter(
+    pki: Path, tmp_path: Path
+) -> None:
+    start_node(pki)
     ca = authority.load(pki, cluster_id="c1", now=NOW)
-    keyless(pki)
+    remove_ca_key(pki)
     later, identity = NOW + 300 * DAY, NodeIdentity(cluster_id="c1", name="n1", number=7)
     key = new_key()
     peer_key = ensure_peer_key(pki)
     requested = read_request(new_request(key, name="n1", names=NAMES, peer_key=peer_key))
     issued = certificate_pem(ca.certify(requested, identity, now=later))
-    with pytest.raises(BlixardError, match="not the one asked for"):
+    with pytest.raises(BlixardError, match="does not match the request"):
         install_certificate(pki, new_key(), issued, ca_key=b"", identity=identity, now=later)
-    taken = install_certificate(pki, key, issued, ca_key=b"", identity=identity, now=later)
-    assert taken.not_after == later + 365 * DAY
-    again = made(pki, now=later)
+    installed = install_certificate(pki, key, issued, ca_key=b"", identity=identity, now=later)
+    assert installed.not_after == later + 365 * DAY
+    again = start_node(pki, now=later)
     assert (again.renewal_reason, again.cert_pem, again.key_pem) == ("", issued, key_pem(key))
-    with pytest.raises(BlixardError, match="ask a voter"):
+    with pytest.raises(BlixardError, match="send the request to a voter"):
         authority.load(pki, cluster_id="c1", now=NOW).certify(requested, identity, now=later)
 
     assert ca.key is not None
-    with pytest.raises(BlixardError, match="not that of the cluster's CA"):
+    with pytest.raises(BlixardError, match="does not belong to the cluster's CA"):
         install_certificate(
             pki, key, issued, ca_key=key_pem(new_key()), identity=identity, now=later
         )
-    assert not made(pki, now=later).has_ca_key
+    assert not start_node(pki, now=later).has_ca_key
     assert install_certificate(
         pki, key, issued, ca_key=key_pem(ca.key), identity=identity, now=later
     ).has_ca_key
-    assert made(pki, names=["renamed"], now=later).issue_reason == "the names changed"
+    assert (
+        start_node(pki, names=["renamed"], now=later).issue_reason
+        == "the host names or addresses changed"
+    )
 
 
 def test_no_node_gets_a_certificate_of_another_name(pki: Path) -> None:
-    made(pki)
+    start_node(pki)
     ca = authority.load(pki, cluster_id="c1", now=NOW)
     requested = read_request(new_request(new_key(), name="n2", names=NAMES))
     with pytest.raises(BlixardError, match="is for 'n2', and n1 asks") as caught:
@@ -325,17 +330,17 @@ def test_no_node_gets_a_certificate_of_another_name(pki: Path) -> None:
 
 
 def test_another_clusters_directory_is_refused(pki: Path) -> None:
-    made(pki)
+    start_node(pki)
     with pytest.raises(BlixardError, match=r"belongs to blixard://c1, not cluster c2"):
-        made(pki, cluster_id="c2")
+        start_node(pki, cluster_id="c2")
 
 
 @pytest.mark.parametrize("name", ["ca.key", "node.pem", "peer.key"])
 def test_keys_that_others_may_read_are_refused(pki: Path, name: str) -> None:
-    made(pki)
+    start_node(pki)
     (pki / name).chmod(0o640)
-    with pytest.raises(BlixardError, match="has mode 0640: nobody but its owner"):
-        made(pki)
+    with pytest.raises(BlixardError, match="has mode 0640, but must be readable only by its owner"):
+        start_node(pki)
 
 
 @pytest.mark.parametrize(
@@ -351,16 +356,16 @@ def test_keys_that_others_may_read_are_refused(pki: Path, name: str) -> None:
         "-a",
     ],
 )
-def test_names_that_are_none_are_refused_before_anything_is_made(pki: Path, bad: str) -> None:
+def test_invalid_names_are_rejected_before_any_file_is_created(pki: Path, bad: str) -> None:
     with pytest.raises(BlixardError, match="names: ") as caught:
-        made(pki, names=[bad])
+        start_node(pki, names=[bad])
     assert caught.value.code is Code.INVALID_ARGUMENT
     assert not pki.exists()
 
 
-def test_an_unwritable_place_is_an_operating_error(tmp_path: Path) -> None:
+def test_unwritable_directory_is_unavailable(tmp_path: Path) -> None:
     with pytest.raises(BlixardError) as caught:
-        made(tmp_path / "missing" / "pki")
+        start_node(tmp_path / "missing" / "pki")
     assert caught.value.code is Code.UNAVAILABLE
 
 
@@ -375,17 +380,17 @@ def no_file_longer_than(limit: int) -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
 
 
-def test_a_write_that_fails_leaves_nothing_new_and_nothing_lost(pki: Path) -> None:
+def test_failed_write_leaves_the_directory_unchanged(pki: Path) -> None:
     with no_file_longer_than(100), pytest.raises(BlixardError) as caught:
-        made(pki)
+        start_node(pki)
     assert caught.value.code is Code.UNAVAILABLE
     assert isinstance(caught.value.__cause__, OSError)
     assert os.listdir(pki.parent) == []
-    first = made(pki)
+    first = start_node(pki)
     with no_file_longer_than(100), pytest.raises(BlixardError):
-        made(pki, names=["renamed"])
+        start_node(pki, names=["renamed"])
     assert sorted(os.listdir(pki)) == ["ca.key", "ca.pem", "node.pem", "peer.key"]
-    assert made(pki).cert_pem == first.cert_pem
+    assert start_node(pki).cert_pem == first.cert_pem
 
 
 def killed_at(step: int, directory: Path, names: Sequence[str]) -> bool:
@@ -408,12 +413,12 @@ def killed_at(step: int, directory: Path, names: Sequence[str]) -> bool:
                     os._exit(9)
 
         sys.addaudithook(die)
-        made(directory, names=names)
+        start_node(directory, names=names)
         os._exit(0)
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 9
 
 
-def test_killed_at_any_step_of_the_first_start_it_starts_again(tmp_path: Path) -> None:
+def test_first_start_recovers_from_a_crash_at_any_step(tmp_path: Path) -> None:
     step = 0
     died = True
     while died:
@@ -422,7 +427,7 @@ def test_killed_at_any_step_of_the_first_start_it_starts_again(tmp_path: Path) -
         directory.parent.mkdir()
         died = killed_at(step, directory, NAMES)
         ca_before = (directory / "ca.pem").read_bytes() if directory.exists() else None
-        credentials = made(directory)
+        credentials = start_node(directory)
         assert ca_before in (None, credentials.ca_cert_pem)
         assert os.listdir(directory.parent) == ["pki"]
         assert sorted(os.listdir(directory)) == ["ca.key", "ca.pem", "node.pem", "peer.key"]
@@ -430,7 +435,7 @@ def test_killed_at_any_step_of_the_first_start_it_starts_again(tmp_path: Path) -
     assert step > 10
 
 
-def test_killed_at_any_step_of_a_renewal_key_and_certificate_belong_together(
+def test_key_and_certificate_match_after_a_crash_at_any_step_of_a_renewal(
     tmp_path: Path,
 ) -> None:
     step = 0
@@ -440,49 +445,52 @@ def test_killed_at_any_step_of_a_renewal_key_and_certificate_belong_together(
         step += 1
         directory = tmp_path / f"{step}" / "pki"
         directory.parent.mkdir()
-        first = made(directory)
+        first = start_node(directory)
         died = killed_at(step, directory, ["renamed"])
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(first.node_file)
         outcomes.add(first.cert_pem in first.node_file.read_bytes())
-        made(directory, names=["renamed"])
+        start_node(directory, names=["renamed"])
         assert sorted(os.listdir(directory)) == ["ca.key", "ca.pem", "node.pem", "peer.key"]
     assert outcomes == {True, False}
 
 
-def test_a_certificate_is_issued_anew_when_somebody_asks(pki: Path) -> None:
-    first = made(pki)
+def test_renewal_can_be_forced(pki: Path) -> None:
+    first = start_node(pki)
     identity = NodeIdentity(cluster_id="c1", name="n1", number=7)
     second = ensure(pki, identity=identity, names=NAMES, now=NOW, force_renewal=True)
-    assert (second.issue_reason, second.cert_pem != first.cert_pem) == ("somebody asked", True)
-    assert made(pki).cert_pem == second.cert_pem
+    assert (second.issue_reason, second.cert_pem != first.cert_pem) == (
+        "renewal was requested",
+        True,
+    )
+    assert start_node(pki).cert_pem == second.cert_pem
 
 
-def test_what_is_said_of_the_next_renewal_is_what_happens(pki: Path) -> None:
+def test_certificate_is_renewed_at_the_reported_renewal_time(pki: Path) -> None:
     def due(credentials: NodeCredentials) -> datetime | None:
         own, ca = map(
             x509.load_pem_x509_certificate, (credentials.cert_pem, credentials.ca_cert_pem)
         )
         return renewal_time(own, ca)
 
-    at = due(made(pki))
+    at = due(start_node(pki))
     assert at is not None
-    assert not made(pki, now=at).issue_reason
-    assert made(pki, now=at + timedelta(seconds=1)).issue_reason
-    last = made(pki, now=NOW + 3600 * DAY)
-    assert due(last) is None, "the CA ends with it"
-    assert not made(pki, now=NOW + 3649 * DAY).issue_reason
+    assert not start_node(pki, now=at).issue_reason
+    assert start_node(pki, now=at + timedelta(seconds=1)).issue_reason
+    last = start_node(pki, now=NOW + 3600 * DAY)
+    assert due(last) is None, "the CA expires at the same time"
+    assert not start_node(pki, now=NOW + 3649 * DAY).issue_reason
 
 
-def test_a_learner_whose_certificate_ended_borrows_the_cas_key_for_one_start(pki: Path) -> None:
-    made(pki)
+def test_learner_with_an_expired_certificate_can_borrow_the_ca_key_for_one_start(pki: Path) -> None:
+    start_node(pki)
     key = (pki / authority.KEY).read_bytes()
     (pki / authority.KEY).rename(pki / authority.NO_KEY_MARKER)
     later = NOW + 400 * DAY
-    with pytest.raises(BlixardError, match="no other member takes this node's certificate"):
-        made(pki, now=later)
+    with pytest.raises(BlixardError, match="other nodes do not accept this node's certificate"):
+        start_node(pki, now=later)
     (pki / authority.KEY).write_bytes(key)
     (pki / authority.KEY).chmod(0o600)
-    issued = made(pki, now=later)
+    issued = start_node(pki, now=later)
     (pki / authority.KEY).unlink()
-    kept = made(pki, now=later)
+    kept = start_node(pki, now=later)
     assert (kept.cert_pem, kept.has_ca_key, kept.renewal_reason) == (issued.cert_pem, False, "")

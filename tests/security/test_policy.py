@@ -1,16 +1,16 @@
-"""The table of rights, written a second time by hand, and the words of a refusal."""
+"""The permission table, checked against an independent copy, and the messages of denials."""
 
 from __future__ import annotations
 
 import pytest
 
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.schema.methods import METHODS
 from blixard.security.policy import Permission, check, has_permission
 from blixard.security.principal import Principal
 
-RIGHTS = {
+ROLES_BY_PERMISSION = {
     "read": "admin operator viewer auditor",
     "console.read": "admin operator",
     "vm.write": "admin operator",
@@ -41,32 +41,33 @@ RIGHTS = {
 
 @pytest.mark.parametrize("permission", list(Permission))
 def test_exactly_the_roles_of_the_table_hold_a_permission(permission: Permission) -> None:
-    holders = {role.value for role in Role if has_permission(role, permission)}
-    assert holders == set(RIGHTS[permission.value].split())
+    roles = {role.value for role in Role if has_permission(role, permission)}
+    assert roles == set(ROLES_BY_PERMISSION[permission.value].split())
 
 
-def test_a_refusal_names_the_caller_the_right_and_the_roles_that_have_it() -> None:
+def test_denial_names_the_caller_the_permission_and_the_required_roles() -> None:
     viewer = Principal(kind="token", name="ci", role=Role.VIEWER)
     check(viewer, Permission.READ)
     with pytest.raises(BlixardError) as caught:
         check(viewer, Permission.VM_WRITE)
     assert caught.value.code is Code.PERMISSION_DENIED
+    assert caught.value.reason == Reason.ROLE_REQUIRED
     assert str(caught.value) == (
-        "token:ci (viewer) lacks the permission vm.write; it takes role operator or admin"
+        "token:ci (viewer) lacks the permission vm.write; it requires role operator or admin"
     )
 
 
 @pytest.mark.parametrize(
-    ("permission", "kind", "takes"),
+    ("permission", "kind", "requirement"),
     [
         (Permission.CLUSTER_JOIN, "enrolment", "an enrolment token"),
-        (Permission.CLUSTER_RENEW, "local", "the daemon of a member"),
-        (Permission.CLUSTER_ENTER, "unix", "somebody on the host itself, by its Unix socket"),
-        (Permission.VM_ALONE, "unix", "somebody on the host itself, by its Unix socket"),
+        (Permission.CLUSTER_RENEW, "local", "the daemon of a cluster node"),
+        (Permission.CLUSTER_ENTER, "unix", "a local caller on the host's Unix socket"),
+        (Permission.VM_ALONE, "unix", "a local caller on the host's Unix socket"),
     ],
 )
-def test_some_rights_come_with_how_a_caller_was_authenticated(
-    permission: Permission, kind: str, takes: str
+def test_some_permissions_depend_on_the_authentication_method(
+    permission: Permission, kind: str, requirement: str
 ) -> None:
     for other in ("unix", "token", "enrolment", "local"):
         role = None if other == "enrolment" else Role.ADMIN
@@ -77,23 +78,23 @@ def test_some_rights_come_with_how_a_caller_was_authenticated(
         with pytest.raises(BlixardError) as caught:
             check(caller, permission)
         assert str(caught.value).endswith(
-            f"lacks the permission {permission.value}; it takes {takes}"
+            f"lacks the permission {permission.value}; it requires {requirement}"
         )
 
 
-def test_who_has_no_role_has_no_right_of_one() -> None:
+def test_caller_without_a_role_has_no_role_permissions() -> None:
     host = Principal(kind="enrolment", name="0123456789ab", role=None)
     for permission in set(Permission) - {Permission.CLUSTER_JOIN}:
         with pytest.raises(BlixardError):
             check(host, permission)
 
 
-def test_every_right_that_a_method_asks_for_is_in_the_vocabulary() -> None:
-    asked = {method.permission for method in METHODS}
-    assert asked <= {permission.value for permission in Permission}
+def test_every_method_requires_a_known_permission() -> None:
+    required = {method.permission for method in METHODS}
+    assert required <= {permission.value for permission in Permission}
 
 
-def test_the_tenants_are_named_where_no_role_would_help() -> None:
+def test_denial_names_the_tenants_when_no_role_would_help() -> None:
     for role in (Role.OPERATOR, Role.ADMIN):
         with pytest.raises(BlixardError) as caught:
             check(
@@ -101,6 +102,6 @@ def test_the_tenants_are_named_where_no_role_would_help() -> None:
                 Permission.TOKEN_WRITE,
             )
         assert caught.value.message == (
-            f"token:ci ({role.value}) may act for acme alone: token.write concerns the whole "
-            "cluster, and takes a token without tenants or a delegated one"
+            f"token:ci ({role.value}) is restricted to acme: token.write is a cluster-wide "
+            "permission and requires a token without tenants or a delegated token"
         )

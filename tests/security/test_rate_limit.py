@@ -1,4 +1,4 @@
-"""A caller has its burst, then its rate, and nobody else's."""
+"""Each caller has its own burst allowance and rate."""
 
 from __future__ import annotations
 
@@ -10,45 +10,47 @@ from blixard.security import rate_limit
 from blixard.security.principal import Principal
 from blixard.security.rate_limit import RateLimiter
 
-ONE, OTHER = (Principal(kind="token", name=name, role=Role.VIEWER) for name in ("one", "other"))
+CALLER, OTHER = (Principal(kind="token", name=name, role=Role.VIEWER) for name in ("one", "other"))
 
 
-def served(limits: RateLimiter, who: Principal, now: float, calls: int = 100) -> int:
-    """How many of so many calls at once are let through."""
+def count_allowed(limiter: RateLimiter, principal: Principal, now: float, calls: int = 100) -> int:
+    """Return how many of `calls` simultaneous calls are allowed."""
     count = 0
     for _ in range(calls):
         try:
-            limits.charge(who, now)
+            limiter.charge(principal, now)
         except BlixardError:
             continue
         count += 1
     return count
 
 
-def test_a_burst_then_the_rate() -> None:
-    limits = RateLimiter(10, 20)
-    assert served(limits, ONE, 0.0) == 20
-    assert served(limits, OTHER, 0.0) == 20
-    assert served(limits, ONE, 0.5) == 5
-    assert served(limits, ONE, 1000.0) == 20
+def test_burst_is_allowed_and_then_the_rate_applies() -> None:
+    limiter = RateLimiter(10, 20)
+    assert count_allowed(limiter, CALLER, 0.0) == 20
+    assert count_allowed(limiter, OTHER, 0.0) == 20
+    assert count_allowed(limiter, CALLER, 0.5) == 5
+    assert count_allowed(limiter, CALLER, 1000.0) == 20
 
 
-def test_a_refusal_says_when_to_come_back() -> None:
-    limits = RateLimiter(4, 1)
-    limits.charge(ONE, 0.0)
-    with pytest.raises(BlixardError, match=r"token:one .* at most 4 calls a second") as caught:
-        limits.charge(ONE, 0.125)
+def test_rejection_includes_the_retry_delay() -> None:
+    limiter = RateLimiter(4, 1)
+    limiter.charge(CALLER, 0.0)
+    with pytest.raises(
+        BlixardError, match=r"token:one .* rate limit of 4 calls per second"
+    ) as caught:
+        limiter.charge(CALLER, 0.125)
     assert (caught.value.code, caught.value.retry_after) == (Code.RESOURCE_EXHAUSTED, 0.125)
-    limits.charge(ONE, 0.25)
+    limiter.charge(CALLER, 0.25)
 
 
-def test_without_a_limit_nobody_is_counted() -> None:
-    assert served(RateLimiter(0, 1), ONE, 0.0) == 100
+def test_rate_of_zero_disables_the_limit() -> None:
+    assert count_allowed(RateLimiter(0, 1), CALLER, 0.0) == 100
 
 
-def test_only_so_many_callers_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_tracked_callers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rate_limit, "CALLERS_MAX", 3)
-    limits = RateLimiter(1, 1)
+    limiter = RateLimiter(1, 1)
     for number in range(10):
-        limits.charge(Principal(kind="token", name=str(number), role=None), 0.0)
-    assert len(limits._buckets) == 3
+        limiter.charge(Principal(kind="token", name=str(number), role=None), 0.0)
+    assert len(limiter._buckets) == 3

@@ -1,4 +1,4 @@
-"""Sealed texts: who opens them, and what becomes of the key's file."""
+"""Encryption of secrets at rest, and handling of the key file."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.security import keyfiles
 from blixard.security.secretbox import KEY_FILE, SecretBox, open_box
 
 TEXT = "password: correct horse\n"
-PLACE = user_data_of("u1")
+CONTEXT = user_data_of("u1")
 
 
 @pytest.fixture
@@ -31,26 +31,26 @@ def flip(data: bytes, at: int) -> bytes:
     return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
 
 
-def refusal(call: object, *arguments: object, **more: object) -> BlixardError:
+def expect_error(call: object, *arguments: object, **keywords: object) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
-        call(*arguments, **more)  # type: ignore[operator]
+        call(*arguments, **keywords)  # type: ignore[operator]
     assert caught.value.code is Code.FAILED_PRECONDITION
     assert "horse" not in str(caught.value)
     return caught.value
 
 
-def test_what_was_sealed_opens(box: SecretBox, pki: Path) -> None:
-    sealed = box.seal(TEXT, PLACE)
+def test_sealed_text_round_trips(box: SecretBox, pki: Path) -> None:
+    sealed = box.seal(TEXT, CONTEXT)
     assert TEXT.encode() not in sealed.box + sealed.wrapped_key
-    assert open_box(pki, required_key_ids=frozenset({sealed.key_id})).open(sealed, PLACE) == TEXT
+    assert open_box(pki, required_key_ids=frozenset({sealed.key_id})).open(sealed, CONTEXT) == TEXT
 
 
-def test_sealing_twice_gives_other_bytes_and_the_same_fingerprint(box: SecretBox) -> None:
-    first, second = box.seal(TEXT, PLACE), box.seal(TEXT, PLACE)
+def test_sealing_twice_gives_different_ciphertexts_and_the_same_fingerprint(box: SecretBox) -> None:
+    first, second = box.seal(TEXT, CONTEXT), box.seal(TEXT, CONTEXT)
     assert first.box[12:] != second.box[12:]
     assert first.wrapped_key != second.wrapped_key
     assert first.fingerprint == second.fingerprint == box.fingerprint(TEXT)
-    assert box.seal(TEXT + " ", PLACE).fingerprint != first.fingerprint
+    assert box.seal(TEXT + " ", CONTEXT).fingerprint != first.fingerprint
     assert box.fingerprint("") == ""
 
 
@@ -58,10 +58,10 @@ def test_fingerprints_of_two_clusters_differ(box: SecretBox) -> None:
     assert SecretBox(bytes(32)).fingerprint(TEXT) != box.fingerprint(TEXT)
 
 
-def test_a_known_answer_keeps_old_boxes_readable() -> None:
-    """Derivation and layout may not change under boxes that logs hold."""
-    drawn = iter([b"\x01" * 32, b"\x02" * 12, b"\x03" * 12])
-    box = SecretBox(bytes(range(32)), random=lambda size: next(drawn))
+def test_sealing_matches_the_known_answer() -> None:
+    """Key derivation and layout must not change, because existing logs contain sealed texts."""
+    random_values = iter([b"\x01" * 32, b"\x02" * 12, b"\x03" * 12])
+    box = SecretBox(bytes(range(32)), random=lambda size: next(random_values))
     sealed = box.seal("#cloud-config\n", "vm/u1/user_data")
     assert sealed == Sealed(
         key_id="c523be01652af85f",
@@ -79,36 +79,36 @@ def test_a_known_answer_keeps_old_boxes_readable() -> None:
 @pytest.mark.parametrize("field", ["box", "wrapped_key"])
 @pytest.mark.parametrize("at", [0, 12, -1])
 def test_a_changed_byte_is_refused(box: SecretBox, field: str, at: int) -> None:
-    sealed = box.seal(TEXT, PLACE)
+    sealed = box.seal(TEXT, CONTEXT)
     data: bytes = getattr(sealed, field)
     changed = replace(sealed, **{field: flip(data, at % len(data))})
-    assert "damaged" in str(refusal(box.open, changed, PLACE))
+    assert "damaged" in str(expect_error(box.open, changed, CONTEXT))
 
 
-def test_a_box_cut_short_is_refused(box: SecretBox) -> None:
-    sealed = box.seal(TEXT, PLACE)
+def test_truncated_box_is_rejected(box: SecretBox) -> None:
+    sealed = box.seal(TEXT, CONTEXT)
     for length in (0, 5, 12, 20):
-        refusal(box.open, replace(sealed, box=sealed.box[:length]), PLACE)
+        expect_error(box.open, replace(sealed, box=sealed.box[:length]), CONTEXT)
 
 
-def test_a_box_opens_only_where_it_belongs(box: SecretBox) -> None:
-    refusal(box.open, box.seal(TEXT, PLACE), user_data_of("u2"))
+def test_box_opens_only_with_its_own_context(box: SecretBox) -> None:
+    expect_error(box.open, box.seal(TEXT, CONTEXT), user_data_of("u2"))
 
 
-def test_another_clusters_key_is_named(box: SecretBox) -> None:
+def test_key_mismatch_names_both_key_ids(box: SecretBox) -> None:
     other = SecretBox(bytes(32))
-    error = refusal(other.open, box.seal(TEXT, PLACE), PLACE)
+    error = expect_error(other.open, box.seal(TEXT, CONTEXT), CONTEXT)
     assert box.key_id in str(error) and other.key_id in str(error)
 
 
-def test_nothing_shows_the_key_or_the_text(box: SecretBox, pki: Path) -> None:
+def test_repr_reveals_neither_the_key_nor_the_text(box: SecretBox, pki: Path) -> None:
     encoded = (pki / KEY_FILE).read_text().split()[1]
-    shown = repr(box) + repr(box.seal(TEXT, PLACE))
+    shown = repr(box) + repr(box.seal(TEXT, CONTEXT))
     assert encoded not in shown
     assert "horse" not in shown and "wrapped" not in shown
 
 
-def test_the_key_is_private_and_made_once(box: SecretBox, pki: Path) -> None:
+def test_key_file_is_private_and_created_once(box: SecretBox, pki: Path) -> None:
     path = pki / KEY_FILE
     assert (path.stat().st_mode & 0o777, pki.stat().st_mode & 0o777) == (0o600, 0o700)
     before = path.read_bytes()
@@ -116,9 +116,9 @@ def test_the_key_is_private_and_made_once(box: SecretBox, pki: Path) -> None:
     assert path.read_bytes() == before
 
 
-def test_a_missing_key_is_no_reason_for_a_new_one(box: SecretBox, pki: Path) -> None:
+def test_missing_key_that_is_required_is_not_regenerated(box: SecretBox, pki: Path) -> None:
     (pki / KEY_FILE).unlink()
-    error = refusal(open_box, pki, required_key_ids=frozenset({box.key_id}))
+    error = expect_error(open_box, pki, required_key_ids=frozenset({box.key_id}))
     assert f"{pki / KEY_FILE} is missing" in str(error)
     assert not (pki / KEY_FILE).exists()
 
@@ -126,20 +126,20 @@ def test_a_missing_key_is_no_reason_for_a_new_one(box: SecretBox, pki: Path) -> 
 def test_another_key_is_refused(box: SecretBox, pki: Path) -> None:
     (pki / KEY_FILE).unlink()
     new = open_box(pki, required_key_ids=frozenset())
-    error = refusal(open_box, pki, required_key_ids=frozenset({box.key_id}))
+    error = expect_error(open_box, pki, required_key_ids=frozenset({box.key_id}))
     assert box.key_id in str(error) and new.key_id in str(error)
 
 
 @pytest.mark.parametrize("content", [b"", b"x", b"blixard-secrets-key-1 AAAA\n", b"\xff" * 60])
 def test_a_damaged_key_is_refused(box: SecretBox, pki: Path, content: bytes) -> None:
     (pki / KEY_FILE).write_bytes(content)
-    refusal(open_box, pki, required_key_ids=frozenset())
+    expect_error(open_box, pki, required_key_ids=frozenset())
     assert (pki / KEY_FILE).read_bytes() == content
 
 
 def test_a_key_that_others_can_read_is_refused(box: SecretBox, pki: Path) -> None:
     (pki / KEY_FILE).chmod(0o640)
-    assert "0640" in str(refusal(open_box, pki, required_key_ids=frozenset()))
+    assert "0640" in str(expect_error(open_box, pki, required_key_ids=frozenset()))
 
 
 @pytest.mark.parametrize("step", ["fsync", "replace"])
@@ -159,7 +159,7 @@ def test_a_write_that_fails_leaves_no_key(
     assert list(pki.iterdir()) == []
 
 
-def test_what_a_killed_writer_left_is_swept(pki: Path) -> None:
+def test_temporary_file_of_a_killed_writer_is_removed(pki: Path) -> None:
     pki.mkdir(mode=0o700)
     (pki / f"{keyfiles._TEMPORARY_PREFIX}abc").write_bytes(b"half a key")
     open_box(pki, required_key_ids=frozenset())

@@ -1,4 +1,4 @@
-"""Tokens: form, proof of possession, and that nothing secret is kept or repeated."""
+"""API tokens: format, proof of possession, and keeping secrets out of records and messages."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from blixard.security.tokens import matches, mint, parse
 
 @given(st.binary(min_size=6, max_size=6), st.binary(min_size=32, max_size=32))
 def test_every_minted_token_parses_and_matches_its_record(first: bytes, second: bytes) -> None:
-    drawn = {6: first, 32: second}
-    text, record = mint(drawn.__getitem__)
+    random_values = {6: first, 32: second}
+    text, record = mint(random_values.__getitem__)
     presented = parse(text)
     assert text == f"blx_{presented.id}_{presented.secret}"
     assert presented.id == record.id
@@ -37,7 +37,7 @@ def test_another_secret_does_not_match() -> None:
     assert not matches("", secret)
 
 
-def test_all_of_the_randomness_is_in_the_token() -> None:
+def test_id_and_secret_are_both_random() -> None:
     texts = {mint(secrets.token_bytes)[0] for _ in range(50)}
     assert len({text[:17] for text in texts}) == len({text[17:] for text in texts}) == 50
     assert mint(bytes)[0] != mint(lambda n: bytes(n - 1) + b"\x01")[0]
@@ -57,7 +57,7 @@ def test_all_of_the_randomness_is_in_the_token() -> None:
         lambda t: t[:4] + "g" + t[5:],
     ],
 )
-def test_other_texts_are_refused_without_repeating_them(change: Callable[[str], str]) -> None:
+def test_malformed_token_is_rejected_without_echoing_it(change: Callable[[str], str]) -> None:
     text = change(mint(secrets.token_bytes)[0])
     with pytest.raises(BlixardError) as caught:
         parse(text)

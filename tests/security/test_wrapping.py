@@ -1,4 +1,4 @@
-"""Wrapped secrets open with one key and for one purpose, and whole or not at all."""
+"""A wrapped secret opens only with the right key and purpose, and only if it is undamaged."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.security.wrapping import unwrap, wrap
 SECRET = b"what nobody else may know"
 
 
-def test_who_has_the_key_reads_it() -> None:
+def test_owner_of_the_key_can_unwrap() -> None:
     key = new_key()
     first, second = (wrap(SECRET, key.public_key(), "a") for _ in range(2))
     assert first != second
@@ -19,7 +19,7 @@ def test_who_has_the_key_reads_it() -> None:
     assert SECRET not in first
 
 
-def test_another_key_another_purpose_and_damage_do_not_open_it() -> None:
+def test_wrong_key_wrong_purpose_or_damage_is_rejected() -> None:
     key = new_key()
     box = wrap(SECRET, key.public_key(), "a")
     attempts = [(box, new_key(), "a"), (box, key, "b"), (b"", key, "a"), (box[:-1], key, "a")]

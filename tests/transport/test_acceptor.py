@@ -1,4 +1,4 @@
-"""Connections come in one by one, and who says nothing holds up nobody."""
+"""TLS handshakes are paced, and silent clients do not block other clients."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CLIENTS = 50
 
 
 class Greeting(asyncio.Protocol):
-    """Says hello and goes."""
+    """Sends a greeting and closes the connection."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
@@ -32,7 +32,7 @@ class Greeting(asyncio.Protocol):
 
 @asynccontextmanager
 async def listening(context: ssl.SSLContext, seconds: float = 60.0) -> AsyncIterator[int]:
-    """The port of a listener whose clients may take so long."""
+    """Yield the port of a listener with a handshake timeout of `seconds`."""
     acceptor, sock = Acceptor(lambda _: Greeting(), seconds), tcp_listener("127.0.0.1", 0)
     acceptor.listen(sock, context)
     try:
@@ -41,36 +41,36 @@ async def listening(context: ssl.SSLContext, seconds: float = 60.0) -> AsyncIter
         await acceptor.close()
 
 
-def first_words() -> bytes:
-    """What a client of TLS begins with."""
-    said = ssl.MemoryBIO()
-    client = ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), said, server_hostname="x")
+def client_hello() -> bytes:
+    """Return a TLS ClientHello."""
+    outgoing = ssl.MemoryBIO()
+    client = ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="x")
     with suppress(ssl.SSLWantReadError):
         client.do_handshake()
-    return said.read()
+    return outgoing.read()
 
 
-async def handshakes_by_turn(seconds_a_turn: float) -> Counter[int]:
-    """Of many that come together, how many begin in each turn of a loop that is so busy."""
-    turn, begun = 0, Counter[int]()
+async def handshakes_per_iteration(iteration_seconds: float) -> Counter[int]:
+    """Connect many clients at once, and count the handshakes started in each loop iteration."""
+    iteration, begun = 0, Counter[int]()
 
-    def asked(*_: Any) -> None:
-        begun[turn] += 1
+    def on_sni(*_: Any) -> None:
+        begun[iteration] += 1
 
     async def count() -> None:
-        nonlocal turn
+        nonlocal iteration
         while begun.total() < CLIENTS:
-            turn += 1
-            time.sleep(seconds_a_turn)  # stands for calls that hold the loop
+            iteration += 1
+            time.sleep(iteration_seconds)  # simulates calls that block the event loop
             await asyncio.sleep(0)
 
     context = certificates().server_context()
-    context.sni_callback = asked
+    context.sni_callback = on_sni
     async with listening(context) as port:
         opened = [await asyncio.open_connection("127.0.0.1", port) for _ in range(CLIENTS)]
-        words = first_words()
+        hello = client_hello()
         for _, writer in opened:
-            writer.write(words)
+            writer.write(hello)
         async with asyncio.timeout(60):
             await count()
         for _, writer in opened:
@@ -78,20 +78,20 @@ async def handshakes_by_turn(seconds_a_turn: float) -> Counter[int]:
     return begun
 
 
-async def test_handshakes_that_come_together_leave_others_their_turns(
+async def test_burst_of_handshakes_does_not_starve_the_event_loop(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(accepting, "_SECONDS_PER_HANDSHAKE", 60.0)  # however busy this machine is
-    begun = await handshakes_by_turn(0)
+    monkeypatch.setattr(accepting, "_SECONDS_PER_HANDSHAKE", 60.0)  # independent of load
+    begun = await handshakes_per_iteration(0)
     assert max(begun.values()) <= 2, begun
 
 
-async def test_calls_that_keep_the_loop_busy_keep_nobody_out() -> None:
-    begun = await handshakes_by_turn(0.02)
-    assert max(begun) < 2 * CLIENTS, "one by one, each takes five turns"
+async def test_busy_event_loop_does_not_starve_handshakes() -> None:
+    begun = await handshakes_per_iteration(0.02)
+    assert max(begun) < 2 * CLIENTS, "serial handshakes would take five iterations each"
 
 
-async def test_who_says_nothing_is_dropped_and_others_come_in() -> None:
+async def test_silent_client_times_out_without_blocking_others() -> None:
     pems = certificates()
     async with listening(pems.server_context(), 0.3) as port:
         silent, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -104,7 +104,7 @@ async def test_who_says_nothing_is_dropped_and_others_come_in() -> None:
         other.close()
 
 
-async def test_the_oldest_has_to_go_where_too_many_say_nothing(
+async def test_oldest_pending_connection_is_dropped_at_the_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(accepting, "PENDING_MAX", 2)

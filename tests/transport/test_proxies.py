@@ -1,4 +1,4 @@
-"""Whose address a call has."""
+"""Determining the caller's address behind trusted proxies."""
 
 from __future__ import annotations
 
@@ -24,5 +24,7 @@ PROXIES = TrustedProxies(["10.0.0.0/24", "fd00::5"])
         ("::ffff:10.0.0.5", ["::ffff:198.51.100.7"], "198.51.100.7"),
     ],
 )
-def test_the_nearest_that_is_no_proxy(peer: str, headers: list[str], caller: str) -> None:
+def test_caller_is_the_nearest_address_that_is_not_a_trusted_proxy(
+    peer: str, headers: list[str], caller: str
+) -> None:
     assert PROXIES.caller_address(peer, headers) == caller

@@ -1,4 +1,4 @@
-"""Quiet streams: when their headers leave, and what they say meanwhile, over HTTP and gRPC."""
+"""Idle streams over HTTP and gRPC: when headers are sent, and what keepalive items contain."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ from tests.support.unix import short_directory
 
 CONSOLE = BY_KEY["VmService/ReadVmConsole"]
 SHARE = BY_KEY["VmImageService/ShareVmImage"]
-HASTY = Limits(header_delay_seconds=0.0, stream_keepalive_seconds=0.01)
-HEAD_ALONE = Limits(header_delay_seconds=0.0, stream_keepalive_seconds=3600.0)
+FAST_KEEPALIVE = Limits(header_delay_seconds=0.0, stream_keepalive_seconds=0.01)
+HEADERS_ONLY = Limits(header_delay_seconds=0.0, stream_keepalive_seconds=3600.0)
 
 
 class Script(ScriptedDispatcher):
-    """Streams that are accepted, and then say or raise what is put into `next`."""
+    """Accepts each stream, then yields or raises whatever is put into `next`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -53,9 +53,9 @@ def path() -> Iterator[Path]:
         yield folder / "s"
 
 
-async def test_headers_leave_before_the_first_line(path: Path) -> None:
+async def test_http_headers_are_sent_before_the_first_line(path: Path) -> None:
     script = Script()
-    server = HttpServer(script, limits=HEAD_ALONE)
+    server = HttpServer(script, limits=HEADERS_ONLY)
     await server.listen_unix(path)
     raw = RawConnection(*await asyncio.open_unix_connection(path))
     raw.request("POST", f"/v1/{CONSOLE.key}", b"{}")
@@ -68,7 +68,7 @@ async def test_headers_leave_before_the_first_line(path: Path) -> None:
     await server.close(0)
 
 
-async def test_what_is_refused_at_once_keeps_its_status(path: Path) -> None:
+async def test_immediate_error_keeps_its_http_status(path: Path) -> None:
     script = Script()
     script.next.put_nowait(BlixardError(Code.NOT_FOUND, "no such VM"))
     server = HttpServer(script)
@@ -79,8 +79,8 @@ async def test_what_is_refused_at_once_keeps_its_status(path: Path) -> None:
     await server.close(0)
 
 
-async def test_headers_of_grpc_leave_before_the_first_message(path: Path) -> None:
-    server = GrpcServer(Script(), limits=HEAD_ALONE)
+async def test_grpc_headers_are_sent_before_the_first_message(path: Path) -> None:
+    server = GrpcServer(Script(), limits=HEADERS_ONLY)
     await server.listen_unix(path)
     async with grpc.aio.insecure_channel(f"unix:{path}") as channel, asyncio.timeout(60):
         call = channel.unary_stream(f"/blixard.v1.{CONSOLE.key}")(b"")
@@ -90,11 +90,13 @@ async def test_headers_of_grpc_leave_before_the_first_message(path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("serving", "calling"), [(HttpServer, HttpClient), (GrpcServer, GrpcClient)]
+    ("server_class", "client_class"), [(HttpServer, HttpClient), (GrpcServer, GrpcClient)]
 )
-async def test_progress_is_said_again_until_there_is_more(path: Path, serving, calling) -> None:
+async def test_last_progress_is_repeated_as_a_keepalive(
+    path: Path, server_class, client_class
+) -> None:
     script, half = Script(), r.ImportProgress(done_bytes=1, total_bytes=2)
-    server, client = serving(script, limits=HASTY), calling.unix(path)
+    server, client = server_class(script, limits=FAST_KEEPALIVE), client_class.unix(path)
     await server.listen_unix(path)
     async with aclosing(client.stream(SHARE, r.ShareVmImageRequest())) as items:
         assert await anext(items) == r.ImportProgress()
@@ -110,11 +112,11 @@ async def test_progress_is_said_again_until_there_is_more(path: Path, serving, c
     await server.close(0)
 
 
-def test_no_byte_no_record_and_no_warning_is_said_twice() -> None:
-    for method in (one for one in METHODS if one.kind is not Kind.UNARY):
+def test_keepalive_items_repeat_no_data_records_or_warnings() -> None:
+    for method in (row for row in METHODS if row.kind is not Kind.UNARY):
         last = sample(method.reply)
-        again = keepalive_item(method, last)
+        keepalive = keepalive_item(method, last)
         for name in method.reply.__struct_fields__:
             if isinstance(getattr(last, name), bytes) or name in {"event", "warnings", "zeros"}:
-                assert not getattr(again, name, None), (method.key, name)
+                assert not getattr(keepalive, name, None), (method.key, name)
     assert keepalive_item(CONSOLE, r.ConsoleChunk(moved_to="n2")) == r.ConsoleChunk()

@@ -1,4 +1,4 @@
-"""Who may connect, and who may take a socket's place."""
+"""Access control on the daemon's Unix sockets, and when an existing socket is replaced."""
 
 from __future__ import annotations
 
@@ -48,7 +48,9 @@ def mode(path: Path) -> int:
 
 @BOTH
 @needs_root
-async def test_modes_and_owners(server_class, client_class, folder: Path) -> None:
+async def test_socket_and_directory_have_restricted_modes_and_owners(
+    server_class, client_class, folder: Path
+) -> None:
     path = folder / "run" / "api.sock"
     server = server_class(ScriptedDispatcher())
     await server.listen_unix(path, group=GROUP)
@@ -63,11 +65,11 @@ async def test_modes_and_owners(server_class, client_class, folder: Path) -> Non
     assert [item.name for item in path.parent.iterdir()] == [".api.sock.lock"]
 
 
-async def test_a_port_of_grpc_is_not_taken_for_a_daemon_that_is_down(folder: Path) -> None:
+async def test_http_client_on_a_grpc_socket_reports_the_protocol_mismatch(folder: Path) -> None:
     server = GrpcServer(ScriptedDispatcher())
     await server.listen_unix(folder / "grpc.sock")
     client = HttpClient.unix(folder / "grpc.sock")
-    with pytest.raises(Unreachable, match="does not speak HTTP: write grpc://") as caught:
+    with pytest.raises(Unreachable, match="does not speak HTTP: use grpc://") as caught:
         await client.unary(LIST, r.ListVmsRequest())
     assert caught.value.field == "endpoint"
     await client.close()
@@ -82,11 +84,11 @@ async def test_only_the_group_may_connect(server_class, client_class, folder: Pa
     server = server_class(dispatcher)
     await server.listen_unix(path, group=GROUP)
     with as_user(NOBODY, 12345):
-        stranger: Endpoint = client_class.unix(path)
+        outsider: Endpoint = client_class.unix(path)
         with pytest.raises(BlixardError, match="group blixard") as caught:
-            await stranger.unary(LIST, r.ListVmsRequest())
+            await outsider.unary(LIST, r.ListVmsRequest())
         assert caught.value.code is Code.PERMISSION_DENIED
-        await stranger.close()
+        await outsider.close()
     assert dispatcher.calls == []
     with as_user(NOBODY, NOBODY):
         member: Endpoint = client_class.unix(path)
@@ -98,9 +100,9 @@ async def test_only_the_group_may_connect(server_class, client_class, folder: Pa
 
 
 @BOTH
-async def test_a_dead_daemons_socket_is_replaced(server_class, client_class, folder: Path) -> None:
+async def test_stale_socket_is_replaced(server_class, client_class, folder: Path) -> None:
     path = folder / "api.sock"
-    # A process killed outright leaves its socket, its lock file and its private directory.
+    # A killed process leaves its socket, its lock file and its private directory behind.
     script = (
         "import os, signal, socket, sys, pathlib\n"
         "from blixard.transport.unix_socket import PublishedSocket\n"
@@ -132,7 +134,9 @@ async def test_a_dead_daemons_socket_is_replaced(server_class, client_class, fol
 
 
 @BOTH
-async def test_a_live_daemon_is_left_alone(server_class, client_class, folder: Path) -> None:
+async def test_socket_of_a_running_daemon_is_not_replaced(
+    server_class, client_class, folder: Path
+) -> None:
     path = folder / "api.sock"
     first, second = server_class(ScriptedDispatcher()), server_class(ScriptedDispatcher())
     await first.listen_unix(path)
@@ -148,18 +152,18 @@ async def test_a_live_daemon_is_left_alone(server_class, client_class, folder: P
     await second.close()
 
 
-def test_a_live_listener_without_our_lock_is_left_alone(folder: Path) -> None:
+def test_listening_socket_without_our_lock_is_not_replaced(folder: Path) -> None:
     path = folder / "api.sock"
     with socket.socket(socket.AF_UNIX) as other:
         other.bind(str(path))
         other.listen()
-        with pytest.raises(BlixardError, match="another daemon listens"):
+        with pytest.raises(BlixardError, match="another daemon is listening"):
             PublishedSocket(path).claim()
         assert path.is_socket()
     PublishedSocket(path).claim()
 
 
-def test_what_is_no_socket_is_not_removed(folder: Path) -> None:
+def test_file_that_is_not_a_socket_is_not_removed(folder: Path) -> None:
     path = folder / "api.sock"
     path.write_text("precious")
     with pytest.raises(BlixardError, match="is not a socket") as caught:
@@ -168,50 +172,50 @@ def test_what_is_no_socket_is_not_removed(folder: Path) -> None:
     assert path.read_text() == "precious"
 
 
-def test_refuses_a_directory_that_anybody_may_write(folder: Path) -> None:
+def test_world_writable_directory_is_rejected(folder: Path) -> None:
     os.chmod(folder, 0o777)
-    with pytest.raises(BlixardError, match="written by everybody") as caught:
+    with pytest.raises(BlixardError, match="is world-writable") as caught:
         PublishedSocket(folder / "api.sock").claim()
     assert caught.value.code is Code.FAILED_PRECONDITION
 
 
-def test_refuses_a_group_that_does_not_exist(folder: Path) -> None:
+def test_unknown_group_is_rejected(folder: Path) -> None:
     with pytest.raises(BlixardError, match="groupadd --system blx-none") as caught:
         PublishedSocket(folder / "run" / "api.sock", group="blx-none").claim()
     assert caught.value.code is Code.FAILED_PRECONDITION
     assert list(folder.iterdir()) == []
 
 
-def test_longest_path_that_is_allowed_works(folder: Path) -> None:
-    # .NAME.new/s holds seven bytes more than NAME itself.
+def test_longest_allowed_path_works(folder: Path) -> None:
+    # The staging path .NAME.new/s is seven bytes longer than NAME.
     longest = "n" * (107 - 7 - len(str(folder)) - 1)
     with pytest.raises(BlixardError, match="too long: at most 100 bytes"):
         PublishedSocket(folder / (longest + "n")).claim()
-    place = PublishedSocket(folder / longest)
-    place.claim()
+    published = PublishedSocket(folder / longest)
+    published.claim()
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(place.staging))
-        place.publish()
-    place.release()
-    place.release()
-    assert not place.path.exists()
+        listener.bind(str(published.staging))
+        published.publish()
+    published.release()
+    published.release()
+    assert not published.path.exists()
 
 
 def test_release_leaves_a_successors_socket(folder: Path) -> None:
     path = folder / "api.sock"
-    place = PublishedSocket(path)
-    place.claim()
+    published = PublishedSocket(path)
+    published.claim()
     with socket.socket(socket.AF_UNIX) as ours, socket.socket(socket.AF_UNIX) as other:
-        ours.bind(str(place.staging))
-        place.publish()
+        ours.bind(str(published.staging))
+        published.publish()
         path.rename(folder / "kept")
         other.bind(str(path))
-        place.release()
+        published.release()
         assert path.is_socket()
 
 
 @BOTH
-async def test_restart_is_seen_by_a_client_that_stays(
+async def test_existing_client_reconnects_after_a_restart(
     server_class, client_class, folder: Path
 ) -> None:
     path = folder / "api.sock"
@@ -225,7 +229,7 @@ async def test_restart_is_seen_by_a_client_that_stays(
                     assert await client.unary(LIST, r.ListVmsRequest()) is not None
                     break
                 except BlixardError as error:
-                    # Until the client's reconnection delay is over.
+                    # Retry until the client's reconnection delay has passed.
                     assert error.code is Code.UNAVAILABLE
                     await asyncio.sleep(0.05)
         await server.close()

@@ -15,8 +15,8 @@ __all__ = ["home", "start_sshd"]
 
 
 @pytest.fixture
-async def far(cluster: ApiNode, tmp_path: Path) -> AsyncIterator[str]:
-    """The path of a daemon's socket on the far side."""
+async def remote_socket(cluster: ApiNode, tmp_path: Path) -> AsyncIterator[str]:
+    """The path of a daemon's socket on the remote host."""
     server = HttpServer(cluster)
     await server.listen_unix(tmp_path / "far.sock")
     yield f"{tmp_path}/far.sock"

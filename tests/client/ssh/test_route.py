@@ -1,4 +1,4 @@
-"""What OpenSSH says of a host, as a route."""
+"""Parsing the output of `ssh -G` into a route."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.client.ssh.route import parse_route, route_to
 from blixard.model.errors import BlixardError
 from tests.support.ssh.ssh_home import SshHome
 
-SAID = """\
+SSH_OUTPUT = """\
 user anna
 hostname 10.0.0.1
 port 2222
@@ -25,8 +25,8 @@ proxycommand nc %h %p
 """
 
 
-def test_every_part_is_taken() -> None:
-    route = parse_route(SAID, read("ssh://node1"))
+def test_every_option_is_parsed() -> None:
+    route = parse_route(SSH_OUTPUT, read("ssh://node1"))
     assert (route.user, route.host, route.port) == ("anna", "10.0.0.1", 2222)
     assert (str(route), route.known_as) == ("anna@10.0.0.1:2222", ("10.0.0.1", 2222))
     assert (route.identities, route.identities_only) == ((Path("/keys/a"), Path("/keys/b")), True)
@@ -40,19 +40,21 @@ def test_a_proxy_command_is_expanded_in_one_pass() -> None:
     assert parse_route(options, read("ssh://node1")).command == "go %h %22 fe80::1%p1 anna 100%"
 
 
-def test_an_alias_has_no_port() -> None:
-    route = parse_route(f"{SAID}hostkeyalias cluster\n", read("ssh://node1"))
+def test_host_key_alias_ignores_the_port() -> None:
+    route = parse_route(f"{SSH_OUTPUT}hostkeyalias cluster\n", read("ssh://node1"))
     assert route.known_as == ("cluster", 22)
 
 
-def test_without_openssh_the_address_says_all(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_route_comes_from_the_address_when_openssh_is_missing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     route = route_to(read("ssh://anna@node1:2222"))
     assert (str(route), route.command, route.jumps) == ("anna@node1:2222", "", ())
     assert Path("~/.ssh/known_hosts").expanduser() in route.known_hosts
 
 
-def test_a_wrong_configuration_is_named(home: SshHome) -> None:
+def test_invalid_ssh_configuration_is_reported(home: SshHome) -> None:
     home.write("Porrt 22")
     with pytest.raises(BlixardError, match="porrt") as caught:
         route_to(read("ssh://node1"))

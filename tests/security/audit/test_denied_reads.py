@@ -1,4 +1,4 @@
-"""Denied reads: all of them count, and few are written."""
+"""Every denied read is counted, but only a limited number are written to the audit log."""
 
 from __future__ import annotations
 
@@ -7,33 +7,35 @@ from msgspec.structs import replace
 from blixard.model.audit import AuditEvent
 from blixard.security.audit.denied_reads import DISTINCT_MAX, HOUR_MS, DeniedReadLimiter
 
-LOOK = AuditEvent(principal="token:x", method="VmService/GetVmStatus", resource="vm/a", tenant="t")
+DENIED = AuditEvent(
+    principal="token:x", method="VmService/GetVmStatus", resource="vm/a", tenant="t"
+)
 
 
-def test_the_first_is_written_and_the_rest_counted() -> None:
-    attempts = DeniedReadLimiter()
-    assert attempts.add(LOOK) == [LOOK]
+def test_first_denial_is_written_and_repeats_are_counted() -> None:
+    limiter = DeniedReadLimiter()
+    assert limiter.add(DENIED) == [DENIED]
     for second in range(1, 1000):
-        assert attempts.add(replace(LOOK, at_ms=second * 1000, caller=f"me{second}")) == []
-    (rest,) = attempts.drain_counts()
-    assert (rest.count, rest.at_ms, rest.resource) == (999, 999_000, "vm/a")
-    assert attempts.drain_counts() == []
-    assert attempts.add(replace(LOOK, at_ms=1_000_000)) == [], "the hour is not over"
+        assert limiter.add(replace(DENIED, at_ms=second * 1000, caller=f"me{second}")) == []
+    (summary,) = limiter.drain_counts()
+    assert (summary.count, summary.at_ms, summary.resource) == (999, 999_000, "vm/a")
+    assert limiter.drain_counts() == []
+    assert limiter.add(replace(DENIED, at_ms=1_000_000)) == [], "the hour is not over"
 
 
-def test_a_new_hour_begins_with_what_the_last_one_counted() -> None:
-    attempts = DeniedReadLimiter()
+def test_new_hour_first_writes_the_count_of_the_previous_hour() -> None:
+    limiter = DeniedReadLimiter()
     for at_ms in (0, 1, 2):
-        attempts.add(replace(LOOK, at_ms=at_ms))
-    later = replace(LOOK, at_ms=HOUR_MS)
-    assert attempts.add(later) == [replace(LOOK, at_ms=2, count=2), later]
+        limiter.add(replace(DENIED, at_ms=at_ms))
+    later = replace(DENIED, at_ms=HOUR_MS)
+    assert limiter.add(later) == [replace(DENIED, at_ms=2, count=2), later]
 
 
-def test_names_without_end_do_not_fill_the_disk() -> None:
-    attempts, written = DeniedReadLimiter(), 0
+def test_distinct_resources_written_per_hour_are_limited() -> None:
+    limiter, written = DeniedReadLimiter(), 0
     for number in range(10 * DISTINCT_MAX):
-        written += len(attempts.add(replace(LOOK, resource=f"vm/{number}")))
+        written += len(limiter.add(replace(DENIED, resource=f"vm/{number}")))
     assert written == DISTINCT_MAX
-    (rest,) = attempts.drain_counts()
-    assert (rest.count, rest.resource, rest.tenant) == (9 * DISTINCT_MAX, "", "")
-    assert attempts.add(replace(LOOK, principal="token:y")) != [], "others have their own hour"
+    (summary,) = limiter.drain_counts()
+    assert (summary.count, summary.resource, summary.tenant) == (9 * DISTINCT_MAX, "", "")
+    assert limiter.add(replace(DENIED, principal="token:y")) != [], "each caller has its own limit"

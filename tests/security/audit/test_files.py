@@ -1,4 +1,4 @@
-"""A chain's files: what is appended, what a crash leaves, and each way to tamper with them."""
+"""The files of an audit chain: appending, crash recovery and tamper detection."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.audit.chain import BrokenChain
 from blixard.security.audit.files import ChainFiles, chain_paths, read, read_from, read_head, verify
 
-ROTATE = 1200  # three records a file
+ROTATE = 1200  # three records per file
 
 
 def event(number: int) -> AuditEvent:
@@ -27,7 +27,7 @@ def event(number: int) -> AuditEvent:
     )
 
 
-def opened(directory: Path, rotate_bytes: int = ROTATE) -> ChainFiles:
+def open_chain(directory: Path, rotate_bytes: int = ROTATE) -> ChainFiles:
     chain = ChainFiles(directory, "c", rotate_bytes=rotate_bytes)
     chain.open()
     return chain
@@ -35,8 +35,8 @@ def opened(directory: Path, rotate_bytes: int = ROTATE) -> ChainFiles:
 
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
-    """Ten records in several files."""
-    chain = opened(tmp_path)
+    """A chain of ten records in several files."""
+    chain = open_chain(tmp_path)
     for number in range(1, 11):
         chain.append([event(number)], number)
     assert len(chain_paths(tmp_path, "c")) >= 3
@@ -44,15 +44,15 @@ def directory(tmp_path: Path) -> Path:
 
 
 def resources(directory: Path) -> list[str]:
-    return [one.resource for one in read(directory, "c")]
+    return [record.resource for record in read(directory, "c")]
 
 
-def everything(count: int) -> list[str]:
+def expected_resources(count: int) -> list[str]:
     return [f"vm/{number}" for number in range(1, count + 1)]
 
 
-def test_a_whole_chain_across_files(directory: Path) -> None:
-    assert resources(directory) == everything(10)
+def test_chain_across_several_files_verifies(directory: Path) -> None:
+    assert resources(directory) == expected_resources(10)
     found = verify(directory, "c")
     assert (found.sequence, found.problem) == (10, "")
     head = read_head(directory, "c")
@@ -62,34 +62,34 @@ def test_a_whole_chain_across_files(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("index", range(1, 13))
-def test_reading_from_an_entry(directory: Path, index: int) -> None:
+def test_reading_can_start_at_any_log_index(directory: Path, index: int) -> None:
     with chain_paths(directory, "c")[-1].open("ab") as newest:
         newest.write(b"half a line")
-    found = [one.resource for one in read_from(directory, "c", index)]
-    assert found == everything(10)[index - 1 :]
+    found = [record.resource for record in read_from(directory, "c", index)]
+    assert found == expected_resources(10)[index - 1 :]
 
 
-def test_reading_from_an_entry_verifies_only_from_there(tmp_path: Path) -> None:
-    opened(tmp_path).append([event(number) for number in range(2, 200, 2)], 200)
+def test_reading_from_an_index_verifies_only_the_later_records(tmp_path: Path) -> None:
+    open_chain(tmp_path).append([event(number) for number in range(2, 200, 2)], 200)
     (path,) = chain_paths(tmp_path, "c")
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join(lines[:10] + lines[11:]))
-    assert [one.index for one in read_from(tmp_path, "c", 195)] == [196, 198]
-    with pytest.raises(BrokenChain, match="where record 11 belongs"):
+    assert [record.index for record in read_from(tmp_path, "c", 195)] == [196, 198]
+    with pytest.raises(BrokenChain, match="where record 11 was expected"):
         list(read_from(tmp_path, "c", 5))
 
 
-def test_it_goes_on_where_it_ended(directory: Path) -> None:
-    chain = opened(directory)
+def test_reopened_chain_continues_after_its_last_record(directory: Path) -> None:
+    chain = open_chain(directory)
     assert chain.index == 10
     chain.append([event(11), event(12)], 20)
-    assert resources(directory) == everything(12)
-    assert opened(directory).index == 20
+    assert resources(directory) == expected_resources(12)
+    assert open_chain(directory).index == 20
     assert verify(directory, "c").problem == ""
 
 
-def test_an_empty_chain_is_whole(tmp_path: Path) -> None:
-    opened(tmp_path)
+def test_empty_chain_verifies(tmp_path: Path) -> None:
+    open_chain(tmp_path)
     assert (verify(tmp_path, "c").sequence, verify(tmp_path, "c").problem) == (0, "")
 
 
@@ -127,28 +127,28 @@ def garbage(lines: Lines) -> None:
     lines[4] = b"\xff\x00 nonsense\n"
 
 
-def behead(lines: Lines) -> None:
+def delete_first(lines: Lines) -> None:
     del lines[0]
 
 
 @pytest.mark.parametrize(
-    ("tamper", "named"),
+    ("tamper", "expected"),
     [
-        (edit, "does not match its own hash"),
-        (edit_with_its_hash, "record 6 does not follow"),
-        (delete, "record 6 stands where record 5 belongs"),
-        (swap, "record 6 stands where record 5 belongs"),
-        (insert, "record 4 stands where record 5 belongs"),
+        (edit, "does not match its hash"),
+        (edit_with_its_hash, "record 6 does not contain the hash of the previous record"),
+        (delete, "found record 6 where record 5 was expected"),
+        (swap, "found record 6 where record 5 was expected"),
+        (insert, "found record 4 where record 5 was expected"),
         (truncate, "record 9 is missing"),
-        (garbage, "does not match its own hash"),
-        (behead, "record 2 stands where record 1 belongs"),
+        (garbage, "does not match its hash"),
+        (delete_first, "found record 2 where record 1 was expected"),
     ],
 )
 @pytest.mark.parametrize("rotate_bytes", [ROTATE, 10**6])
-def test_tampering_is_found_and_the_first_broken_record_named(
-    tmp_path: Path, tamper: Callable[[Lines], None], named: str, rotate_bytes: int
+def test_tampering_is_detected_and_the_first_broken_record_is_named(
+    tmp_path: Path, tamper: Callable[[Lines], None], expected: str, rotate_bytes: int
 ) -> None:
-    chain = opened(tmp_path, rotate_bytes)
+    chain = open_chain(tmp_path, rotate_bytes)
     for number in range(1, 11):
         chain.append([event(number)], number)
     paths = chain_paths(tmp_path, "c")
@@ -160,74 +160,76 @@ def test_tampering_is_found_and_the_first_broken_record_named(
         del lines[:size]
     paths[-1].write_bytes(b"".join(lines))
     problem = verify(tmp_path, "c").problem
-    assert named in problem
+    assert expected in problem
     if tamper not in (truncate,):
         assert "line" in problem and ".jsonl" in problem
 
 
-def test_a_file_that_is_missing_is_found(directory: Path) -> None:
+def test_missing_file_is_detected(directory: Path) -> None:
     paths = chain_paths(directory, "c")
     paths[1].unlink()
-    assert "stands where record 5 belongs" in verify(directory, "c").problem
+    assert "where record 5 was expected" in verify(directory, "c").problem
     for path in paths[2:]:
         path.unlink()
-    assert "record 5 is missing: the chain was cut; it had 10" in verify(directory, "c").problem
+    assert (
+        "record 5 is missing: the chain was truncated; it had 10" in verify(directory, "c").problem
+    )
 
 
-def test_a_head_that_is_missing_is_found(directory: Path) -> None:
+def test_missing_head_is_detected(directory: Path) -> None:
     (directory / "c.head").unlink()
     assert "c.head is missing" in verify(directory, "c").problem
     with pytest.raises(BlixardError, match=r"c\.head is missing"):
-        opened(directory)
+        open_chain(directory)
 
 
-def test_another_chain_of_the_same_length_is_found(directory: Path, tmp_path: Path) -> None:
+def test_substituted_chain_of_the_same_length_is_detected(directory: Path, tmp_path: Path) -> None:
     for path in chain_paths(directory, "c"):
         path.unlink()
     head = (directory / "c.head").read_bytes()
     (directory / "c.head").unlink()
-    chain = opened(directory)
+    chain = open_chain(directory)
     for number in range(11, 21):
         chain.append([event(number)], number)
     (directory / "c.head").write_bytes(head)
-    assert "record 10 is not the one" in verify(directory, "c").problem
+    assert "record 10 does not match the hash in c.head" in verify(directory, "c").problem
 
 
-def test_a_chain_that_was_cut_is_not_continued(directory: Path) -> None:
+def test_truncated_chain_is_not_continued(directory: Path) -> None:
     chain_paths(directory, "c")[-1].unlink()
-    with pytest.raises(BlixardError, match=r"ends with record \d of 10") as caught:
-        opened(directory)
+    with pytest.raises(BlixardError, match=r"ends at record \d of 10") as caught:
+        open_chain(directory)
     assert caught.value.code is Code.FAILED_PRECONDITION
 
 
 @pytest.mark.parametrize("cut", [1, 50, 200])
-def test_what_a_crash_cut_off_is_written_again(directory: Path, cut: int) -> None:
-    """Lines are synced before the head: after a crash there are more than it names, or half one."""
+def test_record_torn_by_a_crash_is_written_again(directory: Path, cut: int) -> None:
+    """Lines are synced before the head, so a crash can leave extra lines or a partial line."""
     head = (directory / "c.head").read_bytes()
-    chain = opened(directory, 10**6)
+    chain = open_chain(directory, 10**6)
     chain.append([event(11)], 11)
     last = chain_paths(directory, "c")[-1]
     (directory / "c.head").write_bytes(head)
-    assert opened(directory).index == 11  # whole: taken over
+    assert open_chain(directory).index == 11  # a complete extra line is kept
     last.write_bytes(last.read_bytes()[:-cut])
-    assert resources(directory) == everything(10)
-    chain = opened(directory, 10**6)
+    assert resources(directory) == expected_resources(10)
+    chain = open_chain(directory, 10**6)
     assert chain.index == 10
     chain.append([event(11)], 11)
-    assert resources(directory) == everything(11)
+    assert resources(directory) == expected_resources(11)
     assert verify(directory, "c").problem == ""
 
 
 @pytest.mark.parametrize("step", ["write", "fsync"])
-def test_a_full_disk_leaves_the_chain_as_it_was(
+def test_full_disk_leaves_the_chain_unchanged(
     directory: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
-    chain = opened(directory, 10**6)
+    chain = open_chain(directory, 10**6)
     real = os.write
 
     def full(descriptor: int, data: bytes = b"") -> int:
         if step == "write" and len(data) > 10:
-            return real(descriptor, data[:10])  # a part, then nothing
+            return real(descriptor, data[:10])  # a partial write
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with monkeypatch.context() as patch:
@@ -236,11 +238,11 @@ def test_a_full_disk_leaves_the_chain_as_it_was(
             chain.append([event(99)], 99)
     assert chain.index == 10
     chain.append([event(11)], 11)
-    assert resources(directory) == everything(11)
+    assert resources(directory) == expected_resources(11)
     assert verify(directory, "c").problem == ""
 
 
-def test_reading_stops_at_what_is_broken(directory: Path) -> None:
+def test_reading_stops_at_the_first_broken_record(directory: Path) -> None:
     path = chain_paths(directory, "c")[0]
     path.write_bytes(path.read_bytes().replace(b"vm/2", b"vm/9"))
     events = read(directory, "c")

@@ -1,4 +1,4 @@
-"""A chain whose oldest files are removed: what is left verifies, and so does the whole of it."""
+"""After old audit files are removed, the chain verifies both with and without its archive."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from blixard.security.audit.retention import ChainStart, first_sequence, read_st
 ROTATE, KEEP = 1200, 2500
 
 
-def opened(directory: Path) -> ChainFiles:
+def open_chain(directory: Path) -> ChainFiles:
     chain = ChainFiles(directory, "c", rotate_bytes=ROTATE, keep_bytes=KEEP)
     chain.open()
     return chain
 
 
 def write(directory: Path, first: int, last: int) -> None:
-    chain = opened(directory)
+    chain = open_chain(directory)
     for number in range(first, last + 1):
         chain.append([AuditEvent(chain="c", resource=f"vm/{number}", index=number)], number)
 
@@ -36,7 +36,7 @@ def numbers(directory: Path, *archives: Path) -> list[int]:
 
 @pytest.fixture
 def archive(tmp_path: Path) -> Path:
-    """Copies of the files that are in the directory when the test begins."""
+    """A copy of the chain's files from before any were removed."""
     directory = tmp_path / "audit"
     directory.mkdir()
     write(directory, 1, 6)
@@ -52,7 +52,7 @@ def directory(archive: Path) -> Path:
     return directory
 
 
-def test_what_is_left_is_bounded_and_verifies(directory: Path) -> None:
+def test_retained_files_are_bounded_and_verify(directory: Path) -> None:
     paths = chain_paths(directory, "c")
     sizes = [path.stat().st_size for path in paths]
     assert sum(sizes) <= KEEP + 2 * ROTATE
@@ -64,15 +64,17 @@ def test_what_is_left_is_bounded_and_verifies(directory: Path) -> None:
     assert kept[0] > 1
 
 
-def test_writing_goes_on_after_a_restart(directory: Path) -> None:
+def test_writing_continues_after_a_restart(directory: Path) -> None:
     write(directory, 31, 60)
     assert verify(directory, "c").problem == ""
     assert numbers(directory)[-1] == 60
 
 
-def test_an_archive_makes_it_whole_again(directory: Path, archive: Path, tmp_path: Path) -> None:
-    assert "stands where" in verify(directory, "c", [archive]).problem, "some are in neither"
-    # A second copy, taken before those were removed.
+def test_archives_restore_the_complete_chain(
+    directory: Path, archive: Path, tmp_path: Path
+) -> None:
+    assert "was expected" in verify(directory, "c", [archive]).problem, "the archive leaves a gap"
+    # Rebuild the files that a second archive would have copied before their removal.
     second = tmp_path / "second"
     second.mkdir()
     rebuilt = tmp_path / "whole"
@@ -91,18 +93,18 @@ def test_an_archive_makes_it_whole_again(directory: Path, archive: Path, tmp_pat
     assert edited.name in verify(directory, "c", [second]).problem
 
 
-def test_a_file_that_outlived_its_removal_does_not_count(directory: Path, archive: Path) -> None:
+def test_leftover_file_before_the_chain_start_is_ignored(directory: Path, archive: Path) -> None:
     before = numbers(directory)
     shutil.copy(archive / chain_paths(archive, "c")[0].name, directory)
     assert numbers(directory) == before
     assert verify(directory, "c").problem == ""
-    opened(directory)
+    open_chain(directory)
 
 
-def test_a_forged_start_is_found(directory: Path) -> None:
+def test_forged_start_is_detected(directory: Path) -> None:
     start = directory / "c.start"
     chain_paths(directory, "c")[0].unlink()
-    assert "stands where" in verify(directory, "c").problem
+    assert "was expected" in verify(directory, "c").problem
     start.write_text('{"sequence":3,"hash":"00"}')
     assert verify(directory, "c").problem
     start.write_text("{")
@@ -115,14 +117,14 @@ def messages(logs: list[EventDict], level: str) -> str:
     return "\n".join(entry["event"] for entry in logs if entry["log_level"] == level)
 
 
-def test_a_broken_file_is_not_removed_in_silence(archive: Path) -> None:
+def test_broken_file_is_kept_and_an_error_is_logged(archive: Path) -> None:
     directory = archive.parent / "audit"
     first = chain_paths(directory, "c")[0]
     first.write_bytes(first.read_bytes().replace(b"vm/", b"VM/"))
     with capture_logs([PositionalArgumentsFormatter()]) as logs:
         write(directory, 7, 30)
     assert first.exists()
-    assert "cannot remove the oldest audit records of c" in messages(logs, "error")
+    assert "failed to remove the oldest audit records of c" in messages(logs, "error")
     assert first.name in verify(directory, "c").problem
 
 
@@ -135,7 +137,7 @@ def test_without_a_limit_nothing_is_removed(tmp_path: Path) -> None:
     assert read_start(tmp_path, "c") == ChainStart()
 
 
-def test_the_removal_is_in_the_log(archive: Path) -> None:
+def test_removal_is_logged(archive: Path) -> None:
     directory = archive.parent / "audit"
     with capture_logs([PositionalArgumentsFormatter()]) as logs:
         write(directory, 7, 30)

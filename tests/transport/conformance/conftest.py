@@ -1,4 +1,4 @@
-"""Fixtures: every test of this directory runs once for each row of WIRES."""
+"""Fixtures that run every test in this directory once for each entry of TRANSPORTS."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ import pytest
 
 from blixard.transport.limits import Limits
 from tests.support.unix import short_directory
-from tests.transport.conformance.transports import WIRES, Opened, Setting
+from tests.transport.conformance.transports import TRANSPORTS, Environment, OpenTransport
 
 MAX_REQUEST_BYTES = 1024 * 1024
 
 
 @pytest.fixture(autouse=True)
-def patience(monkeypatch: pytest.MonkeyPatch) -> None:
-    """200 handshakes at once take a busy machine longer than a caller would wait."""
+def long_connect_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Allow for 200 concurrent handshakes, which exceed the default timeout on a busy host."""
     monkeypatch.setattr("blixard.transport.http.client._CONNECT_SECONDS", 120.0)
 
 
@@ -27,13 +27,15 @@ def folder() -> Iterator[Path]:
 
 
 @pytest.fixture
-def setting(folder: Path) -> Setting:
-    return Setting(folder, limits=Limits(max_request_bytes=MAX_REQUEST_BYTES))
+def env(folder: Path) -> Environment:
+    return Environment(folder, limits=Limits(max_request_bytes=MAX_REQUEST_BYTES))
 
 
-@pytest.fixture(params=WIRES)
-async def wire(request: pytest.FixtureRequest, setting: Setting) -> AsyncIterator[Opened]:
-    async with WIRES[request.param](setting) as opened:
+@pytest.fixture(params=TRANSPORTS)
+async def transport(
+    request: pytest.FixtureRequest, env: Environment
+) -> AsyncIterator[OpenTransport]:
+    async with TRANSPORTS[request.param](env) as opened:
         yield opened
         for endpoint in (opened.endpoint, opened.absent):
             if endpoint is not None:

@@ -1,4 +1,4 @@
-"""Bidirectional calls are the same on every wire: both ways at once, held back, ended, broken."""
+"""Bidirectional calls behave the same on every transport: duplex, backpressure and errors."""
 
 from __future__ import annotations
 
@@ -14,22 +14,26 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import method
 from blixard.services.base.call import Call
 from tests.transport.conformance.conftest import MAX_REQUEST_BYTES
-from tests.transport.conformance.test_calls import LIST, nothing
-from tests.transport.conformance.test_deadlines import PATIENCE, observed, struck
-from tests.transport.conformance.test_errors import same
-from tests.transport.conformance.transports import Opened, Setting
+from tests.transport.conformance.test_calls import LIST, no_inputs
+from tests.transport.conformance.test_deadlines import (
+    TIMEOUT_SECONDS,
+    expect_deadline,
+    wait_for_observed,
+)
+from tests.transport.conformance.test_errors import is_same_error
+from tests.transport.conformance.transports import Environment, OpenTransport
 
 CONSOLE = method("VmService", "OpenVmConsole")
 REQUEST = r.ConsoleInput(name="web1", force=True, data=b"first")
 MIB = 1024 * 1024
-PIECE = bytes(range(256)) * 256  # 64 KiB
-PIECES = 48 * MIB // len(PIECE)
-HELD_MAX = 24 * MIB
-"""What both sides and the kernel may hold of one direction while its reader stands still."""
+CHUNK = bytes(range(256)) * 256  # 64 KiB
+CHUNK_COUNT = 48 * MIB // len(CHUNK)
+BUFFERED_MAX = 24 * MIB
+"""The most that both sides and the kernel may buffer in one direction while its reader stalls."""
 
 
 async def echo(call: Call) -> AsyncIterator[Value]:
-    """Answers the request and each item with its data."""
+    """Reply to the request and to each input item with the same data."""
     assert isinstance(call.request, r.ConsoleInput)
     assert call.inputs is not None
     yield r.ConsoleChunk(data=call.request.data)
@@ -38,18 +42,18 @@ async def echo(call: Call) -> AsyncIterator[Value]:
         yield r.ConsoleChunk(data=item.data)
 
 
-async def silence() -> AsyncIterator[Value]:
+async def idle_inputs() -> AsyncIterator[Value]:
     await asyncio.Event().wait()
     yield r.ConsoleInput()
 
 
-async def typed(*parts: bytes) -> AsyncIterator[Value]:
+async def console_inputs(*parts: bytes) -> AsyncIterator[Value]:
     for part in parts:
         yield r.ConsoleInput(data=part)
 
 
-async def settled(count: list[int]) -> int:
-    """The number in `count` once it has not moved for a while."""
+async def stable_value(count: list[int]) -> int:
+    """Return the value in `count` once it has stopped changing."""
     last = -1
     while last != count[0]:
         last = count[0]
@@ -58,137 +62,147 @@ async def settled(count: list[int]) -> int:
     return last
 
 
-async def test_an_echo_comes_back_item_by_item(wire: Opened, setting: Setting) -> None:
-    setting.dispatcher.on_stream(CONSOLE, echo)
+async def test_each_input_is_echoed_before_the_next_is_sent(
+    transport: OpenTransport, env: Environment
+) -> None:
+    env.dispatcher.on_stream(CONSOLE, echo)
     answered = asyncio.Queue[bytes]()
 
     async def conversation() -> AsyncIterator[Value]:
-        # Each is sent when the last one's answer has come: nothing may be held back.
-        for word in (b"one", b"", b"\x00\xff", PIECE):
+        # Each item waits for the previous reply, so any buffering would deadlock.
+        for data in (b"one", b"", b"\x00\xff", CHUNK):
             await answered.get()
-            yield r.ConsoleInput(data=word)
+            yield r.ConsoleInput(data=data)
 
     got = []
-    async with asyncio.timeout(PATIENCE):
-        async for item in wire.endpoint.stream(CONSOLE, REQUEST, inputs=conversation()):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        async for item in transport.endpoint.stream(CONSOLE, REQUEST, inputs=conversation()):
             assert isinstance(item, r.ConsoleChunk)
             got.append(item.data)
             answered.put_nowait(item.data)
-    assert got == [b"first", b"one", b"", b"\x00\xff", PIECE]
-    assert setting.dispatcher.calls[0].request == REQUEST
-    await observed(setting, 1)
-    assert [(key, code) for _, key, code in setting.observed] == [(CONSOLE.key, "ok")]
+    assert got == [b"first", b"one", b"", b"\x00\xff", CHUNK]
+    assert env.dispatcher.calls[0].request == REQUEST
+    await wait_for_observed(env, 1)
+    assert [(key, code) for _, key, code in env.observed] == [(CONSOLE.key, "ok")]
 
 
-async def test_the_request_goes_out_before_there_is_an_item(wire: Opened, setting: Setting) -> None:
-    setting.dispatcher.on_stream(CONSOLE, echo)
-    async with asyncio.timeout(PATIENCE):
-        items = wire.endpoint.stream(CONSOLE, REQUEST, inputs=silence())
+async def test_request_is_sent_before_the_first_input(
+    transport: OpenTransport, env: Environment
+) -> None:
+    env.dispatcher.on_stream(CONSOLE, echo)
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        items = transport.endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs())
         assert await anext(items) == r.ConsoleChunk(data=b"first")
         await items.aclose()
 
 
-async def test_the_end_of_the_items_leaves_the_replies_open(wire: Opened, setting: Setting) -> None:
+async def test_replies_continue_after_the_inputs_end(
+    transport: OpenTransport, env: Environment
+) -> None:
     async def answer(call: Call) -> AsyncIterator[Value]:
         assert call.inputs is not None
         count = len([item async for item in call.inputs])
         for _ in range(3):
             yield r.ConsoleChunk(data=b"%d" % count)
 
-    setting.dispatcher.on_stream(CONSOLE, answer)
-    async with asyncio.timeout(PATIENCE):
-        items = wire.endpoint.stream(CONSOLE, REQUEST, inputs=typed(b"a", b"b"))
+    env.dispatcher.on_stream(CONSOLE, answer)
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        items = transport.endpoint.stream(CONSOLE, REQUEST, inputs=console_inputs(b"a", b"b"))
         assert [item async for item in items] == [r.ConsoleChunk(data=b"2")] * 3
 
 
-async def test_the_end_of_the_replies_ends_the_call(wire: Opened, setting: Setting) -> None:
+async def test_call_ends_when_the_replies_end(transport: OpenTransport, env: Environment) -> None:
     async def answer(call: Call) -> AsyncIterator[Value]:
         yield r.ConsoleChunk(data=b"bye")
 
-    setting.dispatcher.on_stream(CONSOLE, answer)
-    async with asyncio.timeout(PATIENCE):
-        items = wire.endpoint.stream(CONSOLE, REQUEST, inputs=silence())
+    env.dispatcher.on_stream(CONSOLE, answer)
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        items = transport.endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs())
         assert [item async for item in items] == [r.ConsoleChunk(data=b"bye")]
 
 
 @pytest.mark.slow
-async def test_48_mib_each_way(wire: Opened, setting: Setting) -> None:
-    setting.dispatcher.on_stream(CONSOLE, echo)
-    sent, came, most = 0, 0, 0
+async def test_streaming_48_mib_each_way_uses_bounded_buffers(
+    transport: OpenTransport, env: Environment
+) -> None:
+    env.dispatcher.on_stream(CONSOLE, echo)
+    sent, received, max_in_flight = 0, 0, 0
 
     async def flood() -> AsyncIterator[Value]:
         nonlocal sent
-        for _ in range(PIECES):
-            sent += len(PIECE)
-            yield r.ConsoleInput(data=PIECE)
+        for _ in range(CHUNK_COUNT):
+            sent += len(CHUNK)
+            yield r.ConsoleInput(data=CHUNK)
 
     async with asyncio.timeout(240):
-        async for item in wire.endpoint.stream(CONSOLE, r.ConsoleInput(), inputs=flood()):
+        async for item in transport.endpoint.stream(CONSOLE, r.ConsoleInput(), inputs=flood()):
             assert isinstance(item, r.ConsoleChunk)
-            assert item.data in (b"", PIECE)
-            came += len(item.data)
-            most = max(most, sent - came)
+            assert item.data in (b"", CHUNK)
+            received += len(item.data)
+            max_in_flight = max(max_in_flight, sent - received)
             await asyncio.sleep(0)
-    assert came == sent == PIECES * len(PIECE)
-    assert most <= 40 * MIB  # both directions hold some
+    assert received == sent == CHUNK_COUNT * len(CHUNK)
+    assert max_in_flight <= 40 * MIB  # both directions buffer some data
 
 
 @pytest.mark.slow
-async def test_a_handler_that_does_not_read_holds_the_caller_back(
-    wire: Opened, setting: Setting
+async def test_stalled_handler_applies_backpressure_to_the_caller(
+    transport: OpenTransport, env: Environment
 ) -> None:
-    go, sent, total = asyncio.Event(), [0], 0
+    release, sent, total = asyncio.Event(), [0], 0
 
     async def answer(call: Call) -> AsyncIterator[Value]:
         nonlocal total
         assert call.inputs is not None
         yield r.ConsoleChunk(data=b"ready")
-        await go.wait()
+        await release.wait()
         async for item in call.inputs:
             assert isinstance(item, r.ConsoleInput)
             total += len(item.data)
 
     async def flood() -> AsyncIterator[Value]:
-        for _ in range(PIECES):
-            sent[0] += len(PIECE)
-            yield r.ConsoleInput(data=PIECE)
+        for _ in range(CHUNK_COUNT):
+            sent[0] += len(CHUNK)
+            yield r.ConsoleInput(data=CHUNK)
 
-    setting.dispatcher.on_stream(CONSOLE, answer)
-    items = wire.endpoint.stream(CONSOLE, REQUEST, inputs=flood())
+    env.dispatcher.on_stream(CONSOLE, answer)
+    items = transport.endpoint.stream(CONSOLE, REQUEST, inputs=flood())
     async with asyncio.timeout(240), aclosing(items):
         assert await anext(items) == r.ConsoleChunk(data=b"ready")
         rest = asyncio.get_running_loop().create_task(anext(items, None))
-        assert await settled(sent) <= HELD_MAX
-        go.set()
+        assert await stable_value(sent) <= BUFFERED_MAX
+        release.set()
         assert await rest is None
-    assert total == PIECES * len(PIECE)
+    assert total == CHUNK_COUNT * len(CHUNK)
 
 
 @pytest.mark.slow
-async def test_a_caller_that_does_not_read_holds_the_handler_back(
-    wire: Opened, setting: Setting
+async def test_stalled_caller_applies_backpressure_to_the_handler(
+    transport: OpenTransport, env: Environment
 ) -> None:
-    made = [0]
+    produced = [0]
 
     async def answer(call: Call) -> AsyncIterator[Value]:
-        for _ in range(PIECES):
-            made[0] += len(PIECE)
-            yield r.ConsoleChunk(data=PIECE)
+        for _ in range(CHUNK_COUNT):
+            produced[0] += len(CHUNK)
+            yield r.ConsoleChunk(data=CHUNK)
 
-    setting.dispatcher.on_stream(CONSOLE, answer)
-    items = wire.endpoint.stream(CONSOLE, REQUEST, inputs=silence())
+    env.dispatcher.on_stream(CONSOLE, answer)
+    items = transport.endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs())
     async with asyncio.timeout(240), aclosing(items):
-        assert await anext(items) == r.ConsoleChunk(data=PIECE)
-        assert await settled(made) <= HELD_MAX
+        assert await anext(items) == r.ConsoleChunk(data=CHUNK)
+        assert await stable_value(produced) <= BUFFERED_MAX
         rest = 0
         async for item in items:
             assert isinstance(item, r.ConsoleChunk)
             rest += len(item.data)
-    assert rest == (PIECES - 1) * len(PIECE)
+    assert rest == (CHUNK_COUNT - 1) * len(CHUNK)
 
 
 @pytest.mark.parametrize("items_before", [0, 2])
-async def test_an_error_arrives_whole(items_before: int, wire: Opened, setting: Setting) -> None:
+async def test_error_keeps_all_its_details(
+    items_before: int, transport: OpenTransport, env: Environment
+) -> None:
     error = BlixardError(Code.FAILED_PRECONDITION, "taken ü", field="name", retry_after=1.5)
 
     async def answer(call: Call) -> AsyncIterator[Value]:
@@ -196,20 +210,20 @@ async def test_an_error_arrives_whole(items_before: int, wire: Opened, setting: 
             yield r.ConsoleChunk(data=b"x")
         raise error
 
-    setting.dispatcher.on_stream(CONSOLE, answer)
+    env.dispatcher.on_stream(CONSOLE, answer)
     got = []
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         with pytest.raises(BlixardError) as caught:
-            async for item in wire.endpoint.stream(CONSOLE, REQUEST, inputs=silence()):
+            async for item in transport.endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs()):
                 got.append(item)
-    assert same(caught.value, error)
+    assert is_same_error(caught.value, error)
     assert len(got) == items_before
-    await observed(setting, 1)
-    assert [code for _, _, code in setting.observed] == [error.code.value]
+    await wait_for_observed(env, 1)
+    assert [code for _, _, code in env.observed] == [error.code.value]
 
 
 async def test_an_error_arrives_although_the_caller_keeps_sending(
-    wire: Opened, setting: Setting
+    transport: OpenTransport, env: Environment
 ) -> None:
     error = BlixardError(Code.CONFLICT, "taken over")
 
@@ -219,19 +233,19 @@ async def test_an_error_arrives_although_the_caller_keeps_sending(
 
     async def flood() -> AsyncIterator[Value]:
         while True:
-            yield r.ConsoleInput(data=PIECE)
+            yield r.ConsoleInput(data=CHUNK)
             await asyncio.sleep(0)
 
-    setting.dispatcher.on_stream(CONSOLE, answer)
-    async with asyncio.timeout(PATIENCE):
+    env.dispatcher.on_stream(CONSOLE, answer)
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         with pytest.raises(BlixardError) as caught:
-            async for _ in wire.endpoint.stream(CONSOLE, REQUEST, inputs=flood()):
+            async for _ in transport.endpoint.stream(CONSOLE, REQUEST, inputs=flood()):
                 continue
-    assert same(caught.value, error)
+    assert is_same_error(caught.value, error)
 
 
-class Deaf:
-    """A handler that answers once and then waits for what never comes."""
+class BlockingHandler:
+    """A handler that replies once and then blocks forever."""
 
     def __init__(self, *, reads: bool) -> None:
         self.ended = asyncio.Event()
@@ -250,138 +264,152 @@ class Deaf:
 
 
 class BrokenSource(OSError):
-    """Looks like the connection's, and is not."""
+    """An error of the input source that could be mistaken for a connection error."""
 
 
-async def test_an_error_of_the_items_themselves_comes_back(wire: Opened, setting: Setting) -> None:
-    # One that ends with the items could be done before its wire learns that the call is broken off.
-    setting.dispatcher.on_stream(CONSOLE, Deaf(reads=True))
+async def test_error_of_the_input_source_is_raised_to_the_caller(
+    transport: OpenTransport, env: Environment
+) -> None:
+    # A handler that ends with its inputs could finish before the transport reports the abort.
+    env.dispatcher.on_stream(CONSOLE, BlockingHandler(reads=True))
     answered = asyncio.Event()
 
-    async def breaks() -> AsyncIterator[Value]:
+    async def failing_inputs() -> AsyncIterator[Value]:
         yield r.ConsoleInput(data=b"1")
         await answered.wait()
         raise BrokenSource
 
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         with pytest.raises(BrokenSource):
-            async for _ in wire.endpoint.stream(CONSOLE, REQUEST, inputs=breaks()):
+            async for _ in transport.endpoint.stream(CONSOLE, REQUEST, inputs=failing_inputs()):
                 answered.set()
-        await observed(setting, 1)
-    assert [code for _, _, code in setting.observed] != ["ok"]
+        await wait_for_observed(env, 1)
+    assert [code for _, _, code in env.observed] != ["ok"]
 
 
-BOTH = pytest.mark.parametrize("reads", [True, False], ids=["reading", "not reading"])
+WITH_AND_WITHOUT_READING = pytest.mark.parametrize(
+    "reads", [True, False], ids=["reading", "not reading"]
+)
 
 
-@BOTH
+@WITH_AND_WITHOUT_READING
 async def test_closing_the_call_ends_the_handler(
-    reads: bool, wire: Opened, setting: Setting
+    reads: bool, transport: OpenTransport, env: Environment
 ) -> None:
-    deaf = Deaf(reads=reads)
-    setting.dispatcher.on_stream(CONSOLE, deaf)
-    items = wire.endpoint.stream(CONSOLE, REQUEST, inputs=silence())
-    async with asyncio.timeout(PATIENCE):
+    handler = BlockingHandler(reads=reads)
+    env.dispatcher.on_stream(CONSOLE, handler)
+    items = transport.endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs())
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         assert await anext(items) == r.ConsoleChunk(data=b"first")
         await items.aclose()
-        await deaf.ended.wait()
-        await observed(setting, 1)
-    assert [code for _, _, code in setting.observed] != ["ok"]
+        await handler.ended.wait()
+        await wait_for_observed(env, 1)
+    assert [code for _, _, code in env.observed] != ["ok"]
 
 
-@BOTH
+@WITH_AND_WITHOUT_READING
 async def test_a_cancelled_caller_ends_the_handler(
-    reads: bool, wire: Opened, setting: Setting
+    reads: bool, transport: OpenTransport, env: Environment
 ) -> None:
-    deaf, began = Deaf(reads=reads), asyncio.Event()
-    setting.dispatcher.on_stream(CONSOLE, deaf)
+    handler, began = BlockingHandler(reads=reads), asyncio.Event()
+    env.dispatcher.on_stream(CONSOLE, handler)
 
     async def call() -> None:
-        async for _ in wire.endpoint.stream(CONSOLE, REQUEST, inputs=silence()):
+        async for _ in transport.endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs()):
             began.set()
 
     task = asyncio.get_running_loop().create_task(call())
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         await began.wait()
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
-        await deaf.ended.wait()
+        await handler.ended.wait()
 
 
-@BOTH
-async def test_a_deadline_ends_both_sides(reads: bool, wire: Opened, setting: Setting) -> None:
-    deaf, began = Deaf(reads=reads), asyncio.Event()
-    setting.dispatcher.on_stream(CONSOLE, deaf)
+@WITH_AND_WITHOUT_READING
+async def test_a_deadline_ends_both_sides(
+    reads: bool, transport: OpenTransport, env: Environment
+) -> None:
+    handler, began = BlockingHandler(reads=reads), asyncio.Event()
+    env.dispatcher.on_stream(CONSOLE, handler)
 
     async def call(seconds: float) -> None:
-        items = wire.endpoint.stream(CONSOLE, REQUEST, inputs=silence(), timeout=seconds)
+        items = transport.endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs(), timeout=seconds)
         async for _ in items:
             began.set()
 
-    await struck(call, began.is_set)
-    async with asyncio.timeout(PATIENCE):
-        await deaf.ended.wait()
+    await expect_deadline(call, began.is_set)
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        await handler.ended.wait()
 
 
-async def test_closing_the_server_ends_the_call(wire: Opened, setting: Setting) -> None:
-    if wire.close_server is None:
+async def test_closing_the_server_ends_the_call(transport: OpenTransport, env: Environment) -> None:
+    if transport.close_server is None:
         return
-    deaf = Deaf(reads=True)
-    setting.dispatcher.on_stream(CONSOLE, deaf)
-    items = wire.endpoint.stream(CONSOLE, REQUEST, inputs=silence())
-    async with asyncio.timeout(PATIENCE):
+    handler = BlockingHandler(reads=True)
+    env.dispatcher.on_stream(CONSOLE, handler)
+    items = transport.endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs())
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         await anext(items)
-        await wire.close_server(0.1)
-        await deaf.ended.wait()
+        await transport.close_server(0.1)
+        await handler.ended.wait()
         with pytest.raises(BlixardError) as caught:
             await anext(items)
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_an_item_over_the_limit_is_refused(wire: Opened, setting: Setting) -> None:
-    if not wire.copies_requests:
+async def test_input_over_the_size_limit_is_rejected(
+    transport: OpenTransport, env: Environment
+) -> None:
+    if not transport.copies_requests:
         return
-    setting.dispatcher.on_stream(CONSOLE, echo)
-    async with asyncio.timeout(PATIENCE):
+    env.dispatcher.on_stream(CONSOLE, echo)
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         with pytest.raises(BlixardError) as caught:
-            async for _ in wire.endpoint.stream(
-                CONSOLE, REQUEST, inputs=typed(bytes(2 * MAX_REQUEST_BYTES))
+            async for _ in transport.endpoint.stream(
+                CONSOLE, REQUEST, inputs=console_inputs(bytes(2 * MAX_REQUEST_BYTES))
             ):
                 continue
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
 
 
-async def test_items_belong_to_bidirectional_calls_alone(wire: Opened) -> None:
+async def test_inputs_are_required_for_bidirectional_calls_and_rejected_for_others(
+    transport: OpenTransport,
+) -> None:
     stream = method("VmService", "ReadVmConsole")
-    for row, inputs in ((stream, nothing()), (CONSOLE, None)):
+    for row, inputs in ((stream, no_inputs()), (CONSOLE, None)):
         with pytest.raises(BlixardError) as caught:
-            await anext(wire.endpoint.stream(row, row.request(), inputs=inputs))
+            await anext(transport.endpoint.stream(row, row.request(), inputs=inputs))
         assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "inputs")
 
 
-async def test_nobody_home(wire: Opened) -> None:
-    if wire.absent is None:
+async def test_absent_server_is_unavailable(transport: OpenTransport) -> None:
+    if transport.absent is None:
         return
     with pytest.raises(BlixardError) as caught:
-        await anext(wire.absent.stream(CONSOLE, REQUEST, inputs=silence()))
+        await anext(transport.absent.stream(CONSOLE, REQUEST, inputs=idle_inputs()))
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_a_wrong_token_is_refused_before_anything(wire: Opened, setting: Setting) -> None:
-    if wire.with_token is None:
+async def test_wrong_token_is_rejected_before_dispatch(
+    transport: OpenTransport, env: Environment
+) -> None:
+    if transport.with_token is None:
         return
-    endpoint = wire.with_token("blx_wrong")
+    endpoint = transport.with_token("blx_wrong")
     with pytest.raises(BlixardError) as caught:
-        await anext(endpoint.stream(CONSOLE, REQUEST, inputs=silence()))
+        await anext(endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs()))
     await endpoint.close()
     assert caught.value.code is Code.UNAUTHENTICATED
-    assert setting.dispatcher.calls == []
+    assert env.dispatcher.calls == []
 
 
-async def test_other_calls_go_on_beside_it(wire: Opened, setting: Setting) -> None:
-    setting.dispatcher.on_stream(CONSOLE, echo)
-    items = wire.endpoint.stream(CONSOLE, REQUEST, inputs=silence())
-    async with asyncio.timeout(PATIENCE), aclosing(items):
+async def test_open_stream_does_not_block_other_calls(
+    transport: OpenTransport, env: Environment
+) -> None:
+    env.dispatcher.on_stream(CONSOLE, echo)
+    items = transport.endpoint.stream(CONSOLE, REQUEST, inputs=idle_inputs())
+    async with asyncio.timeout(TIMEOUT_SECONDS), aclosing(items):
         await anext(items)
-        assert await wire.endpoint.unary(LIST, r.ListVmsRequest()) is not None
+        assert await transport.endpoint.unary(LIST, r.ListVmsRequest()) is not None

@@ -14,13 +14,13 @@ from blixard.services.base.call import Call
 from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 from tests.transport.conformance.test_calls import LIST, UPLOAD
 from tests.transport.conformance.test_errors import CONSOLE
-from tests.transport.conformance.transports import Opened, Setting
+from tests.transport.conformance.transports import Environment, OpenTransport
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
-class Stuck:
-    """Scripts that never finish, and say when they start and when they are cancelled."""
+class BlockingHandlers:
+    """Handlers that never finish, and that signal when they start and when they are cancelled."""
 
     def __init__(self, dispatcher: ScriptedDispatcher) -> None:
         self.started = asyncio.Event()
@@ -46,7 +46,7 @@ class Stuck:
             async for _ in call.body:
                 continue
         except BaseException:
-            # A lost caller may show as a broken body first: either way the handler ends.
+            # A lost caller can first appear as a broken body. The handler ends either way.
             self.cancelled.set()
             raise
         raise AssertionError("the body never ends")
@@ -61,21 +61,23 @@ class Stuck:
             raise
 
 
-async def trickle() -> AsyncIterator[bytes]:
+async def stalled_body() -> AsyncIterator[bytes]:
     yield b"first"
     await asyncio.Event().wait()
 
 
-async def call_unary(wire: Opened, timeout: float | None = None) -> None:
-    await wire.endpoint.unary(LIST, r.ListVmsRequest(), timeout=timeout)
+async def call_unary(transport: OpenTransport, timeout: float | None = None) -> None:
+    await transport.endpoint.unary(LIST, r.ListVmsRequest(), timeout=timeout)
 
 
-async def call_upload(wire: Opened, timeout: float | None = None) -> None:
-    await wire.endpoint.unary(UPLOAD, r.UploadVmImageRequest(), timeout=timeout, body=trickle())
+async def call_upload(transport: OpenTransport, timeout: float | None = None) -> None:
+    await transport.endpoint.unary(
+        UPLOAD, r.UploadVmImageRequest(), timeout=timeout, body=stalled_body()
+    )
 
 
-async def call_stream(wire: Opened, timeout: float | None = None) -> None:
-    async for _ in wire.endpoint.stream(CONSOLE, r.ReadVmConsoleRequest(), timeout=timeout):
+async def call_stream(transport: OpenTransport, timeout: float | None = None) -> None:
+    async for _ in transport.endpoint.stream(CONSOLE, r.ReadVmConsoleRequest(), timeout=timeout):
         continue
 
 
@@ -83,33 +85,42 @@ KINDS = pytest.mark.parametrize("caller", [call_unary, call_upload, call_stream]
 
 
 @KINDS
-async def test_cancelled_caller_cancels_the_handler(caller, wire: Opened, setting: Setting) -> None:
-    stuck = Stuck(setting.dispatcher)
-    task = asyncio.get_running_loop().create_task(caller(wire))
-    await asyncio.wait_for(stuck.started.wait(), PATIENCE)
+async def test_cancelled_caller_cancels_the_handler(
+    caller, transport: OpenTransport, env: Environment
+) -> None:
+    handlers = BlockingHandlers(env.dispatcher)
+    task = asyncio.get_running_loop().create_task(caller(transport))
+    await asyncio.wait_for(handlers.started.wait(), TIMEOUT_SECONDS)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    await asyncio.wait_for(stuck.cancelled.wait(), PATIENCE)
-    await observed(setting, 1)
-    assert [code for _, _, code in setting.observed] != ["ok"]
+    await asyncio.wait_for(handlers.cancelled.wait(), TIMEOUT_SECONDS)
+    await wait_for_observed(env, 1)
+    assert [code for _, _, code in env.observed] != ["ok"]
 
 
 @KINDS
-async def test_deadline_ends_call_and_handler(caller, wire: Opened, setting: Setting) -> None:
-    stuck = Stuck(setting.dispatcher)
-    await struck(lambda seconds: caller(wire, timeout=seconds), stuck.started.is_set)
-    async with asyncio.timeout(PATIENCE):
-        await stuck.cancelled.wait()
-    assert all(call.deadline is not None for call in setting.dispatcher.calls)
+async def test_deadline_ends_call_and_handler(
+    caller, transport: OpenTransport, env: Environment
+) -> None:
+    handlers = BlockingHandlers(env.dispatcher)
+    await expect_deadline(
+        lambda seconds: caller(transport, timeout=seconds), handlers.started.is_set
+    )
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        await handlers.cancelled.wait()
+    assert all(call.deadline is not None for call in env.dispatcher.calls)
 
 
-async def struck(call: Callable[[float], Awaitable[None]], began: Callable[[], bool]) -> None:
-    """Make a call with a deadline that strikes once its handler has begun: a busy machine may
-    take longer to get there than the deadline allows, so they are tried in turn.
+async def expect_deadline(
+    call: Callable[[float], Awaitable[None]], began: Callable[[], bool]
+) -> None:
+    """Make a call whose deadline expires after its handler has started.
+
+    On a busy host a short deadline can expire too early, so longer ones are tried in turn.
     """
     for seconds in (0.3, 3.0, 30.0):
-        async with asyncio.timeout(seconds + PATIENCE):
+        async with asyncio.timeout(seconds + TIMEOUT_SECONDS):
             with pytest.raises(BlixardError) as caught:
                 await call(seconds)
         assert caught.value.code is Code.DEADLINE_EXCEEDED
@@ -118,88 +129,92 @@ async def struck(call: Callable[[float], Awaitable[None]], began: Callable[[], b
     pytest.fail("the handler never began")
 
 
-async def test_handler_sees_how_long_it_may_take(wire: Opened, setting: Setting) -> None:
-    left = []
+async def test_handler_receives_the_deadline(transport: OpenTransport, env: Environment) -> None:
+    remaining = []
 
     async def answer(call: Call) -> Value:
         assert call.deadline is not None
-        left.append(call.deadline - asyncio.get_running_loop().time())
+        remaining.append(call.deadline - asyncio.get_running_loop().time())
         return r.ListVmsReply()
 
-    setting.dispatcher.on_unary(LIST, answer)
-    await wire.endpoint.unary(LIST, r.ListVmsRequest(), timeout=1000)
-    assert 900 < left[0] <= 1020  # gRPC sends three digits of it, rounded up
+    env.dispatcher.on_unary(LIST, answer)
+    await transport.endpoint.unary(LIST, r.ListVmsRequest(), timeout=1000)
+    assert 900 < remaining[0] <= 1020  # gRPC rounds the timeout up to three digits
 
 
-async def test_closing_a_stream_early_ends_its_handler(wire: Opened, setting: Setting) -> None:
-    stuck = Stuck(setting.dispatcher)
-    items = wire.endpoint.stream(CONSOLE, r.ReadVmConsoleRequest())
+async def test_closing_a_stream_early_ends_its_handler(
+    transport: OpenTransport, env: Environment
+) -> None:
+    handlers = BlockingHandlers(env.dispatcher)
+    items = transport.endpoint.stream(CONSOLE, r.ReadVmConsoleRequest())
     assert await anext(items) == r.ConsoleChunk(data=b"first")
     await items.aclose()
-    async with asyncio.timeout(PATIENCE):
-        await observed(setting, 1)
-        # In process the handler stops where it was: at its yield, before it got stuck. On another
-        # node it hears of the end later than who was asked.
-        if stuck.started.is_set():
-            await stuck.cancelled.wait()
-    assert [code for _, _, code in setting.observed] == ["cancelled"]
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        await wait_for_observed(env, 1)
+        # In process, the handler stops at its yield, before it blocks. For a forwarded call, the
+        # remote handler is cancelled later than the call on the entry node.
+        if handlers.started.is_set():
+            await handlers.cancelled.wait()
+    assert [code for _, _, code in env.observed] == ["cancelled"]
 
 
-async def test_a_slow_consumer_is_not_struck_by_the_deadline(
-    wire: Opened, setting: Setting
+async def test_deadline_does_not_cancel_the_consumers_own_code(
+    transport: OpenTransport, env: Environment
 ) -> None:
     async def answer(call: Call) -> AsyncIterator[Value]:
         yield r.ConsoleChunk(data=b"1")
         await asyncio.Event().wait()
 
-    setting.dispatcher.on_stream(CONSOLE, answer)
+    env.dispatcher.on_stream(CONSOLE, answer)
     with pytest.raises(BlixardError) as caught:
-        async for _ in wire.endpoint.stream(CONSOLE, r.ReadVmConsoleRequest(), timeout=0.2):
-            # Passes the deadline in the consumer's own code, which must not be cancelled.
+        async for _ in transport.endpoint.stream(CONSOLE, r.ReadVmConsoleRequest(), timeout=0.2):
+            # The deadline expires in the consumer's own code, which must not be cancelled.
             await asyncio.sleep(0.4)
     assert caught.value.code is Code.DEADLINE_EXCEEDED
 
 
 @KINDS
-async def test_closing_the_server_cancels_what_does_not_finish(
-    caller, wire: Opened, setting: Setting
+async def test_closing_the_server_cancels_calls_after_the_grace_period(
+    caller, transport: OpenTransport, env: Environment
 ) -> None:
-    if wire.close_server is None:
+    if transport.close_server is None:
         return
-    stuck = Stuck(setting.dispatcher)
-    async with asyncio.timeout(PATIENCE):
-        task = asyncio.get_running_loop().create_task(caller(wire))
-        await stuck.started.wait()
-        await wire.close_server(0.1)
-        await stuck.cancelled.wait()
+    handlers = BlockingHandlers(env.dispatcher)
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        task = asyncio.get_running_loop().create_task(caller(transport))
+        await handlers.started.wait()
+        await transport.close_server(0.1)
+        await handlers.cancelled.wait()
         with pytest.raises(BlixardError) as caught:
             await task
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_closing_the_server_lets_a_call_finish(wire: Opened, setting: Setting) -> None:
-    if wire.close_server is None:
+async def test_closing_the_server_lets_a_call_finish(
+    transport: OpenTransport, env: Environment
+) -> None:
+    if transport.close_server is None:
         return
-    started, go = asyncio.Event(), asyncio.Event()
+    started, release = asyncio.Event(), asyncio.Event()
 
     async def answer(call: Call) -> Value:
         started.set()
-        await go.wait()
+        await release.wait()
         return r.ListVmsReply()
 
-    setting.dispatcher.on_unary(LIST, answer)
-    async with asyncio.timeout(PATIENCE), asyncio.TaskGroup() as tasks:
-        call = tasks.create_task(wire.endpoint.unary(LIST, r.ListVmsRequest()))
+    env.dispatcher.on_unary(LIST, answer)
+    async with asyncio.timeout(TIMEOUT_SECONDS), asyncio.TaskGroup() as tasks:
+        call = tasks.create_task(transport.endpoint.unary(LIST, r.ListVmsRequest()))
         await started.wait()
-        closing = tasks.create_task(wire.close_server(PATIENCE))
+        closing = tasks.create_task(transport.close_server(TIMEOUT_SECONDS))
         await asyncio.sleep(0)
-        go.set()
+        release.set()
         assert await call == r.ListVmsReply()
         await closing
 
 
-async def observed(setting: Setting, count: int) -> None:
-    """Until the server side has counted `count` calls."""
-    async with asyncio.timeout(PATIENCE):
-        while len(setting.observed) < count:
+async def wait_for_observed(env: Environment, count: int) -> None:
+    """Wait until the server has recorded `count` calls."""
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        while len(env.observed) < count:
             await asyncio.sleep(0.005)

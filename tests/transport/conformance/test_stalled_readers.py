@@ -1,4 +1,4 @@
-"""A caller that has stopped reading is given up, whatever is still to be sent."""
+"""The server cancels a call whose client has stopped reading."""
 
 from __future__ import annotations
 
@@ -14,29 +14,29 @@ from blixard.model.base import Value
 from blixard.schema.methods import Kind, Method, method
 from blixard.services.base.call import Call
 from blixard.transport.limits import MIB, Limits
-from tests.transport.conformance.transports import Opened, Setting
+from tests.transport.conformance.transports import Environment, OpenTransport
 
-PATIENCE = 60.0
-READS = method("VmService", "ReadVmConsole")
-CONVERSES = method("VmService", "OpenVmConsole")
+TIMEOUT_SECONDS = 60.0
+SERVER_STREAM = method("VmService", "ReadVmConsole")
+BIDIRECTIONAL = method("VmService", "OpenVmConsole")
 
 
 @pytest.fixture
-def setting(folder: Path) -> Setting:
-    return Setting(folder, limits=Limits(write_seconds=0.5))
+def env(folder: Path) -> Environment:
+    return Environment(folder, limits=Limits(write_seconds=0.5))
 
 
-async def silence() -> AsyncIterator[Value]:
+async def idle_inputs() -> AsyncIterator[Value]:
     await asyncio.Event().wait()
     yield r.ConsoleInput()
 
 
-@pytest.mark.parametrize("row", [READS, CONVERSES], ids=lambda row: row.name)
-async def test_a_handler_does_not_wait_for_who_stands_still(
-    row: Method, wire: Opened, setting: Setting
+@pytest.mark.parametrize("row", [SERVER_STREAM, BIDIRECTIONAL], ids=lambda row: row.name)
+async def test_handler_is_cancelled_when_the_client_stops_reading(
+    row: Method, transport: OpenTransport, env: Environment
 ) -> None:
-    if not wire.copies_requests:
-        return  # nothing is sent: the caller asks the handler itself for the next item
+    if not transport.copies_requests:
+        return  # in process, the caller pulls each item directly from the handler
     ended = asyncio.Event()
 
     async def endless(call: Call) -> AsyncIterator[Value]:
@@ -46,13 +46,13 @@ async def test_a_handler_does_not_wait_for_who_stands_still(
         finally:
             ended.set()
 
-    setting.dispatcher.on_stream(row, endless)
-    inputs = silence() if row.kind is Kind.BIDIRECTIONAL else None
+    env.dispatcher.on_stream(row, endless)
+    inputs = idle_inputs() if row.kind is Kind.BIDIRECTIONAL else None
     request = r.ConsoleInput() if inputs else r.ReadVmConsoleRequest()
-    async with asyncio.timeout(PATIENCE):
-        async with aclosing(wire.endpoint.stream(row, request, inputs=inputs)) as items:
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        async with aclosing(transport.endpoint.stream(row, request, inputs=inputs)) as items:
             await anext(items)
             await ended.wait()
-            while not setting.observed:
+            while not env.observed:
                 await asyncio.sleep(0.01)
-    assert [code for _, _, code in setting.observed] == ["cancelled"]
+    assert [code for _, _, code in env.observed] == ["cancelled"]

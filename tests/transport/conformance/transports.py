@@ -1,4 +1,4 @@
-"""The wires under test: one row each. A further wire is one more function in WIRES."""
+"""The transports under test. To cover another transport, add a function to TRANSPORTS."""
 
 from __future__ import annotations
 
@@ -35,31 +35,31 @@ from tests.transport.quic import harness
 
 HOST = "127.0.0.1"
 LOCAL = Principal(kind="local", name="test", role=Role.ADMIN)
-BY_TOKEN = Principal(kind="token", name="tester", role=Role.OPERATOR)
+TOKEN_PRINCIPAL = Principal(kind="token", name="tester", role=Role.OPERATOR)
 
 
 @dataclass
-class Setting:
-    """What a wire is opened with. `folder` is short enough for a socket path."""
+class Environment:
+    """The inputs for opening a transport. `folder` is short enough for a socket path."""
 
     folder: Path
     limits: Limits = field(default_factory=Limits)
     dispatcher: ScriptedDispatcher = field(default_factory=ScriptedDispatcher)
     observed: list[tuple[str, str, str]] = field(default_factory=list)
 
-    def observe(self, wire: str, method_key: str, code: str, seconds: float) -> None:
+    def observe(self, transport: str, method_key: str, code: str, seconds: float) -> None:
         assert seconds >= 0
-        self.observed.append((wire, method_key, code))
+        self.observed.append((transport, method_key, code))
 
-    def forget(self) -> None:
-        """What was called and observed so far."""
+    def clear_records(self) -> None:
+        """Clear the recorded calls and observations."""
         self.dispatcher.calls.clear()
         self.observed.clear()
 
 
 @dataclass
-class Opened:
-    """A wire in service. `with_token` and `absent` are None where there is no such thing."""
+class OpenTransport:
+    """A running transport. Optional fields are None if the transport lacks the feature."""
 
     endpoint: Endpoint
     principal: Principal
@@ -70,20 +70,20 @@ class Opened:
 
 
 @asynccontextmanager
-async def _inproc(setting: Setting) -> AsyncIterator[Opened]:
-    endpoint = InprocTransport(setting.dispatcher, LOCAL, observer=setting.observe)
-    yield Opened(endpoint, LOCAL, copies_requests=False)
+async def _inproc(env: Environment) -> AsyncIterator[OpenTransport]:
+    endpoint = InprocTransport(env.dispatcher, LOCAL, observer=env.observe)
+    yield OpenTransport(endpoint, LOCAL, copies_requests=False)
 
 
 @asynccontextmanager
-async def _http_unix(setting: Setting) -> AsyncIterator[Opened]:
-    server = HttpServer(setting.dispatcher, observer=setting.observe, limits=setting.limits)
-    await server.listen_unix(setting.folder / "api.sock")
+async def _http_unix(env: Environment) -> AsyncIterator[OpenTransport]:
+    server = HttpServer(env.dispatcher, observer=env.observe, limits=env.limits)
+    await server.listen_unix(env.folder / "api.sock")
     try:
-        yield Opened(
-            HttpClient.unix(setting.folder / "api.sock"),
-            setting.dispatcher.unix_principal(os.getuid()),
-            absent=HttpClient.unix(setting.folder / "absent.sock"),
+        yield OpenTransport(
+            HttpClient.unix(env.folder / "api.sock"),
+            env.dispatcher.unix_principal(os.getuid()),
+            absent=HttpClient.unix(env.folder / "absent.sock"),
             close_server=server.close,
         )
     finally:
@@ -91,8 +91,8 @@ async def _http_unix(setting: Setting) -> AsyncIterator[Opened]:
 
 
 @asynccontextmanager
-async def _http_tls(setting: Setting) -> AsyncIterator[Opened]:
-    server = HttpServer(setting.dispatcher, observer=setting.observe, limits=setting.limits)
+async def _http_tls(env: Environment) -> AsyncIterator[OpenTransport]:
+    server = HttpServer(env.dispatcher, observer=env.observe, limits=env.limits)
     port = await server.listen_tls(HOST, 0, certificates().server_context())
 
     def client(token: str, at: int = port) -> Endpoint:
@@ -100,9 +100,9 @@ async def _http_tls(setting: Setting) -> AsyncIterator[Opened]:
 
     try:
         # Port 1 (tcpmux) is privileged and unused.
-        yield Opened(
+        yield OpenTransport(
             client(TOKEN),
-            BY_TOKEN,
+            TOKEN_PRINCIPAL,
             with_token=client,
             absent=client(TOKEN, 1),
             close_server=server.close,
@@ -112,14 +112,14 @@ async def _http_tls(setting: Setting) -> AsyncIterator[Opened]:
 
 
 @asynccontextmanager
-async def _grpc_unix(setting: Setting) -> AsyncIterator[Opened]:
-    server = GrpcServer(setting.dispatcher, observer=setting.observe, limits=setting.limits)
-    await server.listen_unix(setting.folder / "grpc.sock")
+async def _grpc_unix(env: Environment) -> AsyncIterator[OpenTransport]:
+    server = GrpcServer(env.dispatcher, observer=env.observe, limits=env.limits)
+    await server.listen_unix(env.folder / "grpc.sock")
     try:
-        yield Opened(
-            GrpcClient.unix(setting.folder / "grpc.sock"),
-            setting.dispatcher.unix_principal(None),
-            absent=GrpcClient.unix(setting.folder / "absent.sock"),
+        yield OpenTransport(
+            GrpcClient.unix(env.folder / "grpc.sock"),
+            env.dispatcher.unix_principal(None),
+            absent=GrpcClient.unix(env.folder / "absent.sock"),
             close_server=server.close,
         )
     finally:
@@ -127,8 +127,8 @@ async def _grpc_unix(setting: Setting) -> AsyncIterator[Opened]:
 
 
 @asynccontextmanager
-async def _grpc_tls(setting: Setting) -> AsyncIterator[Opened]:
-    server = GrpcServer(setting.dispatcher, observer=setting.observe, limits=setting.limits)
+async def _grpc_tls(env: Environment) -> AsyncIterator[OpenTransport]:
+    server = GrpcServer(env.dispatcher, observer=env.observe, limits=env.limits)
     port = await server.listen_tls(
         HOST, 0, certificate=certificates().server, key=certificates().key
     )
@@ -137,9 +137,9 @@ async def _grpc_tls(setting: Setting) -> AsyncIterator[Opened]:
         return GrpcClient.tls(HOST, at, token=token, ca=certificates().ca)
 
     try:
-        yield Opened(
+        yield OpenTransport(
             client(TOKEN),
-            BY_TOKEN,
+            TOKEN_PRINCIPAL,
             with_token=client,
             absent=client(TOKEN, 1),
             close_server=server.close,
@@ -150,38 +150,36 @@ async def _grpc_tls(setting: Setting) -> AsyncIterator[Opened]:
 
 @asynccontextmanager
 async def _quic(
-    setting: Setting, credentials: NodeCredentials, *, token: str
-) -> AsyncIterator[Opened]:
-    """Called by whoever has these credentials, and the token if there is one."""
+    env: Environment, credentials: NodeCredentials, *, token: str
+) -> AsyncIterator[OpenTransport]:
+    """Open QUIC with a client that presents `credentials`, and `token` unless it is empty."""
     async with (
         harness.calling(credentials) as engine,
-        harness.serving(
-            setting.dispatcher, observer=setting.observe, limits=setting.limits
-        ) as node,
+        harness.serving(env.dispatcher, observer=env.observe, limits=env.limits) as node,
     ):
 
         def client(token: str) -> Endpoint:
             return harness.client(engine, node.port, token=token)
 
-        yield Opened(
+        yield OpenTransport(
             client(token),
-            BY_TOKEN if token else from_member("n2"),
+            TOKEN_PRINCIPAL if token else from_member("n2"),
             with_token=client if token else None,
             absent=harness.client(engine, 1, token=token),
             close_server=node.close,
         )
 
 
-def _quic_member(setting: Setting) -> AbstractAsyncContextManager[Opened]:
-    return _quic(setting, authority().issue(member(2)), token="")
+def _quic_member(env: Environment) -> AbstractAsyncContextManager[OpenTransport]:
+    return _quic(env, authority().issue(member(2)), token="")
 
 
-def _quic_token(setting: Setting) -> AbstractAsyncContextManager[Opened]:
-    return _quic(setting, authority().issue_client("ansible"), token=TOKEN)
+def _quic_token(env: Environment) -> AbstractAsyncContextManager[OpenTransport]:
+    return _quic(env, authority().issue_client("ansible"), token=TOKEN)
 
 
-class _SentOn(ScriptedDispatcher):
-    """Has member 2 carry out each call."""
+class _ForwardingDispatcher(ScriptedDispatcher):
+    """A dispatcher that forwards every call to node 2."""
 
     def __init__(self, peers: Peers) -> None:
         super().__init__()
@@ -195,17 +193,17 @@ class _SentOn(ScriptedDispatcher):
 
 
 @asynccontextmanager
-async def _forwarded(setting: Setting) -> AsyncIterator[Opened]:
-    """Asked of one member over HTTP, and carried out by another one."""
+async def _forwarded(env: Environment) -> AsyncIterator[OpenTransport]:
+    """Receive calls on one node over HTTP, and execute them on another node."""
     net = Net()
-    async with net.node(1) as asked, net.node(2) as there:
-        there.wire.serve(setting.dispatcher)
-        dispatcher = _SentOn(asked.wire.forwarder)
-        server = HttpServer(dispatcher, observer=setting.observe, limits=setting.limits)
-        await server.listen_unix(setting.folder / "api.sock")
+    async with net.node(1) as entry, net.node(2) as remote:
+        remote.wire.serve(env.dispatcher)
+        dispatcher = _ForwardingDispatcher(entry.wire.forwarder)
+        server = HttpServer(dispatcher, observer=env.observe, limits=env.limits)
+        await server.listen_unix(env.folder / "api.sock")
         try:
-            yield Opened(
-                HttpClient.unix(setting.folder / "api.sock"),
+            yield OpenTransport(
+                HttpClient.unix(env.folder / "api.sock"),
                 dispatcher.unix_principal(os.getuid()),
                 close_server=server.close,
             )
@@ -213,8 +211,8 @@ async def _forwarded(setting: Setting) -> AsyncIterator[Opened]:
             await server.close(0.5)
 
 
-def _choosing(first: Endpoint, second: Endpoint) -> Endpoint:
-    """gRPC before another one. Probes go elsewhere, so that the tests see their own calls alone."""
+def _fallback_endpoint(first: Endpoint, second: Endpoint) -> Endpoint:
+    """Prefer gRPC over `second`. Probes use another dispatcher, so the tests do not see them."""
     probed = InprocTransport(ScriptedDispatcher(), LOCAL)
     links = NodeLinks(
         "there",
@@ -227,24 +225,24 @@ def _choosing(first: Endpoint, second: Endpoint) -> Endpoint:
 
 
 @asynccontextmanager
-async def _chosen(setting: Setting) -> AsyncIterator[Opened]:
-    async with _grpc_unix(setting) as first, _http_unix(setting) as second:
+async def _fallback(env: Environment) -> AsyncIterator[OpenTransport]:
+    async with _grpc_unix(env) as first, _http_unix(env) as second:
         assert first.absent is not None
         assert second.absent is not None
-        closes = [one.close_server for one in (first, second) if one.close_server is not None]
+        closes = [each.close_server for each in (first, second) if each.close_server is not None]
 
         async def close(grace_seconds: float) -> None:
-            await asyncio.gather(*(one(grace_seconds) for one in closes))
+            await asyncio.gather(*(each(grace_seconds) for each in closes))
 
-        yield Opened(
-            _choosing(first.endpoint, second.endpoint),
+        yield OpenTransport(
+            _fallback_endpoint(first.endpoint, second.endpoint),
             first.principal,
-            absent=_choosing(first.absent, second.absent),
+            absent=_fallback_endpoint(first.absent, second.absent),
             close_server=close,
         )
 
 
-WIRES: dict[str, Callable[[Setting], AbstractAsyncContextManager[Opened]]] = {
+TRANSPORTS: dict[str, Callable[[Environment], AbstractAsyncContextManager[OpenTransport]]] = {
     "inproc": _inproc,
     "http-unix": _http_unix,
     "https-token": _http_tls,
@@ -253,5 +251,5 @@ WIRES: dict[str, Callable[[Setting], AbstractAsyncContextManager[Opened]]] = {
     "quic-member": _quic_member,
     "quic-token": _quic_token,
     "forwarded": _forwarded,
-    "chosen": _chosen,
+    "fallback": _fallback,
 }

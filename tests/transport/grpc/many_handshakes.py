@@ -1,8 +1,8 @@
-"""Connects to a listener from many threads at once, in a process of its own: grpc may crash.
+"""Connects to a listener from many threads at once, in a separate process in case grpc crashes.
 
     python -m tests.transport.grpc.many_handshakes
 
-Writes who the listener said it was, before and after it was given another certificate.
+Prints the node name in the listener's certificate, before and after the certificate is replaced.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ TIMES = 60
 
 
 def connect(port: int, times: int) -> str:
-    """Who was there the last time."""
+    """Connect `times` times, and return the node name in the last server certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.set_alpn_protocols(["h2"])
-    shown = b""
+    presented = b""
     for _ in range(times):
         with (
             socket.create_connection(("127.0.0.1", port)) as plain,
             context.wrap_socket(plain) as secure,
         ):
-            shown = secure.getpeercert(binary_form=True) or b""
-    return identity_of(x509.load_der_x509_certificate(shown)).name
+            presented = secure.getpeercert(binary_form=True) or b""
+    return identity_of(x509.load_der_x509_certificate(presented)).name
 
 
 async def main() -> None:

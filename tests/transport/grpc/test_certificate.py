@@ -1,4 +1,4 @@
-"""The certificate of a listener, under many connections at once."""
+"""A listener's certificate under many concurrent connections."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[3]
 
 
 @pytest.mark.slow
-def test_many_connect_at_once_and_later_ones_see_the_newer_certificate() -> None:
+def test_concurrent_handshakes_succeed_and_later_ones_see_the_new_certificate() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "tests.transport.grpc.many_handshakes"],
         cwd=ROOT,

@@ -1,4 +1,4 @@
-"""What gRPC alone has: foreign clients, frames, health, reflection, addresses."""
+"""Behavior specific to gRPC: third-party clients, upload frames, health, reflection and TLS."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ FLOOD, MODEST = 1000, 5
 
 
 @dataclass
-class Rig:
+class ServerAndChannel:
     dispatcher: ScriptedDispatcher
     channel: Any
     folder: Path
@@ -53,13 +53,13 @@ def folder() -> Iterator[Path]:
 
 
 @pytest.fixture
-async def rig(folder: Path) -> AsyncIterator[Rig]:
-    """A server on a Unix socket and a channel of grpc's own, as a foreign client has it."""
+async def rig(folder: Path) -> AsyncIterator[ServerAndChannel]:
+    """A server on a Unix socket and a plain grpc channel, as a third-party client would use."""
     dispatcher = ScriptedDispatcher()
     server = GrpcServer(dispatcher)
     await server.listen_unix(folder / "grpc.sock")
     async with grpc.aio.insecure_channel(f"unix:{folder / 'grpc.sock'}") as channel:
-        yield Rig(dispatcher, channel, folder)
+        yield ServerAndChannel(dispatcher, channel, folder)
     await server.close(0.5)
 
 
@@ -71,7 +71,7 @@ def request_frame() -> bytes:
     return frame(request=convert.to_message(r.UploadVmImageRequest(name="x")))
 
 
-async def upload(rig: Rig, *frames: bytes) -> Any:
+async def upload(rig: ServerAndChannel, *frames: bytes) -> Any:
     async def all_frames() -> AsyncIterator[bytes]:
         for item in frames:
             yield item
@@ -79,7 +79,7 @@ async def upload(rig: Rig, *frames: bytes) -> Any:
     return await rig.channel.stream_unary(UPLOAD)(all_frames())
 
 
-async def test_garbage_is_an_invalid_argument(rig: Rig) -> None:
+async def test_garbage_is_an_invalid_argument(rig: ServerAndChannel) -> None:
     for attempt in (rig.channel.unary_unary(LIST)(b"\xff\xff"), upload(rig, b"\xff\xff")):
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await attempt
@@ -91,7 +91,7 @@ async def test_garbage_is_an_invalid_argument(rig: Rig) -> None:
     assert rig.dispatcher.calls == []
 
 
-async def test_status_details_and_trailing_metadata(rig: Rig) -> None:
+async def test_error_details_are_in_the_status_and_trailing_metadata(rig: ServerAndChannel) -> None:
     async def fail(call: Call) -> Value:
         raise BlixardError(Code.CONFLICT, "changed: read again", field="spec.ü", retry_after=0.25)
 
@@ -106,7 +106,7 @@ async def test_status_details_and_trailing_metadata(rig: Rig) -> None:
     assert trailing["blixard-retry-after"] == "0.25"
 
 
-async def test_longest_error_fits_a_client_with_usual_limits(rig: Rig) -> None:
+async def test_longest_error_fits_the_default_metadata_limit(rig: ServerAndChannel) -> None:
     async def fail(call: Call) -> Value:
         raise BlixardError(Code.CONFLICT, "😀" * 50_000, field="ü" * 50_000)
 
@@ -119,10 +119,14 @@ async def test_longest_error_fits_a_client_with_usual_limits(rig: Rig) -> None:
 
 
 @pytest.mark.parametrize(
-    ("frames", "code", "said"),
+    ("frames", "code", "expected"),
     [
-        ((), grpc.StatusCode.INVALID_ARGUMENT, "first frame carries its request"),
-        ((frame(data=b"x"),), grpc.StatusCode.INVALID_ARGUMENT, "first frame carries its request"),
+        ((), grpc.StatusCode.INVALID_ARGUMENT, "first frame of an upload must contain the request"),
+        (
+            (frame(data=b"x"),),
+            grpc.StatusCode.INVALID_ARGUMENT,
+            "first frame of an upload must contain the request",
+        ),
         (
             (request_frame(), request_frame()),
             grpc.StatusCode.INVALID_ARGUMENT,
@@ -132,27 +136,27 @@ async def test_longest_error_fits_a_client_with_usual_limits(rig: Rig) -> None:
         ((request_frame(),), grpc.StatusCode.UNAVAILABLE, "without the empty"),
     ],
 )
-async def test_frames_out_of_order_or_cut(
-    frames: tuple[bytes, ...], code: Any, said: str, rig: Rig
+async def test_misordered_or_truncated_upload_frames_are_rejected(
+    frames: tuple[bytes, ...], code: Any, expected: str, rig: ServerAndChannel
 ) -> None:
-    with pytest.raises(grpc.aio.AioRpcError, match=said) as caught:
+    with pytest.raises(grpc.aio.AioRpcError, match=expected) as caught:
         await upload(rig, *frames)
     assert caught.value.code() is code
 
 
-async def test_whole_upload_of_a_foreign_client(rig: Rig) -> None:
+async def test_third_party_client_can_upload(rig: ServerAndChannel) -> None:
     assert await upload(rig, request_frame(), frame(data=b"x"), frame())
     (call,) = rig.dispatcher.calls
     assert call.request == r.UploadVmImageRequest(name="x")
 
 
-async def test_foreign_services_are_unimplemented(rig: Rig) -> None:
+async def test_unknown_service_is_unimplemented(rig: ServerAndChannel) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await rig.channel.unary_unary("/other.v1.Service/Do")(b"")
     assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
-async def test_health_follows_readiness(rig: Rig) -> None:
+async def test_health_follows_readiness(rig: ServerAndChannel) -> None:
     stub = health_pb2_grpc.HealthStub(rig.channel)
     ask = health_pb2.HealthCheckRequest
     serving = health_pb2.HealthCheckResponse.SERVING
@@ -178,7 +182,7 @@ async def reflect(channel: Any, **question: Any) -> Any:
     return await call.read()
 
 
-async def test_reflection_shows_every_method_with_its_types(rig: Rig) -> None:
+async def test_reflection_shows_every_method_with_its_types(rig: ServerAndChannel) -> None:
     listed = await reflect(rig.channel, list_services="")
     names = {service.name for service in listed.list_services_response.service}
     assert {f"blixard.v1.{row.service}" for row in METHODS} < names
@@ -198,7 +202,7 @@ async def test_reflection_shows_every_method_with_its_types(rig: Rig) -> None:
     assert missing.error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
 
 
-async def test_reflection_v1_finds_a_method_by_its_name(rig: Rig) -> None:
+async def test_reflection_v1_finds_a_method_by_its_name(rig: ServerAndChannel) -> None:
     ask = rig.channel.stream_stream(
         "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
         reflection_pb2.ServerReflectionRequest.SerializeToString,
@@ -213,42 +217,44 @@ async def test_reflection_v1_finds_a_method_by_its_name(rig: Rig) -> None:
     assert missing.error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
 
 
-async def failed(rig: Rig, path: str) -> tuple[Any, Any]:
-    """The error of a call, and the google.rpc.Status that came with it."""
+async def call_error(rig: ServerAndChannel, path: str) -> tuple[Any, Any]:
+    """Return the error of a call and the attached google.rpc.Status."""
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await rig.channel.unary_unary(path)(b"")
     error = caught.value
     status = status_pb2.Status.FromString(error.trailing_metadata()["grpc-status-details-bin"])
-    # Libraries refuse details that contradict the call's own status.
+    # Client libraries reject details that contradict the status of the call.
     assert (status.code, status.message) == (error.code().value[0], error.details())
     return error, status
 
 
 @pytest.mark.parametrize("path", ["/blixard.v1.VmService/Nope", "/blixard.v1.Nope/ListVms"])
-async def test_an_unknown_method_is_unimplemented(rig: Rig, path: str) -> None:
-    error, _ = await failed(rig, path)
+async def test_an_unknown_method_is_unimplemented(rig: ServerAndChannel, path: str) -> None:
+    error, _ = await call_error(rig, path)
     assert error.code() is grpc.StatusCode.UNIMPLEMENTED
     assert error.trailing_metadata()["blixard-code"] == "not_found"
 
 
 @pytest.mark.parametrize("message", ["größer als 3", "x" * 1400], ids=["short", "longest"])
-async def test_errors_have_the_details_of_google_rpc(rig: Rig, message: str) -> None:
+async def test_errors_carry_google_rpc_details(rig: ServerAndChannel, message: str) -> None:
     async def refuse(call: Call) -> Value:
         raise BlixardError(Code.RESOURCE_EXHAUSTED, message, field="f" * 500, retry_after=1.5)
 
     rig.dispatcher.on_unary(method("VmService", "ListVms"), refuse)
-    error, status = await failed(rig, LIST)
+    error, status = await call_error(rig, LIST)
     info, bad, retry = details.ErrorInfo(), details.BadRequest(), details.RetryInfo()
     for packed, kind in zip(status.details, (info, bad, retry), strict=True):
         assert packed.Unpack(kind)
     assert (info.reason, info.domain) == ("RESOURCE_EXHAUSTED", "blixard")
-    assert [(one.field, one.description) for one in bad.field_violations] == [("f" * 500, message)]
+    assert [(violation.field, violation.description) for violation in bad.field_violations] == [
+        ("f" * 500, message)
+    ]
     assert retry.retry_delay.ToMilliseconds() == 1500
     sizes = [len(value) * 4 / 3 + 64 for _, value in error.trailing_metadata()]
     assert sum(sizes) + len(message) < 8192
 
 
-async def test_health_and_reflection_want_a_token_over_tls() -> None:
+async def test_health_and_reflection_require_a_token_over_tls() -> None:
     server = GrpcServer(ScriptedDispatcher())
     pems = certificates()
     port = await server.listen_tls("127.0.0.1", 0, certificate=pems.server, key=pems.key)
@@ -280,43 +286,45 @@ async def test_port_in_use_is_an_error_that_names_it() -> None:
         await server.close(0.1)
     first, second = GrpcServer(ScriptedDispatcher()), GrpcServer(ScriptedDispatcher())
     port = await first.listen_tls("127.0.0.1", 0, certificate=pems.server, key=pems.key)
-    # Two of our own would share the port, were SO_REUSEPORT left on.
+    # Two of our own servers would share the port if SO_REUSEPORT were enabled.
     with pytest.raises(BlixardError, match=f"127.0.0.1:{port}"):
         await second.listen_tls("127.0.0.1", port, certificate=pems.server, key=pems.key)
     await first.close(0.1)
     await second.close(0.1)
 
 
-async def test_a_flood_on_one_connection_is_not_before_others(rig: Rig) -> None:
-    async def nothing(call: Call) -> Value:
+async def test_flood_on_one_connection_does_not_starve_other_connections(
+    rig: ServerAndChannel,
+) -> None:
+    async def empty_reply(call: Call) -> Value:
         return r.ListVmsReply()
 
-    rig.dispatcher.on_unary(method("VmService", "ListVms"), nothing)
+    rig.dispatcher.on_unary(method("VmService", "ListVms"), empty_reply)
     path = rig.folder / "grpc.sock"
     async with AsyncExitStack() as stack:
-        greedy, *modest = [
+        flooder, *modest = [
             await stack.enter_async_context(connected(path)) for _ in range(1 + MODEST)
         ]
-        # All of it is there before the server reads any of it.
-        flood = greedy.calls(FLOOD, LIST)
+        # All requests are written before the server reads any of them.
+        flood = flooder.calls(FLOOD, LIST)
         asked = [client.call(path=IMAGES) for client in modest]
         for client, call in zip(modest, asked, strict=True):
             assert await client.status(call) == 0
-        assert await greedy.status(flood[-1]) == 0
+        assert await flooder.status(flood[-1]) == 0
     order = [call.method.name for call in rig.dispatcher.calls]
     assert len(order) == FLOOD + MODEST
     last = max(at for at, name in enumerate(order) if name == "ListVmImages")
     assert last < FLOOD // 4, last
 
 
-async def test_another_certificate_is_shown_without_losing_a_call() -> None:
+async def test_certificate_is_replaced_without_dropping_calls() -> None:
     dispatcher, old, new = ScriptedDispatcher(), certificates(), certificates("Other CA")
-    server, go_on = GrpcServer(dispatcher), asyncio.Event()
+    server, release = GrpcServer(dispatcher), asyncio.Event()
     begun = asyncio.Event()
 
     async def wait(call: Call) -> Value:
         begun.set()
-        await go_on.wait()
+        await release.wait()
         return r.ListVmsReply()
 
     dispatcher.on_unary(method("VmService", "ListVms"), wait)
@@ -327,7 +335,7 @@ async def test_another_certificate_is_shown_without_losing_a_call() -> None:
     await begun.wait()
     server.present(new.server, new.key)
     second = start_task(after.unary(method("VmService", "ListVms"), r.ListVmsRequest()))
-    go_on.set()
+    release.set()
     await asyncio.gather(first, second)
     for client in (before, after):
         await client.close()
@@ -345,31 +353,31 @@ async def test_server_of_another_ca_is_not_trusted() -> None:
     await server.close(0.1)
 
 
-async def test_a_connection_may_take_its_time() -> None:
-    """Behind a relay that lets a second pass before it hands on the daemon's first bytes."""
+async def test_slow_handshake_is_not_retried() -> None:
+    """A relay delays the daemon's first bytes by one second."""
     server, pems = GrpcServer(ScriptedDispatcher()), certificates()
     port = await server.listen_tls("127.0.0.1", 0, certificate=pems.server, key=pems.key)
     attempts = []
 
-    async def hand_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def pipe(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while data := await reader.read(65536):
             writer.write(data)
         writer.close()
 
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         attempts.append(writer)
-        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
+        upstream_reader, upstream_writer = await asyncio.open_connection("127.0.0.1", port)
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(hand_on(reader, far_writer))
+            tasks.create_task(pipe(reader, upstream_writer))
             await asyncio.sleep(1.0)
-            tasks.create_task(hand_on(far_reader, writer))
+            tasks.create_task(pipe(upstream_reader, writer))
 
-    between = await asyncio.start_server(relay, "127.0.0.1", 0)
-    near = between.sockets[0].getsockname()[1]
-    client = GrpcClient.tls("127.0.0.1", near, token=TOKEN, ca=pems.ca)
+    relay_server = await asyncio.start_server(relay, "127.0.0.1", 0)
+    relay_port = relay_server.sockets[0].getsockname()[1]
+    client = GrpcClient.tls("127.0.0.1", relay_port, token=TOKEN, ca=pems.ca)
     assert await client.unary(method("VmService", "ListVms"), r.ListVmsRequest()) is not None
     assert len(attempts) == 1
     await client.close()
     await server.close(0.1)
-    between.close()
-    await between.wait_closed()
+    relay_server.close()
+    await relay_server.wait_closed()

@@ -1,4 +1,4 @@
-"""How a call ended, where grpc says it more than once."""
+"""Choosing the status of a call when grpc reports more than one."""
 
 from __future__ import annotations
 
@@ -9,22 +9,26 @@ import pytest
 
 from blixard.transport.grpc.errors import CODE_KEY, most_specific_status
 
-GRPCS_OWN = grpc.aio.AioRpcError(grpc.StatusCode.INTERNAL, None, None, "Internal error from Core")
-CUT = grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, None, None, "the connection was lost")
-SAID = grpc.aio.AioRpcError(
+GRPC_INTERNAL = grpc.aio.AioRpcError(
+    grpc.StatusCode.INTERNAL, None, None, "Internal error from Core"
+)
+CONNECTION_LOST = grpc.aio.AioRpcError(
+    grpc.StatusCode.UNAVAILABLE, None, None, "the connection was lost"
+)
+SERVER_ERROR = grpc.aio.AioRpcError(
     grpc.StatusCode.INTERNAL, None, grpc.aio.Metadata((CODE_KEY, "internal")), "it failed"
 )
 
 
 @pytest.mark.parametrize(
-    ("ends", "why"),
+    ("statuses", "expected"),
     [
-        ([CUT, GRPCS_OWN], CUT),
-        ([GRPCS_OWN, CUT], CUT),
-        ([SAID, GRPCS_OWN], SAID),
-        ([GRPCS_OWN], GRPCS_OWN),
-        ([], GRPCS_OWN),
+        ([CONNECTION_LOST, GRPC_INTERNAL], CONNECTION_LOST),
+        ([GRPC_INTERNAL, CONNECTION_LOST], CONNECTION_LOST),
+        ([SERVER_ERROR, GRPC_INTERNAL], SERVER_ERROR),
+        ([GRPC_INTERNAL], GRPC_INTERNAL),
+        ([], GRPC_INTERNAL),
     ],
 )
-def test_a_write_that_failed_does_not_hide_why(ends: list[Any], why: Any) -> None:
-    assert most_specific_status(ends, GRPCS_OWN) is why
+def test_failed_write_does_not_hide_the_actual_cause(statuses: list[Any], expected: Any) -> None:
+    assert most_specific_status(statuses, GRPC_INTERNAL) is expected

@@ -1,4 +1,4 @@
-"""An HTTP server on a Unix socket, and a client that writes bytes of its own."""
+"""An HTTP server on a Unix socket, and a client that writes raw bytes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def dispatcher() -> ScriptedDispatcher:
 
 @pytest.fixture
 def observed() -> list[tuple[str, str]]:
-    """(method key, code) of every call that the server counted."""
+    """The method key and status code of every call that the server recorded."""
     return []
 
 
@@ -63,6 +63,6 @@ def serve(folder: Path, dispatcher: ScriptedDispatcher, observed: list[tuple[str
 
 @pytest.fixture
 async def raw(serve: Serve) -> AsyncIterator[RawConnection]:
-    """One connection to a server with the usual limits."""
+    """One connection to a server with the default limits."""
     async with serve() as connection:
         yield connection

@@ -1,4 +1,4 @@
-"""Closing the server while a call is under way."""
+"""Closing the server while a call is in flight."""
 
 from __future__ import annotations
 
@@ -23,45 +23,45 @@ LIST = method("VmService", "ListVms")
 GRACE_SECONDS = 3.0
 
 
-class Slow:
-    """A call that answers when it is let go; it says when it began and was cancelled."""
+class GatedHandler:
+    """A handler that replies when released, and records its start and cancellation."""
 
     def __init__(self) -> None:
-        self.begun, self.let_go, self.cancelled = asyncio.Event(), asyncio.Event(), False
+        self.begun, self.release, self.cancelled = asyncio.Event(), asyncio.Event(), False
 
     async def __call__(self, call: Call) -> Value:
         self.begun.set()
         try:
-            await self.let_go.wait()
+            await self.release.wait()
         except asyncio.CancelledError:
             self.cancelled = True
             raise
         return sample(LIST.reply)
 
 
-async def serve(tmp_path: Path, slow: Slow) -> tuple[HttpServer, HttpClient]:
+async def serve(tmp_path: Path, handler: GatedHandler) -> tuple[HttpServer, HttpClient]:
     dispatcher = ScriptedDispatcher()
-    dispatcher.on_unary(LIST, slow)
+    dispatcher.on_unary(LIST, handler)
     server = HttpServer(dispatcher)
     socket = tmp_path / "run" / "api.sock"
     await server.listen_unix(socket)
     return server, HttpClient.unix(socket)
 
 
-async def test_a_call_that_ends_in_time_is_answered(tmp_path: Path) -> None:
-    slow = Slow()
-    server, client = await serve(tmp_path, slow)
+async def test_call_that_ends_within_the_grace_period_is_answered(tmp_path: Path) -> None:
+    handler = GatedHandler()
+    server, client = await serve(tmp_path, handler)
     calling = start_task(client.unary(LIST, ListVmsRequest()))
-    await slow.begun.wait()
+    await handler.begun.wait()
     closing = start_task(server.close(GRACE_SECONDS))
-    slow.let_go.set()
+    handler.release.set()
     assert await calling == sample(LIST.reply)
     await closing
     await client.close()
 
 
-def planned_waits(monkeypatch: pytest.MonkeyPatch) -> list[float]:
-    """How long the loop's timers are to run that are set from now on, whatever the machine does."""
+def record_timer_delays(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """Record the delay of each timer scheduled from now on, which is independent of load."""
     loop, waits = asyncio.get_running_loop(), []
     call_at = loop.call_at
 
@@ -73,18 +73,18 @@ def planned_waits(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     return waits
 
 
-async def test_a_call_that_does_not_end_is_cut_within_the_grace(
+async def test_unfinished_call_is_cancelled_within_the_grace_period(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    slow = Slow()
-    server, client = await serve(tmp_path, slow)
+    handler = GatedHandler()
+    server, client = await serve(tmp_path, handler)
     calling = start_task(client.unary(LIST, ListVmsRequest()))
-    await slow.begun.wait()
-    waits = planned_waits(monkeypatch)
+    await handler.begun.wait()
+    waits = record_timer_delays(monkeypatch)
     await server.close(GRACE_SECONDS)
     assert 0 < sum(waits) < 1.5 * GRACE_SECONDS
-    with pytest.raises(BlixardError) as cut:
+    with pytest.raises(BlixardError) as caught:
         await calling
-    assert cut.value.code is Code.UNAVAILABLE
-    assert slow.cancelled
+    assert caught.value.code is Code.UNAVAILABLE
+    assert handler.cancelled
     await client.close()

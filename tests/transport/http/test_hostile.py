@@ -1,4 +1,4 @@
-"""Clients that are slow, greedy, confused, or gone."""
+"""The HTTP server copes with clients that are slow, oversized, malformed or disconnected."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def read_all(call: Call) -> Value:
     return r.ImageReply(image=r.Image(name="x", size_bytes=total))
 
 
-async def test_expect_asks_for_the_body_only_when_it_is_wanted(
+async def test_expect_header_gets_100_continue_when_the_body_is_needed(
     raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     dispatcher.on_unary(UPLOAD_ROW, read_all)
@@ -60,7 +60,7 @@ async def test_expect_asks_for_the_body_only_when_it_is_wanted(
         ("/v1/VmImageService/Nope", 404),
     ],
 )
-async def test_expect_refused_never_asks_for_the_body(
+async def test_rejected_request_gets_no_100_continue(
     target: str, status: int, raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     dispatcher.on_unary(UPLOAD_ROW, refuse)
@@ -69,14 +69,16 @@ async def test_expect_refused_never_asks_for_the_body(
     assert (got.status, got.headers["connection"]) == (status, "close")
 
 
-async def test_expect_on_a_small_call_works_too(raw: RawConnection) -> None:
+async def test_expect_header_works_for_unary_calls(raw: RawConnection) -> None:
     raw.request("POST", LIST, None, "Expect: 100-continue", "Content-Length: 2")
     assert await raw.read_head() == (100, {})
     raw.send(b"{}")
     assert (await raw.read_response()).status == 200
 
 
-async def test_chunked_upload(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+async def test_chunked_upload_is_accepted(
+    raw: RawConnection, dispatcher: ScriptedDispatcher
+) -> None:
     dispatcher.on_unary(UPLOAD_ROW, read_all)
     raw.request("POST", UPLOAD, None, "Transfer-Encoding: chunked")
     raw.send(b"3\r\nabc\r\n4\r\ndefg\r\n0\r\n\r\n")
@@ -88,7 +90,7 @@ async def test_refusal_reaches_a_client_that_keeps_sending(
 ) -> None:
     dispatcher.on_unary(UPLOAD_ROW, refuse)
     raw.request("POST", UPLOAD, None, f"Content-Length: {8 * MIB}")
-    # Deaf until everything is sent, as http.client of the standard library is.
+    # Read nothing until everything is sent, like the standard library's http.client.
     for _ in range(8):
         raw.send(bytes(MIB))
         await asyncio.wait_for(raw.writer.drain(), TIMEOUT_SECONDS)
@@ -97,7 +99,7 @@ async def test_refusal_reaches_a_client_that_keeps_sending(
     assert await raw.read_until_closed() == b""
 
 
-async def test_endless_sender_is_cut_off(serve: Serve, dispatcher: ScriptedDispatcher) -> None:
+async def test_endless_sender_is_disconnected(serve: Serve, dispatcher: ScriptedDispatcher) -> None:
     dispatcher.on_unary(UPLOAD_ROW, refuse)
     async with serve(QUICK) as raw, asyncio.timeout(TIMEOUT_SECONDS):
         raw.request("POST", UPLOAD, None, f"Content-Length: {10**15}")
@@ -107,11 +109,13 @@ async def test_endless_sender_is_cut_off(serve: Serve, dispatcher: ScriptedDispa
                 await raw.writer.drain()
 
 
-@pytest.mark.parametrize("how", ["Content-Length: 2000", "Transfer-Encoding: chunked"])
-async def test_request_too_long(how: str, serve: Serve, dispatcher: ScriptedDispatcher) -> None:
+@pytest.mark.parametrize("length_header", ["Content-Length: 2000", "Transfer-Encoding: chunked"])
+async def test_oversized_body_is_rejected(
+    length_header: str, serve: Serve, dispatcher: ScriptedDispatcher
+) -> None:
     async with serve(QUICK) as raw:
-        raw.request("POST", CREATE, None, how)
-        raw.send(b"7d0\r\n" * ("chunked" in how) + b" " * 2000)
+        raw.request("POST", CREATE, None, length_header)
+        raw.send(b"7d0\r\n" * ("chunked" in length_header) + b" " * 2000)
         got = await raw.read_response()
     assert (got.status, got.error["code"]) == (413, "resource_exhausted")
     assert "at most 1024 bytes" in got.error["message"]
@@ -126,7 +130,7 @@ async def test_request_too_long(how: str, serve: Serve, dispatcher: ScriptedDisp
     ],
     ids=["line", "header"],
 )
-async def test_oversize_head(head: str, serve: Serve) -> None:
+async def test_oversized_head_is_rejected_without_echoing_it(head: str, serve: Serve) -> None:
     async with serve(QUICK) as raw:
         raw.send(head.encode())
         got = await raw.read_response()
@@ -146,7 +150,7 @@ async def test_oversize_head(head: str, serve: Serve) -> None:
         b"POST / HTTP/1.1\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n",
     ],
 )
-async def test_garbage_is_answered_in_json(garbage: bytes, raw: RawConnection) -> None:
+async def test_malformed_request_gets_a_json_error(garbage: bytes, raw: RawConnection) -> None:
     raw.send(garbage)
     got = await raw.read_response()
     assert (got.status, got.error["code"]) == (400, "invalid_argument")
@@ -154,14 +158,14 @@ async def test_garbage_is_answered_in_json(garbage: bytes, raw: RawConnection) -
     assert await raw.read_until_closed() == b""
 
 
-async def test_garbage_behind_a_good_request(
+async def test_valid_request_is_answered_before_the_malformed_one_after_it(
     raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
-    running, go = asyncio.Event(), asyncio.Event()
+    running, release = asyncio.Event(), asyncio.Event()
 
     async def answer(call: Call) -> Value:
         running.set()
-        await go.wait()
+        await release.wait()
         return r.ListVmsReply()
 
     dispatcher.on_unary(method("VmService", "ListVms"), answer)
@@ -169,7 +173,7 @@ async def test_garbage_behind_a_good_request(
     await asyncio.wait_for(running.wait(), TIMEOUT_SECONDS)
     raw.send(b"\x00\xff garbage \r\n\r\n")
     await raw.writer.drain()
-    go.set()
+    release.set()
     assert (await raw.read_response()).status == 200
     assert (await raw.read_response()).status == 400
     assert await raw.read_until_closed() == b""
@@ -187,12 +191,12 @@ async def test_pipelined_requests_are_answered_in_order(
     assert nodes == [str(at) for at in range(50)]
 
 
-async def test_slow_head_is_cut_off(serve: Serve) -> None:
+async def test_slow_head_is_disconnected(serve: Serve) -> None:
     async with serve(QUICK) as raw, asyncio.timeout(TIMEOUT_SECONDS):
         raw.send(b"POST / HTTP/1.1\r\nX: ")
         with pytest.raises((ConnectionError, AssertionError)):
             while True:
-                # Dripping must not help: each byte would otherwise buy more time.
+                # Each byte must not extend the timeout (a Slowloris attack).
                 raw.send(b"y")
                 await raw.writer.drain()
                 assert not raw.reader.at_eof()
@@ -205,7 +209,7 @@ async def test_idle_connection_is_closed(serve: Serve) -> None:
         assert await raw.read_until_closed() == b""
 
 
-async def test_slow_body_is_given_up(serve: Serve, dispatcher: ScriptedDispatcher) -> None:
+async def test_stalled_body_times_out(serve: Serve, dispatcher: ScriptedDispatcher) -> None:
     async with serve(QUICK) as raw:
         raw.request("POST", CREATE, None, "Content-Length: 1000")
         raw.send(b'{"spec"')
@@ -216,7 +220,7 @@ async def test_slow_body_is_given_up(serve: Serve, dispatcher: ScriptedDispatche
     assert dispatcher.calls == []
 
 
-async def test_stalled_upload_is_given_up(serve: Serve, dispatcher: ScriptedDispatcher) -> None:
+async def test_stalled_upload_times_out(serve: Serve, dispatcher: ScriptedDispatcher) -> None:
     dispatcher.on_unary(UPLOAD_ROW, read_all)
     async with serve(QUICK) as raw:
         raw.request("POST", UPLOAD, None, "Content-Length: 1000")
@@ -225,7 +229,7 @@ async def test_stalled_upload_is_given_up(serve: Serve, dispatcher: ScriptedDisp
     assert (got.status, got.error["code"]) == (504, "deadline_exceeded")
 
 
-async def test_long_upload_may_take_longer_than_one_read(
+async def test_read_timeout_applies_to_each_read_of_an_upload(
     serve: Serve, dispatcher: ScriptedDispatcher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock, arrived = LoopClock(monkeypatch), asyncio.Semaphore(0)
@@ -244,12 +248,12 @@ async def test_long_upload_may_take_longer_than_one_read(
         for _ in range(10):
             raw.send(b"x")
             await asyncio.wait_for(arrived.acquire(), TIMEOUT_SECONDS)
-            clock.advance(400.0)  # together four times `read_seconds`, each far below it
+            clock.advance(400.0)  # four times `read_seconds` in total, but each step is below it
         assert (await raw.read_response()).json["image"]["size_bytes"] == 10
 
 
 @pytest.mark.parametrize("kind", ["stream", "unary"])
-async def test_client_that_does_not_read_is_cut_off(
+async def test_client_that_does_not_read_is_disconnected(
     kind: str, serve: Serve, dispatcher: ScriptedDispatcher, observed: list[tuple[str, str]]
 ) -> None:
     closed = asyncio.Event()
@@ -276,7 +280,7 @@ async def test_client_that_does_not_read_is_cut_off(
     assert [code for _, code in observed] == ["cancelled"]
 
 
-async def test_upload_that_is_cut_is_not_taken_for_whole(
+async def test_truncated_upload_is_not_treated_as_complete(
     serve: Serve, dispatcher: ScriptedDispatcher, observed: list[tuple[str, str]]
 ) -> None:
     started = asyncio.Event()

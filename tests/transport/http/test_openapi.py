@@ -1,4 +1,4 @@
-"""The OpenAPI document: current, valid, whole, and what a daemon does."""
+"""The OpenAPI document is current, valid and complete, and matches the daemon's behavior."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def validator(name: str) -> Draft202012Validator:
     return Draft202012Validator(root)
 
 
-def test_copy_is_current() -> None:
+def test_checked_in_document_is_current() -> None:
     assert COPY.read_bytes() == openapi.encoded_document(), "run scripts/write-generated"
 
 
@@ -43,7 +43,7 @@ def test_document_is_valid_openapi() -> None:
     validate(DOCUMENT)
 
 
-async def test_it_is_served(raw: RawConnection) -> None:
+async def test_document_is_served(raw: RawConnection) -> None:
     got = await raw.exchange("GET", "/openapi.json")
     assert (got.status, got.headers["content-type"]) == (200, "application/json")
     assert got.json == json.loads(openapi.encoded_document())
@@ -53,7 +53,7 @@ BIDIRECTIONAL = [method for method in METHODS if method.kind is Kind.BIDIRECTION
 
 
 @pytest.mark.parametrize("method", BIDIRECTIONAL, ids=lambda m: m.key)
-def test_a_bidirectional_method_is_an_upgrade(method) -> None:
+def test_bidirectional_method_is_a_websocket_upgrade(method) -> None:
     operation = DOCUMENT["paths"][f"/v1/{method.key}"]["get"]
     assert set(operation["responses"]) == {"101", "426", *ERRORS}
     assert [p.get("name") for p in operation["parameters"]] == [None, None, "request"]
@@ -64,7 +64,7 @@ POSTED = [method for method in METHODS if method.kind is not Kind.BIDIRECTIONAL]
 
 
 @pytest.mark.parametrize("method", POSTED, ids=lambda m: m.key)
-def test_every_method_with_its_errors_and_headers(method) -> None:
+def test_every_method_declares_its_errors_and_headers(method) -> None:
     operation = DOCUMENT["paths"][f"/v1/{method.key}"]["post"]
     assert set(operation["responses"]) == {"200", *ERRORS}
     names = [parameter.get("$ref", "").rpartition("/")[2] for parameter in operation["parameters"]]
@@ -77,7 +77,7 @@ def test_every_method_with_its_errors_and_headers(method) -> None:
     assert next(iter(reply)) == (
         "application/x-ndjson" if method.kind is Kind.SERVER_STREAM else "application/json"
     )
-    assert all("schema" in one for one in (*body.values(), *reply.values()))
+    assert all("schema" in entry for entry in (*body.values(), *reply.values()))
     assert method.request.__name__ in SCHEMAS
     assert method.reply.__name__ in SCHEMAS
 
@@ -92,12 +92,12 @@ def test_replies_conform_and_carry_every_field(method) -> None:
 
 
 @pytest.mark.parametrize("method", METHODS, ids=lambda m: m.key)
-def test_requests_name_nothing_else(method) -> None:
+def test_request_schemas_reject_unknown_fields(method) -> None:
     errors = validator(method.request.__name__).iter_errors({"no_such_field": 1})
     assert any("no_such_field" in error.message for error in errors)
 
 
-def test_every_error_has_the_one_schema() -> None:
+def test_all_errors_share_one_schema() -> None:
     for code, status in HTTP_STATUS.items():
         body = json.loads(encode_error(BlixardError(code, "no", field="name", retry_after=1.5)))
         validator("ErrorReply").validate(body)
@@ -121,14 +121,14 @@ def test_rules_name_fields_that_exist() -> None:
     for cls, field in RULES:
         name = cls if cls in SCHEMAS and f"{cls}Input" not in SCHEMAS else f"{cls}Input"
         assert field in SCHEMAS[name]["properties"], (cls, field)
-    within = {"VmSpec", "NicSpec", "DiskSpec", "Placing", "ImageRules", "Amounts"}
-    within |= {"PlacementRules", "PlacementSpec", "Forward", "Protect"}
-    within |= {"BackupScheduleSpec", "Retention", "BackupAmounts"}
-    assert {cls for cls, _ in RULES} - within <= set(classes)
+    nested_types = {"VmSpec", "NicSpec", "DiskSpec", "Placing", "ImageRules", "Amounts"}
+    nested_types |= {"PlacementRules", "PlacementSpec", "Forward", "Protect"}
+    nested_types |= {"BackupScheduleSpec", "Retention", "BackupAmounts"}
+    assert {cls for cls, _ in RULES} - nested_types <= set(classes)
 
 
 @pytest.mark.parametrize(
-    ("name", "right", "wrong"),
+    ("name", "valid", "invalid"),
     [
         ("VmSpecInput", {"name": "a"}, {}),
         ("VmSpecInput", {"name": "a" * 63}, {"name": "a" * 64}),
@@ -150,47 +150,49 @@ def test_rules_name_fields_that_exist() -> None:
         ("StopVmRequest", {"name": "a", "timeout_seconds": 86400}, {"timeout_seconds": 86401}),
     ],
 )
-def test_limits(name: str, right: dict[str, object], wrong: dict[str, object]) -> None:
-    assert validator(name).is_valid(right)
-    assert not validator(name).is_valid({**right, **wrong} if wrong else wrong)
+def test_schemas_enforce_field_limits(
+    name: str, valid: dict[str, object], invalid: dict[str, object]
+) -> None:
+    assert validator(name).is_valid(valid)
+    assert not validator(name).is_valid({**valid, **invalid} if invalid else invalid)
 
 
-def within(part: object) -> Iterator[dict]:
-    """Every object of a part of the document."""
+def nested_objects(part: object) -> Iterator[dict]:
+    """Yield every JSON object nested in `part`."""
     if isinstance(part, dict):
         yield part
     if isinstance(part, dict | list):
         for inner in part.values() if isinstance(part, dict) else part:
-            yield from within(inner)
+            yield from nested_objects(inner)
 
 
-def test_it_has_nothing_that_generators_are_known_to_get_wrong() -> None:
-    for one in within(DOCUMENT["components"]):
-        assert not {"allOf", "oneOf", "not", "const"} & one.keys(), one
-        if "anyOf" in one:
-            assert "type" not in one and one["anyOf"][1:] == [{"type": "null"}], one
-        if one.get("type") == "integer" and "minimum" in one:
-            bits = {"int32": 31, "int64": 63}[one["format"]]
-            assert one.get("maximum", 0) < 2**bits, one
-        if isinstance(one.get("items"), dict):
-            assert {"type", "$ref"} & one["items"].keys(), one
-        assert all(member and "/" not in member for member in one.get("enum", ())), one
+def test_document_avoids_constructs_that_break_code_generators() -> None:
+    for entry in nested_objects(DOCUMENT["components"]):
+        assert not {"allOf", "oneOf", "not", "const"} & entry.keys(), entry
+        if "anyOf" in entry:
+            assert "type" not in entry and entry["anyOf"][1:] == [{"type": "null"}], entry
+        if entry.get("type") == "integer" and "minimum" in entry:
+            bits = {"int32": 31, "int64": 63}[entry["format"]]
+            assert entry.get("maximum", 0) < 2**bits, entry
+        if isinstance(entry.get("items"), dict):
+            assert {"type", "$ref"} & entry["items"].keys(), entry
+        assert all(member and "/" not in member for member in entry.get("enum", ())), entry
     assert SCHEMAS["Image"]["properties"]["size_bytes"]["format"] == "int64"
 
 
-def test_every_operation_has_a_summary_of_its_own() -> None:
-    summaries = [one["summary"] for path in DOCUMENT["paths"].values() for one in path.values()]
+def test_every_operation_has_a_unique_summary() -> None:
+    summaries = [entry["summary"] for path in DOCUMENT["paths"].values() for entry in path.values()]
     assert len(set(summaries)) == len(summaries)
     assert {"Create VM", "List VM images"} <= set(summaries)
 
 
-def test_what_always_comes_is_not_nullable() -> None:
+def test_fields_that_are_always_present_are_not_nullable() -> None:
     for name, field in ALWAYS_PRESENT:
         assert "$ref" in SCHEMAS[name]["properties"][field]
     assert {"type": "null"} in SCHEMAS["WaitVmReply"]["properties"]["vm"]["anyOf"]
 
 
-def test_comments_of_methods() -> None:
+def test_method_comments_are_parsed_from_proto_files() -> None:
     assert "Acknowledged once committed" in method_comments()["VmService/CreateVm"]
     source = "// Of it.\n\nservice A {\n  // One,\n  // two.\n  rpc B(C) returns (D);\n  rpc E(F);"
     assert parse(source) == {"A/B": "One, two."}

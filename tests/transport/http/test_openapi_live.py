@@ -1,7 +1,7 @@
-"""A live daemon against its own API document: drawn requests, right and wrong ones.
+"""Tests a live daemon against its OpenAPI document with generated valid and invalid requests.
 
-What is asked: no defect (status 500), only statuses and bodies that the document declares, wrong
-requests refused, right ones not refused for their syntax, nothing without a token.
+The daemon must not return status 500, must return only declared statuses and bodies, must reject
+invalid requests, must not reject valid requests for their syntax, and must require a token.
 """
 
 from __future__ import annotations
@@ -24,71 +24,73 @@ from tests.support.programs.daemon import DaemonProcess, scratch_directory
 pytestmark = pytest.mark.slow
 
 WAITING_SECONDS, OTHER_SECONDS = "0.2", "300"
-"""Deadline of calls that wait for what never comes, and of those that end by themselves."""
-DRAWS = 12
+"""The deadlines of calls that would wait forever, and of all other calls."""
+EXAMPLES = 12
 NO_LINE = {"error": {"code": "internal", "message": "", "field": "", "retry_after": None}}
-"""Stands for a stream without a line, which has nothing to judge."""
-LEGITIMATE = {
+"""A placeholder for an empty stream, which has no line to validate."""
+EXPECTED_5XX = {
     "WaitVm": "deadline_exceeded",
     "ReadVmConsole": "deadline_exceeded",
     "WatchImageTransfers": "deadline_exceeded",
-    "UploadVmImage": "resource_exhausted",  # a declared size that no disk holds
+    "UploadVmImage": "resource_exhausted",  # a declared size that exceeds any disk
 }
 
 
-DIALLING = (
+OUTBOUND_METHODS = (
     "VmImageService/FetchVmImage",
     "NodeService/EnterCluster",
     "ClusterService/JoinCluster",
     "MemberService/LocateMember",
 )
-"""By these a daemon calls an address of the request, and one that is drawn may be somebody's."""
+"""Methods that connect to an address in the request, which could be a real host if generated."""
 
 
 def document() -> dict:
-    """The document without its header parameters: each call here brings its own timeout.
+    """Return the document, adapted for Schemathesis.
 
-    And without upgrades: whoever draws requests does not speak WebSocket. What the document says
-    of a text's content and of a stream's lines stands where the drawer looks for it; and `null`,
-    which is no body, is not drawn as a wrong one.
+    Header parameters are removed because each call sets its own timeout, and upgrades are removed
+    because Schemathesis does not support WebSocket. The schemas of JSON parameters and of stream
+    lines move to where Schemathesis looks for them. `filter_case` drops `null`, which the daemon
+    treats as an absent body and not as an invalid one.
     """
-    whole = openapi.document()
-    for method in DIALLING:
-        del whole["paths"][f"/v1/{method}"]
+    adapted = openapi.document()
+    for method in OUTBOUND_METHODS:
+        del adapted["paths"][f"/v1/{method}"]
     upgrades = [
         path
-        for path, operations in whole["paths"].items()
+        for path, operations in adapted["paths"].items()
         if any("101" in operation["responses"] for operation in operations.values())
     ]
     assert len(upgrades) == sum(method.kind is Kind.BIDIRECTIONAL for method in METHODS)
     for path in upgrades:
-        del whole["paths"][path]
-    for path in whole["paths"].values():
+        del adapted["paths"][path]
+    for path in adapted["paths"].values():
         for operation in path.values():
             declared = operation.get("parameters", [])
-            operation["parameters"] = [one for one in declared if "$ref" not in one]
-            for one in operation["parameters"]:
-                text = one.pop("schema")
-                one["content"] = {text["contentMediaType"]: {"schema": text["contentSchema"]}}
+            operation["parameters"] = [entry for entry in declared if "$ref" not in entry]
+            for entry in operation["parameters"]:
+                text = entry.pop("schema")
+                entry["content"] = {text["contentMediaType"]: {"schema": text["contentSchema"]}}
             content = operation["responses"]["200"]["content"]
             if lines := content.get("application/x-ndjson"):
                 lines["schema"] = lines.pop("x-blixard-line")
                 del content["application/octet-stream"]
-    set_long_limits_apart(whole)
-    return whole
+    separate_long_limits(adapted)
+    return adapted
 
 
-def set_long_limits_apart(part: object) -> None:
-    """The drawer folds a length into the pattern beside it. For 64 KiB that takes half a second to
-    compile, hundreds of times over.
+def separate_long_limits(part: object) -> None:
+    """Keep Schemathesis from merging a large maxLength into the adjacent pattern.
+
+    For 64 KiB, the merged pattern takes half a second to compile, hundreds of times per run.
     """
     if isinstance(part, dict):
         if "pattern" in part and part.get("maxLength", 0) > 255:
             part["allOf"] = [{"pattern": part.pop("pattern")}]
         part = list(part.values())
     if isinstance(part, list):
-        for one in part:
-            set_long_limits_apart(one)
+        for entry in part:
+            separate_long_limits(entry)
 
 
 schema = schemathesis.openapi.from_dict(document())
@@ -112,13 +114,13 @@ CHECKS = [
 
 @schemathesis.deserializer("application/x-ndjson")
 def last_line(ctx, response) -> object:
-    """The schema is a line's: every line must be JSON; the last is the one that may be an error."""
+    """Parse every line as JSON, and return the last line, which is the only possible error."""
     lines = [json.loads(line) for line in response.content.splitlines()]
     return lines[-1] if lines else NO_LINE
 
 
 class Live:
-    """A daemon with a token for everything, and a connection to it."""
+    """A daemon, an admin token and an HTTP session."""
 
     def __init__(self, daemon: DaemonProcess) -> None:
         with Client(daemon.endpoint) as client:
@@ -128,8 +130,8 @@ class Live:
         self.token = token
 
     def headers(self, method: str) -> dict[str, str]:
-        """Of a call of that method."""
-        waits = LEGITIMATE.get(method) == "deadline_exceeded"
+        """Return the headers for a call of `method`."""
+        waits = EXPECTED_5XX.get(method) == "deadline_exceeded"
         return {
             "Authorization": f"Bearer {self.token}",
             "Blixard-Timeout": WAITING_SECONDS if waits else OTHER_SECONDS,
@@ -149,27 +151,27 @@ def live() -> Iterator[Live]:
             daemon.close()
 
 
-def no_defect(ctx, response, case) -> None:
-    """5xx only where the daemon says what is the matter, and never for a defect of its own."""
+def no_internal_error(ctx, response, case) -> None:
+    """Allow a 5xx status only for the errors in EXPECTED_5XX, and never for an internal error."""
     if response.status_code >= 500:
         code = response.json()["error"]["code"]
         method = case.path.rpartition("/")[2]
-        assert code == LEGITIMATE.get(method), response.text
+        assert code == EXPECTED_5XX.get(method), response.text
 
 
 @schema.parametrize()
 @settings(
-    max_examples=DRAWS,
+    max_examples=EXAMPLES,
     deadline=None,
     derandomize=True,
     phases=[Phase.explicit, Phase.generate],
     suppress_health_check=list(HealthCheck),
 )
-def test_daemon_does_what_the_document_says(case, live: Live) -> None:
+def test_daemon_conforms_to_the_document(case, live: Live) -> None:
     case.call_and_validate(
         base_url=f"https://localhost:{live.daemon.https_endpoint.rpartition(':')[2]}",
         session=live.session,
         verify=live.daemon.ca_file,
         headers=live.headers(case.path.rpartition("/")[2]),
-        checks=[*CHECKS, no_defect],
+        checks=[*CHECKS, no_internal_error],
     )

@@ -1,4 +1,4 @@
-"""What the document says of request fields is what validation does: at each edge, and beyond."""
+"""The document's constraints on request fields match the daemon's validation at each boundary."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from blixard.transport.http.openapi_rules import RULES
 COMPONENTS = openapi.document()["components"]
 CLASSES = {method.request.__name__: method.request for method in METHODS}
 SHA = "ab" * 32
-GOOD: dict[str, Any] = {
+VALID_VALUES: dict[str, Any] = {
     "name": "a",
     "vm_name": "a",
     "host_is_off": True,
@@ -50,9 +50,9 @@ GOOD: dict[str, Any] = {
     "enrolment_token": mint(bytes, SHA)[0],
     "update_mask": ["versions"],
 }
-"""What may stand in a field that is required."""
-ALSO: dict[str, dict[str, Any]] = {
-    "CreateVmRequest": {"spec": {**GOOD["spec"], "image": "d"}},
+"""A valid value for each required field."""
+EXTRA_FIELDS: dict[str, dict[str, Any]] = {
+    "CreateVmRequest": {"spec": {**VALID_VALUES["spec"], "image": "d"}},
     "SetPlacementRulesRequest": {"update_mask": ["strategy"]},
     "ApplyVmImageRequest": {"sha256": SHA, "placing": {}},
     "SetBackupScheduleRequest": {"spec": {"name": "a"}},
@@ -68,13 +68,13 @@ ALSO: dict[str, dict[str, Any]] = {
     "ListImageTransfersRequest": {"name": "a"},
     "WatchImageTransfersRequest": {"name": "a"},
 }
-"""What else a request needs, by itself or by what other fields say."""
-RIGHT = {
-    cls.__name__: {name: GOOD[name] for name, rule in rules.items() if rule.required}
-    | ALSO.get(cls.__name__, {})
+"""Further fields that a request needs, either always or because of its other fields."""
+VALID_REQUESTS = {
+    cls.__name__: {name: VALID_VALUES[name] for name, rule in rules.items() if rule.required}
+    | EXTRA_FIELDS.get(cls.__name__, {})
     for cls, rules in REQUEST_RULES.items()
 }
-WITHIN = {
+PARENT_FIELDS = {
     "VmSpec": ("CreateVmRequest", "spec"),
     "Placing": ("ApplyVmImageRequest", "placing"),
     "ImageRules": ("SetImageRulesRequest", "rules"),
@@ -83,15 +83,15 @@ WITHIN = {
     "Amounts": ("SetTenantQuotaRequest", "limits"),
     "BackupAmounts": ("SetTenantQuotaRequest", "backup_limits"),
 }
-"""Where in a request another value is."""
-ODD = (
+"""The request and field that contain each nested type."""
+UNUSUAL_STRINGS = (
     *("", "a", "A", "-a", "a.b", "a_b", "ä", "a b", "a\tb", "a\0", "sha256", "shared", "none"),
     *("a" * 63, "a" * 64, "/", "/a", "/a/", "/a/..", "a:1", "sha256:00", f"sha256:{SHA}", SHA),
     *("0123456789ab", "*", "k=v", "=v", "host:1", "[::1]:2", "https://h/a", "HTTPS://h/a"),
 )
 
 
-def accepted(cls: str, fields: dict[str, Any]) -> bool:
+def passes_validation(cls: str, fields: dict[str, Any]) -> bool:
     try:
         validate_request(msgspec.convert(fields, CLASSES[cls]))
     except BlixardError:
@@ -99,14 +99,14 @@ def accepted(cls: str, fields: dict[str, Any]) -> bool:
     return True
 
 
-def described(cls: str, fields: dict[str, Any]) -> bool:
-    """Whether the document has room for a request."""
+def passes_schema(cls: str, fields: dict[str, Any]) -> bool:
+    """Return whether the document's schema accepts the request."""
     root = {"$ref": f"#/components/schemas/{cls}", "components": COMPONENTS}
     return Draft202012Validator(root).is_valid(fields)
 
 
 def request(name: str, field: str, value: Any) -> tuple[str, dict[str, Any]]:
-    """A request that is right but for one field of itself, or of a value in it."""
+    """Return an otherwise valid request in which one field, possibly nested, has `value`."""
     if name == "DiskSpec":
         return request("VmSpec", "disks", [{"volume": "a", field: value}])
     if name == "NicSpec":
@@ -119,34 +119,34 @@ def request(name: str, field: str, value: Any) -> tuple[str, dict[str, Any]]:
         return request("BackupScheduleSpec", "keep", {field: value})
     if name == "Protect":
         return request("VmSpec", "protect", {field: value})
-    cls, path = WITHIN.get(name, (name, ""))
-    right = RIGHT[cls]
+    cls, path = PARENT_FIELDS.get(name, (name, ""))
+    valid = VALID_REQUESTS[cls]
     if path:
-        field, value = path, {**right.get(path, {}), field: value}
-    return cls, {**right, field: value}
+        field, value = path, {**valid.get(path, {}), field: value}
+    return cls, {**valid, field: value}
 
 
 def edges() -> list[tuple[str, str, Any, Any]]:
-    """(class, field, at the edge, beyond) of every limit that is a number."""
+    """Return (class, field, boundary value, value beyond it) for every numeric limit."""
     found = []
     for (name, field), rule in RULES.items():
-        words = rule.keywords
-        if "maximum" in words:
-            found.append((name, field, words["maximum"], words["maximum"] + 1))
-        if "maxLength" in words and field not in {"stdin", "url"}:
+        keywords = rule.keywords
+        if "maximum" in keywords:
+            found.append((name, field, keywords["maximum"], keywords["maximum"] + 1))
+        if "maxLength" in keywords and field not in {"stdin", "url"}:
             start = "/" if field == "path" else "x"
             found.append(
-                (name, field, start * words["maxLength"], start * (words["maxLength"] + 1))
+                (name, field, start * keywords["maxLength"], start * (keywords["maxLength"] + 1))
             )
             if field == "path":
                 found[-1] = (name, field, *(f"/{value[1:-1]}x" for value in found[-1][2:]))
-        if "maxProperties" in words:
-            most = words["maxProperties"]
-            maps = [{f"k{i}": "v" for i in range(size)} for size in (most, most + 1)]
+        if "maxProperties" in keywords:
+            limit = keywords["maxProperties"]
+            maps = [{f"k{i}": "v" for i in range(size)} for size in (limit, limit + 1)]
             found.append((name, field, *maps))
-            most = words["additionalProperties"]["maxLength"]
-            found.append((name, field, {"k": "v" * most}, {"k": "v" * (most + 1)}))
-        for arm in words.get("anyOf", []):
+            limit = keywords["additionalProperties"]["maxLength"]
+            found.append((name, field, {"k": "v" * limit}, {"k": "v" * (limit + 1)}))
+        for arm in keywords.get("anyOf", []):
             if "maximum" in arm:
                 found.append((name, field, arm["maximum"], arm["maximum"] + 1))
     return found
@@ -158,45 +158,50 @@ EDGES = edges()
 @pytest.mark.parametrize(
     ("name", "field", "edge", "beyond"), EDGES, ids=lambda value: str(value)[:20]
 )
-def test_edges(name: str, field: str, edge: Any, beyond: Any) -> None:
-    for value, right in ((edge, True), (beyond, False)):
-        asked = request(name, field, value)
-        assert (accepted(*asked), described(*asked)) == (right, right)
+def test_document_and_validation_agree_at_each_boundary(
+    name: str, field: str, edge: Any, beyond: Any
+) -> None:
+    for value, valid in ((edge, True), (beyond, False)):
+        candidate = request(name, field, value)
+        assert (passes_validation(*candidate), passes_schema(*candidate)) == (valid, valid)
 
 
-def test_a_range_with_a_gap_says_so_in_words() -> None:
+def test_range_with_a_gap_is_explained_in_the_description() -> None:
     least, too_little = (request("VmSpec", "memory_mib", value) for value in (32, 31))
-    assert (accepted(*least), accepted(*too_little)) == (True, False)
-    said = COMPONENTS["schemas"]["VmSpecInput"]["properties"]["memory_mib"]["description"]
-    assert said.endswith(" 0, or 32 to 16777216.")
+    assert (passes_validation(*least), passes_validation(*too_little)) == (True, False)
+    description = COMPONENTS["schemas"]["VmSpecInput"]["properties"]["memory_mib"]["description"]
+    assert description.endswith(" 0, or 32 to 16777216.")
 
 
-def test_an_offset_ends_where_its_format_does() -> None:
-    for value, right in ((2**63 - 1, True), (2**63, False)):
-        assert accepted(*request("ListAuditEventsRequest", "from_index", value)) == right
+def test_offset_is_limited_to_int64() -> None:
+    for value, valid in ((2**63 - 1, True), (2**63, False)):
+        assert passes_validation(*request("ListAuditEventsRequest", "from_index", value)) == valid
 
 
-def test_every_kind_of_limit_was_tried() -> None:
+def test_boundary_cases_are_collected() -> None:
     assert len(EDGES) > 50
 
 
-@pytest.mark.parametrize("name", RIGHT)
-def test_what_is_required_is_missed(name: str) -> None:
-    assert accepted(name, RIGHT[name])
-    assert described(name, RIGHT[name])
+@pytest.mark.parametrize("name", VALID_REQUESTS)
+def test_missing_required_field_is_rejected_by_both(name: str) -> None:
+    assert passes_validation(name, VALID_REQUESTS[name])
+    assert passes_schema(name, VALID_REQUESTS[name])
     for field, rule in REQUEST_RULES[CLASSES[name]].items():
         if rule.required:
-            left = {k: v for k, v in RIGHT[name].items() if k != field}
-            assert (accepted(name, left), described(name, left)) == (False, False), field
+            remaining = {k: v for k, v in VALID_REQUESTS[name].items() if k != field}
+            assert (passes_validation(name, remaining), passes_schema(name, remaining)) == (
+                False,
+                False,
+            ), field
 
 
-def test_whose_a_thing_is_to_be_has_a_rule_everywhere() -> None:
+def test_every_tenant_field_has_a_rule() -> None:
     owned = {cls for cls in CLASSES.values() if "tenant" in cls.__struct_fields__}
     assert owned == {cls for cls, rules in REQUEST_RULES.items() if "tenant" in rules}
 
 
-def texts() -> list[tuple[str, str, bool]]:
-    """(class, field, whether it is a list) of every text that has a rule."""
+def string_fields() -> list[tuple[str, str, bool]]:
+    """Return (class, field, whether it is a list) for every string field that has a rule."""
     values = (
         *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, Protect),
         *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, Retention),
@@ -211,8 +216,10 @@ def texts() -> list[tuple[str, str, bool]]:
     ]
 
 
-@pytest.mark.parametrize(("name", "field", "many"), texts())
-def test_the_document_has_room_for_whatever_is_accepted(name: str, field: str, many: bool) -> None:
-    for text in ODD:
-        asked = request(name, field, [text] if many else text)
-        assert described(*asked) or not accepted(*asked), text
+@pytest.mark.parametrize(("name", "field", "is_list"), string_fields())
+def test_document_allows_every_string_that_validation_accepts(
+    name: str, field: str, is_list: bool
+) -> None:
+    for text in UNUSUAL_STRINGS:
+        candidate = request(name, field, [text] if is_list else text)
+        assert passes_schema(*candidate) or not passes_validation(*candidate), text

@@ -11,7 +11,7 @@ import pytest
 
 from blixard.model import requests as r
 from blixard.model.base import Value
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.schema.methods import METHODS, Kind, method
 from blixard.services.base.call import Call
 from blixard.transport.status import GRPC_STATUS, HTTP_STATUS
@@ -24,20 +24,20 @@ CONSOLE = method("VmService", "ReadVmConsole")
 DOCS = Path(__file__).parents[3] / "docs/reference/api.md"
 
 
-def test_status_tables_are_those_of_the_docs() -> None:
+def test_status_tables_match_the_docs() -> None:
     rows = re.findall(r"^\| `(\w+)` \| (\d+) \| (\w+) \|$", DOCS.read_text(), re.MULTILINE)
     assert {Code(code): int(status) for code, status, _ in rows} == HTTP_STATUS
     assert {Code(code): status for code, _, status in rows} == GRPC_STATUS
     assert set(HTTP_STATUS) == set(Code)
 
 
-def test_no_stream_item_can_be_taken_for_an_error() -> None:
+def test_no_stream_item_can_be_mistaken_for_an_error() -> None:
     for row in METHODS:
         if row.kind is Kind.SERVER_STREAM:
             assert row.reply.__struct_fields__[0] != "error"
 
 
-async def test_reply_carries_every_field_and_enums_are_words(
+async def test_reply_carries_every_field_and_enums_are_strings(
     raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     got = await raw.exchange("POST", CREATE, b'{"spec":{"vcpus":2},"power":"running"}')
@@ -62,19 +62,22 @@ async def test_reply_carries_every_field_and_enums_are_words(
         (b'{"spec": {"vcpus": 2, "labels": {"vcpus": "a:b", "c": "\\u003A"}}}', ""),
     ],
 )
-async def test_a_key_with_two_values_is_named_and_the_last_one_counts(
+async def test_duplicate_key_causes_a_warning_and_the_last_value_is_used(
     body: bytes, key: str, raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     got = await raw.exchange("POST", CREATE, body)
-    said = [f'the body gives "{key}" twice: the last value counts'] if key else []
-    assert got.status == 200 and [one for one in got.json["warnings"] if "twice" in one] == said
-    assert got.headers.get("blixard-warning", "") == "".join(said)
+    expected = [f'the body contains the key "{key}" twice: the last value is used'] if key else []
+    assert (
+        got.status == 200
+        and [warning for warning in got.json["warnings"] if "twice" in warning] == expected
+    )
+    assert got.headers.get("blixard-warning", "") == "".join(expected)
     (call,) = dispatcher.calls
     assert isinstance(call.request, r.CreateVmRequest) and call.request.spec.vcpus == 2
 
 
 @pytest.mark.parametrize("path", ["/v1/VmService/GetVmStatus", f"/v1/{CONSOLE.key}"])
-async def test_such_a_key_is_named_in_a_header_of_a_stream_too(
+async def test_duplicate_key_warning_is_in_a_header_for_streams_too(
     path: str, raw: RawConnection
 ) -> None:
     got = await raw.exchange("POST", path, b'{"name": "a", "name": "b"}')
@@ -89,7 +92,9 @@ async def test_absent_body_is_an_empty_object(
     assert dispatcher.calls[0].request == r.ListVmsRequest()
 
 
-async def test_request_headers(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+async def test_request_id_and_timeout_headers_reach_the_call(
+    raw: RawConnection, dispatcher: ScriptedDispatcher
+) -> None:
     await raw.exchange("POST", LIST, b"{}", "Blixard-Request-Id: 0190-x", "Blixard-Timeout: 12.5")
     (call,) = dispatcher.calls
     assert call.request_id == "0190-x"
@@ -97,7 +102,9 @@ async def test_request_headers(raw: RawConnection, dispatcher: ScriptedDispatche
 
 
 @pytest.mark.parametrize("text", ["soon", "-1", "nan", "inf", ""])
-async def test_bad_timeout(text: str, raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+async def test_invalid_timeout_header_is_rejected(
+    text: str, raw: RawConnection, dispatcher: ScriptedDispatcher
+) -> None:
     got = await raw.exchange("POST", LIST, b"{}", f"Blixard-Timeout: {text}")
     assert (got.status, got.error["field"]) == (400, "Blixard-Timeout")
     assert dispatcher.calls == []
@@ -138,7 +145,7 @@ async def test_bad_timeout(text: str, raw: RawConnection, dispatcher: ScriptedDi
         (CREATE, '{"x":' + "[" * 100_000, "x", "unknown field"),
     ],
 )
-async def test_wrong_fields_are_named(
+async def test_invalid_fields_are_named(
     target: str,
     body: str,
     field: str,
@@ -156,7 +163,7 @@ async def test_wrong_fields_are_named(
     assert (await raw.exchange("POST", LIST)).status == 200
 
 
-async def test_body_that_is_not_utf_8(raw: RawConnection) -> None:
+async def test_body_that_is_not_utf_8_is_rejected(raw: RawConnection) -> None:
     got = await raw.exchange("POST", CREATE, b'{"spec":{"name":"\xff"}}')
     assert (got.status, got.error["message"]) == (
         400,
@@ -173,17 +180,17 @@ async def test_encoded_bodies_are_refused(
 
 
 @pytest.mark.parametrize("verb", ["GET", "PUT", "DELETE", "PATCH"])
-async def test_methods_want_post(
+async def test_methods_require_post(
     verb: str, raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     got = await raw.exchange(verb, LIST)
     assert (got.status, got.headers["allow"]) == (405, "POST")
-    assert "called with POST" in got.error["message"]
+    assert "requires the HTTP method POST" in got.error["message"]
     assert dispatcher.calls == []
 
 
 @pytest.mark.parametrize(
-    ("target", "said"),
+    ("target", "expected"),
     [
         ("/", "/v1/<Service>/<Method>"),
         ("/v2/VmService/ListVms", "/health, /ready, /metrics"),
@@ -192,19 +199,23 @@ async def test_methods_want_post(
         ("/v1/Nope/ListVms", "TokenService"),
     ],
 )
-async def test_unknown_paths_name_what_there_is(target: str, said: str, raw: RawConnection) -> None:
+async def test_unknown_path_error_lists_the_known_names(
+    target: str, expected: str, raw: RawConnection
+) -> None:
     got = await raw.exchange("POST", target, b"{}")
     assert (got.status, got.error["code"]) == (404, "not_found")
-    assert said in got.error["message"]
+    assert expected in got.error["message"]
 
 
-async def test_unknown_paths_are_counted_as_one(raw: RawConnection, observed) -> None:
+async def test_unknown_paths_share_one_metric_label(raw: RawConnection, observed) -> None:
     for path in ("/a", "/b", "/v1/VmService/X"):
         await raw.exchange("POST", path)
     assert observed == [("unknown", "not_found")] * 3
 
 
-async def test_error_object(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+async def test_error_body_has_the_documented_fields(
+    raw: RawConnection, dispatcher: ScriptedDispatcher
+) -> None:
     async def fail(call: Call) -> Value:
         raise BlixardError(Code.UNAVAILABLE, "no leader", field="name", retry_after=1.2)
 
@@ -218,11 +229,39 @@ async def test_error_object(raw: RawConnection, dispatcher: ScriptedDispatcher) 
             "retry_after": 1.2,
         }
     }
-    # RFC 9110 knows whole seconds: never earlier than asked.
+    # RFC 9110 allows only whole seconds, so the delay is rounded up.
     assert (got.status, got.headers["retry-after"]) == (503, "2")
 
 
-async def test_ndjson_framing(raw: RawConnection, dispatcher: ScriptedDispatcher) -> None:
+@pytest.mark.parametrize(
+    ("reason", "expected"), [("", {}), (Reason.VM_MIGRATING, {"reason": "vm_migrating"})]
+)
+async def test_reason_is_in_the_json_body_only_when_it_is_set(
+    reason: str, expected: dict[str, str], raw: RawConnection, dispatcher: ScriptedDispatcher
+) -> None:
+    error = BlixardError(Code.FAILED_PRECONDITION, "busy", reason=reason)
+    body = {"code": "failed_precondition", "message": "busy", "field": "", "retry_after": None}
+
+    async def fail(call: Call) -> Value:
+        raise error
+
+    async def fail_in_mid_stream(call: Call) -> AsyncIterator[Value]:
+        yield r.ConsoleChunk(data=b"x")
+        raise error
+
+    dispatcher.on_unary(method("VmService", "ListVms"), fail)
+    dispatcher.on_stream(CONSOLE, fail_in_mid_stream)
+    assert (await raw.exchange("POST", LIST)).error == body | expected
+
+    raw.request("POST", f"/v1/{CONSOLE.key}", b"{}")
+    await raw.read_head()
+    await raw.read_chunk()
+    assert json.loads(await raw.read_chunk()) == {"error": body | expected}
+
+
+async def test_stream_is_framed_as_ndjson(
+    raw: RawConnection, dispatcher: ScriptedDispatcher
+) -> None:
     async def lines(call: Call) -> AsyncIterator[Value]:
         yield r.ConsoleChunk(data=b"a\nb")
         yield r.ConsoleChunk(data=b"")
@@ -232,7 +271,7 @@ async def test_ndjson_framing(raw: RawConnection, dispatcher: ScriptedDispatcher
     raw.request("POST", "/v1/VmService/ReadVmConsole", b'{"name":"x"}')
     status, headers = await raw.read_head()
     assert (status, headers["content-type"]) == (200, "application/x-ndjson")
-    # One line a chunk: an item leaves when it is written.
+    # Each line is its own chunk, so an item is sent as soon as it is written.
     assert await raw.read_chunk() == b'{"data":"YQpi","moved_to":"","next_byte":0}\n'
     assert await raw.read_chunk() == b'{"data":"","moved_to":"","next_byte":0}\n'
     last = await raw.read_chunk()
@@ -242,7 +281,7 @@ async def test_ndjson_framing(raw: RawConnection, dispatcher: ScriptedDispatcher
     assert (await raw.exchange("POST", LIST)).status == 200
 
 
-async def test_stream_that_fails_first_has_a_status(
+async def test_error_before_the_first_item_sets_the_http_status(
     raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
     async def lines(call: Call) -> AsyncIterator[Value]:
@@ -254,7 +293,9 @@ async def test_stream_that_fails_first_has_a_status(
     assert (got.status, got.error["message"]) == (404, "no such VM")
 
 
-async def test_pages(raw: RawConnection, dispatcher: ScriptedDispatcher, observed) -> None:
+async def test_health_ready_and_metrics_endpoints(
+    raw: RawConnection, dispatcher: ScriptedDispatcher, observed
+) -> None:
     assert (await raw.exchange("GET", "/health")).json == {"status": "alive"}
     assert (await raw.exchange("GET", "/ready")).json == {"status": "ready"}
     metrics = await raw.exchange("GET", "/metrics")
@@ -270,7 +311,7 @@ async def test_pages(raw: RawConnection, dispatcher: ScriptedDispatcher, observe
     assert dispatcher.calls == []
 
 
-async def test_connections_are_kept(raw: RawConnection) -> None:
+async def test_connections_are_kept_alive(raw: RawConnection) -> None:
     for _ in range(3):
         assert (await raw.exchange("POST", LIST, b"{}")).status == 200
     got = await raw.exchange("POST", LIST, b"{}", "Connection: close")

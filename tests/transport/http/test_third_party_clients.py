@@ -1,4 +1,4 @@
-"""What other people's programs meet over HTTPS, at a whole node in this process."""
+"""Third-party HTTPS clients against a complete in-process node."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Site:
     session: aiohttp.ClientSession
 
     async def token(self, role: Role) -> dict[str, str]:
-        """The header of a new token."""
+        """Create a token, and return its Authorization header."""
         key = f"{list(Role).index(role):012x}"
         digest = hashlib.sha256(SECRET.encode()).hexdigest()
         request = r.CreateTokenRequest(id=key, name=role.value, role=role, secret_sha256=digest)
@@ -61,8 +61,8 @@ class Site:
         assert "ticket" in reply, reply
         return reply["ticket"]
 
-    def browse(self, *protocols: str, method: str = CONSOLE, name: str = "web1") -> Any:
-        """A WebSocket as a page opens it."""
+    def open_websocket(self, *protocols: str, method: str = CONSOLE, name: str = "web1") -> Any:
+        """Open a WebSocket the way a browser does."""
         return self.session.ws_connect(
             f"/v1/{method}",
             params={"request": json.dumps({"name": name})},
@@ -70,9 +70,9 @@ class Site:
             origin="https://panel.example",
         )
 
-    async def refused(self, *protocols: str, **where: str) -> bool:
+    async def is_rejected(self, *protocols: str, **where: str) -> bool:
         with pytest.raises(aiohttp.WSServerHandshakeError) as caught:
-            await self.browse(*protocols, **where)
+            await self.open_websocket(*protocols, **where)
         return caught.value.status == 401
 
 
@@ -91,34 +91,34 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
     await node.stop()
 
 
-async def running(node: InProcessNode) -> None:
+async def start_vm(node: InProcessNode) -> None:
     await node.upload(DISK)
     await node.apply("web1", image="tiny", state=DesiredState.STARTED)
     await node.wait("web1", WaitCondition.RUNNING)
 
 
-async def test_a_form_is_no_image(site: Site) -> None:
+async def test_form_data_is_rejected_as_an_image(site: Site) -> None:
     admin, params = await site.token(Role.ADMIN), {"request": '{"name":"a","version":"1"}'}
     form = aiohttp.FormData()
     form.add_field("file", DISK, filename="disk.raw")
     mangled = DISK.replace(b"\n\0", b"")
-    for data, headers, said in ((form, {}, "multipart/form-data"), (mangled, FORM, "curl -d")):
+    for data, headers, expected in ((form, {}, "multipart/form-data"), (mangled, FORM, "curl -d")):
         status, reply = await site.post(UPLOAD, params=params, data=data, headers=admin | headers)
         assert (status, reply["error"]["field"]) == (400, "Content-Type")
-        assert said in reply["error"]["message"]
+        assert expected in reply["error"]["message"]
     assert (len(site.node.state.images), await site.node.images.list()) == (0, ())
-    # As curl --data-binary sends it.
+    # curl --data-binary sends this content type.
     _, reply = await site.post(UPLOAD, params=params, data=DISK, headers=admin | FORM)
     assert reply["image"]["sha256"] == hashlib.sha256(DISK).hexdigest()
 
 
-async def test_null_is_no_body(site: Site) -> None:
+async def test_null_body_is_treated_as_absent(site: Site) -> None:
     viewer = await site.token(Role.VIEWER)
     status, reply = await site.post("/v1/VmService/ListVms", data=b"null\n", headers=viewer)
     assert (status, reply["vms"]) == (200, [])
 
 
-async def test_too_many_calls_are_429_and_watching_goes_on(site: Site) -> None:
+async def test_rate_limit_returns_429_and_exempts_monitoring_endpoints(site: Site) -> None:
     viewer = await site.token(Role.VIEWER)
     while (reply := await site.session.post("/v1/VmService/ListVms", headers=viewer)).ok:
         await reply.read()
@@ -131,10 +131,10 @@ async def test_too_many_calls_are_429_and_watching_goes_on(site: Site) -> None:
             assert reply.status == 401
 
 
-async def test_long_replies_come_in_gzip_for_who_takes_it(site: Site) -> None:
+async def test_large_replies_are_gzipped_if_the_client_accepts_it(site: Site) -> None:
     viewer, seen = await site.token(Role.VIEWER), []
-    for page, taken in (("/metrics", "br, gzip"), ("/metrics", "identity"), ("/health", "gzip")):
-        async with site.session.get(page, headers=viewer | {"Accept-Encoding": taken}) as reply:
+    for page, accepted in (("/metrics", "br, gzip"), ("/metrics", "identity"), ("/health", "gzip")):
+        async with site.session.get(page, headers=viewer | {"Accept-Encoding": accepted}) as reply:
             shorter = reply.content_length < len(await reply.read())
             seen.append((reply.headers.get("Content-Encoding"), shorter, reply.headers.get("Vary")))
     vary = "Accept-Encoding"
@@ -143,13 +143,15 @@ async def test_long_replies_come_in_gzip_for_who_takes_it(site: Site) -> None:
     assert [accepts_gzip(offer) for offer in offers] == [True] * 3 + [False] * 4
 
 
-async def test_the_audit_log_has_the_address_that_a_proxy_tells(site: Site) -> None:
+async def test_audit_log_records_the_address_from_a_trusted_proxy(site: Site) -> None:
     for role, address in ((Role.ADMIN, "192.0.2.1"), (Role.VIEWER, "192.0.2.2")):
         headers = await site.token(role) | {"X-Forwarded-For": f"203.0.113.9, {address}"}
         volume = {"name": "data", "size_mib": 1}
         await site.post("/v1/VolumeService/CreateVolume", json=volume, headers=headers)
     request = r.ListAuditEventsRequest(method="CreateVolume")
-    events = [one.event async for one in site.node.stream("AuditService/ListAuditEvents", request)]
+    events = [
+        entry.event async for entry in site.node.stream("AuditService/ListAuditEvents", request)
+    ]
     assert {(event.code, event.address) for event in events} == {
         ("ok", "192.0.2.1"),
         ("permission_denied", "192.0.2.2"),
@@ -166,21 +168,21 @@ async def test_no_address_is_recorded_until_all_members_can_read_it(
     call = node._call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="a", size_mib=1))
     await node.pipeline.unary(replace(call, address="192.0.2.1"))
     await node.stop()
-    kept = b"".join(path.read_bytes() for path in (tmp_path / "audit").iterdir())
-    assert b"volume/a" in kept and b"address" not in kept
+    recorded = b"".join(path.read_bytes() for path in (tmp_path / "audit").iterdir())
+    assert b"volume/a" in recorded and b"address" not in recorded
 
 
-async def test_a_browser_types_by_a_ticket_until_its_token_is_revoked(site: Site) -> None:
-    await running(site.node)
+async def test_browser_console_works_with_a_ticket_until_the_token_is_revoked(site: Site) -> None:
+    await start_vm(site.node)
     ticket = await site.ticket(await site.token(Role.OPERATOR))
     assert ticket[8:] not in redact_text(f"offered {ticket}")
     sessions = site.node.pipeline.sessions.watch_revocations(site.node.node.consensus.watch)
-    async with asyncio.TaskGroup() as tasks, site.browse("blixard", ticket) as ws:
+    async with asyncio.TaskGroup() as tasks, site.open_websocket("blixard", ticket) as ws:
         following = tasks.create_task(sessions)
         assert ws.protocol == "blixard"
         await ws.send_json({"data": "eA=="})
         assert (await ws.receive_json())["data"]
-        assert await site.refused("blixard", ticket)
+        assert await site.is_rejected("blixard", ticket)
         (record,) = site.node.state.tokens.values()
         await site.node.call("TokenService/RevokeToken", r.RevokeTokenRequest(id=record.id))
         while "error" not in (message := await ws.receive_json()):
@@ -189,34 +191,38 @@ async def test_a_browser_types_by_a_ticket_until_its_token_is_revoked(site: Site
         following.cancel()
 
 
-async def test_a_ticket_is_good_for_one_thing_for_a_short_time(
+async def test_ticket_is_limited_to_one_method_one_vm_and_a_short_time(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
-    await running(site.node)
+    await start_vm(site.node)
     ticket = await site.ticket(await site.token(Role.OPERATOR))
     changed = ticket[:60] + ("A" if ticket[60] != "A" else "B") + ticket[61:]
-    assert await site.refused("blixard", ticket, name="web2")
-    assert await site.refused("blixard", ticket, method="VmService/OpenVmDisplay")
-    assert await site.refused("blixard", ticket, method="VmService/ListVms")
-    assert await site.refused("blixard", changed)
-    assert await site.refused("blixard", "blxt_")
-    assert await site.refused(ticket)
+    assert await site.is_rejected("blixard", ticket, name="web2")
+    assert await site.is_rejected("blixard", ticket, method="VmService/OpenVmDisplay")
+    assert await site.is_rejected("blixard", ticket, method="VmService/ListVms")
+    assert await site.is_rejected("blixard", changed)
+    assert await site.is_rejected("blixard", "blxt_")
+    assert await site.is_rejected(ticket)
     bearer = {"Authorization": f"Bearer {ticket}"}
     assert (await site.post("/v1/VmService/ListVms", headers=bearer))[0] == 401
-    async with site.browse("blixard", await site.ticket(await site.token(Role.VIEWER))) as ws:
+    async with site.open_websocket(
+        "blixard", await site.ticket(await site.token(Role.VIEWER))
+    ) as ws:
         assert (await ws.receive_json())["error"]["code"] == "permission_denied"
     site.node.clock_offset_ms = 30_000
-    assert await site.refused("blixard", ticket)
+    assert await site.is_rejected("blixard", ticket)
     assert ticket not in caplog.text
-    with pytest.raises(BlixardError, match="stands for a token"):
+    with pytest.raises(BlixardError, match="a ticket is a substitute for a token"):
         site.node.pipeline.issue_ticket(site.node.pipeline.unix_principal(0), CONSOLE, "web1")
 
 
-async def test_metrics_tell_this_node_from_the_cluster(site: Site) -> None:
-    await running(site.node)
+async def test_metrics_distinguish_the_node_from_the_cluster(site: Site) -> None:
+    await start_vm(site.node)
     async with site.session.get("/metrics", headers=await site.token(Role.VIEWER)) as reply:
         families = list(text_string_to_metric_families(await reply.text()))
-    found = {(one.name, *one.labels.values()): one.value for f in families for one in f.samples}
+    found = {
+        (entry.name, *entry.labels.values()): entry.value for f in families for entry in f.samples
+    }
     for name in ("blixard_vms", "blixard_cluster_vms", "blixard_node_vms"):
         assert found[name, "running"] == 1
     assert found["blixard_node_vms", "failed"] == 0

@@ -1,4 +1,4 @@
-"""HTTPS, and what the HTTP client makes of servers that are not (quite) ours."""
+"""HTTPS, and how the HTTP client handles servers that are not a matching Blixard daemon."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ CONSOLE = method("VmService", "ReadVmConsole")
 HOST = "127.0.0.1"
 
 
-async def test_everything_wants_a_token_over_tls() -> None:
+async def test_every_path_requires_a_token_over_tls() -> None:
     server = HttpServer(ScriptedDispatcher())
     port = await server.listen_tls(HOST, 0, certificates().server_context())
     raw = RawConnection(
@@ -60,7 +60,7 @@ async def test_port_in_use_is_an_error_that_names_it() -> None:
         await server.close()
 
 
-async def test_old_tls_is_refused() -> None:
+async def test_tls_1_2_is_rejected() -> None:
     server = HttpServer(ScriptedDispatcher())
     port = await server.listen_tls(HOST, 0, certificates().server_context())
     context = certificates().client_context()
@@ -81,7 +81,7 @@ async def test_server_of_another_ca_is_not_trusted() -> None:
     await server.close(0.1)
 
 
-async def test_ca_file(tmp_path: Path) -> None:
+async def test_ca_file_is_loaded_or_named_in_the_error(tmp_path: Path) -> None:
     ca = tmp_path / "ca.pem"
     ca.write_bytes(certificates().ca)
     server = HttpServer(ScriptedDispatcher())
@@ -100,7 +100,7 @@ async def test_ca_file(tmp_path: Path) -> None:
 
 @asynccontextmanager
 async def canned(folder: Path, reply: bytes) -> AsyncIterator[HttpClient]:
-    """A client of a server that sends `reply` to whatever comes, and hangs up."""
+    """Yield a client of a server that answers any request with `reply` and then disconnects."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
@@ -119,7 +119,7 @@ def http(body: bytes, status: str = "200 OK") -> bytes:
     return b"HTTP/1.1 %b\r\nContent-Length: %d\r\n\r\n%b" % (status.encode(), len(body), body)
 
 
-async def test_fields_of_a_newer_daemon_are_left_out(folder: Path) -> None:
+async def test_unknown_fields_from_a_newer_daemon_are_ignored(folder: Path) -> None:
     reply = http(b'{"vms":[{"spec":{"name":"a","turbo":{}},"x":[1]}],"next":"p"}')
     async with canned(folder, reply) as client:
         assert await client.unary(LIST, r.ListVmsRequest()) == r.ListVmsReply(
@@ -140,12 +140,14 @@ async def test_fields_of_a_newer_daemon_are_left_out(folder: Path) -> None:
         (http(b"{}")[:-1], Code.UNAVAILABLE),
     ],
 )
-async def test_replies_that_are_not_ours(reply: bytes, code: Code, folder: Path) -> None:
+async def test_unexpected_replies_map_to_error_codes(
+    reply: bytes, code: Code, folder: Path
+) -> None:
     async with canned(folder, reply) as client:
         with pytest.raises(BlixardError) as caught:
             await client.unary(LIST, r.ListVmsRequest())
         assert caught.value.code is code
-    (folder / "canned").unlink(missing_ok=True)  # Python 3.13 removes it by itself
+    (folder / "canned").unlink(missing_ok=True)  # Python 3.13 removes the socket automatically
     async with canned(folder, reply) as client:
         with pytest.raises(BlixardError) as caught:
             async for _ in client.stream(CONSOLE, r.ReadVmConsoleRequest()):
@@ -153,7 +155,7 @@ async def test_replies_that_are_not_ours(reply: bytes, code: Code, folder: Path)
         assert caught.value.code in {code, Code.INTERNAL}
 
 
-async def test_stream_that_is_cut_is_not_taken_for_whole(folder: Path) -> None:
+async def test_truncated_stream_is_not_treated_as_complete(folder: Path) -> None:
     head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
     async with canned(folder, head + b'10\r\n{"data":"YQpi"}\n\r\n') as client:
         got = []

@@ -1,4 +1,4 @@
-"""What only the HTTP wire has of bidirectional calls: the handshake, messages, pings."""
+"""WebSocket details of bidirectional calls over HTTP: the handshake, messages and pings."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.unix import short_directory
 from tests.transport.conformance.test_bidirectional import CONSOLE, echo
 
 URL = "http://localhost/v1/VmService/OpenVmConsole"
-SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 @pytest.fixture
@@ -42,19 +42,22 @@ async def session(
     server = HttpServer(dispatcher, limits=Limits(keepalive_seconds=0.05, max_request_bytes=1000))
     await server.listen_unix(folder / "s")
     connector = aiohttp.UnixConnector(str(folder / "s"))
-    async with aiohttp.ClientSession(connector=connector) as session, asyncio.timeout(SECONDS):
+    async with (
+        aiohttp.ClientSession(connector=connector) as session,
+        asyncio.timeout(TIMEOUT_SECONDS),
+    ):
         yield session
     await server.close(0.1)
 
 
-async def test_the_verb_is_get(session: aiohttp.ClientSession) -> None:
+async def test_bidirectional_methods_require_get(session: aiohttp.ClientSession) -> None:
     async with session.post(URL, json={}) as reply:
         assert (reply.status, reply.headers["Allow"]) == (405, "GET")
     async with session.get("http://localhost/v1/VmService/ListVms") as reply:
         assert (reply.status, reply.headers["Allow"]) == (405, "POST")
 
 
-async def test_without_a_handshake_it_is_asked_for(session: aiohttp.ClientSession) -> None:
+async def test_request_without_an_upgrade_gets_426(session: aiohttp.ClientSession) -> None:
     async with session.get(URL) as reply:
         assert (reply.status, reply.headers["Upgrade"]) == (426, "websocket")
         assert (await reply.json())["error"]["code"] == "invalid_argument"
@@ -70,7 +73,7 @@ async def test_a_bad_request_is_refused_before_the_handshake(
     assert dispatcher.calls == []
 
 
-async def test_messages_as_the_document_has_them(session: aiohttp.ClientSession) -> None:
+async def test_messages_have_the_documented_format(session: aiohttp.ClientSession) -> None:
     async with session.ws_connect(URL, params={"request": '{"name":"a","data":"aGk="}'}) as ws:
         assert (await ws.receive_json())["data"] == "aGk="
         await ws.send_str('{"data":"eW8="}')
@@ -90,7 +93,7 @@ async def test_messages_as_the_document_has_them(session: aiohttp.ClientSession)
     ],
     ids=["no JSON", "unknown field", "binary", "too long"],
 )
-async def test_a_message_that_is_no_item_ends_the_call(
+async def test_invalid_message_ends_the_call(
     message: str | bytes, code: str, session: aiohttp.ClientSession
 ) -> None:
     async with session.ws_connect(URL) as ws:
@@ -111,33 +114,33 @@ async def test_an_idle_connection_is_kept_alive(session: aiohttp.ClientSession) 
         assert message.json()["data"] == "eW8="
 
 
-async def test_a_client_that_answers_no_ping_is_not_cut(
+async def test_client_that_ignores_pings_stays_connected(
     session: aiohttp.ClientSession, dispatcher: ScriptedDispatcher
 ) -> None:
-    go = asyncio.Event()
+    release = asyncio.Event()
 
-    async def deaf(call: Call) -> AsyncIterator[Value]:
+    async def gated_handler(call: Call) -> AsyncIterator[Value]:
         yield r.ConsoleChunk(data=b"1")
-        await go.wait()
+        await release.wait()
         yield r.ConsoleChunk(data=b"2")
 
-    dispatcher.on_stream(CONSOLE, deaf)
+    dispatcher.on_stream(CONSOLE, gated_handler)
     async with session.ws_connect(URL, autoping=False) as ws:
         pings = 0
         while pings < 5:
             pings += (await ws.receive()).type is aiohttp.WSMsgType.PING
-        go.set()
+        release.set()
         while (message := await ws.receive()).type is aiohttp.WSMsgType.PING:
             continue
         assert message.json()["data"] == "Mg=="
 
 
-async def test_after_the_last_item_pings_and_a_close_are_answered(
+async def test_pings_and_close_are_answered_after_the_last_input(
     session: aiohttp.ClientSession, dispatcher: ScriptedDispatcher
 ) -> None:
     ended = asyncio.Event()
 
-    async def goes_on(call: Call) -> AsyncIterator[Value]:
+    async def endless_handler(call: Call) -> AsyncIterator[Value]:
         try:
             assert [item async for item in call.inputs] == []
             yield r.ConsoleChunk(data=b"1")
@@ -145,16 +148,16 @@ async def test_after_the_last_item_pings_and_a_close_are_answered(
         finally:
             ended.set()
 
-    async def next_but_pings(ws: aiohttp.ClientWebSocketResponse) -> aiohttp.WSMessage:
+    async def next_non_ping(ws: aiohttp.ClientWebSocketResponse) -> aiohttp.WSMessage:
         while (message := await ws.receive()).type is aiohttp.WSMsgType.PING:
             continue
         return message
 
-    dispatcher.on_stream(CONSOLE, goes_on)
+    dispatcher.on_stream(CONSOLE, endless_handler)
     async with session.ws_connect(URL, autoping=False) as ws:
         await ws.send_str("")
-        assert (await next_but_pings(ws)).json()["data"] == "MQ=="
+        assert (await next_non_ping(ws)).json()["data"] == "MQ=="
         await ws.ping(b"there?")
-        assert (await next_but_pings(ws))[:2] == (aiohttp.WSMsgType.PONG, b"there?")
+        assert (await next_non_ping(ws))[:2] == (aiohttp.WSMsgType.PONG, b"there?")
         await ws.close()
         assert (ws.close_code, ended.is_set()) == (1000, True)

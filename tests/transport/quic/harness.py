@@ -1,4 +1,4 @@
-"""A node that serves calls over QUIC on 127.0.0.1, and those who call it."""
+"""A node that serves calls over QUIC on 127.0.0.1, and its clients."""
 
 from __future__ import annotations
 
@@ -22,26 +22,26 @@ from tests.support.security.member_certificates import authority, member
 HOST = "127.0.0.1"
 SERVER, CLIENT = member(1), member(2)
 INCARNATION = 7
-PATIENT = Settings(idle_seconds=60.0)
-"""A busy machine may keep one side from answering for longer than a node would wait."""
+LONG_TIMEOUTS = Settings(idle_seconds=60.0)
+"""A busy host can delay a response for longer than the default idle timeout."""
 
 
 class Served:
-    """Node 1. Node 2 is a member until `removed` has its number."""
+    """Node 1. Node 2 is a member until its number is added to `removed`."""
 
     def __init__(self, dispatcher: Dispatcher, observer: Observer, limits: Limits | None) -> None:
         self.removed: set[int] = set()
         self.refused: list[str] = []
         self.connections: list[str] = []
         self.port = 0
-        self.engine = QuicEngine(authority().issue(SERVER), settings=PATIENT)
+        self.engine = QuicEngine(authority().issue(SERVER), settings=LONG_TIMEOUTS)
         admission = Admission(
             SERVER,
             incarnation=INCARNATION,
             is_member=lambda name, number: name == "n2" and number not in self.removed,
             on_refusal=self.refused.append,
         )
-        self.visitors = QuicAuthenticator(dispatcher, admission)
+        self.authenticator = QuicAuthenticator(dispatcher, admission)
         self._server = CallServer(dispatcher, self._admit, observer=observer, limits=limits)
 
     async def listen(self) -> None:
@@ -55,7 +55,7 @@ class Served:
 
     def _admit(self, connection: Connection):  # type: ignore[no-untyped-def]
         self.connections.append(connection.alpn)
-        return self.visitors.admit(connection)
+        return self.authenticator.admit(connection)
 
 
 @asynccontextmanager
@@ -72,8 +72,8 @@ async def serving(
 
 @asynccontextmanager
 async def calling(credentials: NodeCredentials | None = None) -> AsyncIterator[QuicEngine]:
-    """An engine of node 2, or of whoever has these credentials."""
-    engine = QuicEngine(credentials or authority().issue(CLIENT), settings=PATIENT)
+    """Start a client engine with `credentials`, by default those of node 2."""
+    engine = QuicEngine(credentials or authority().issue(CLIENT), settings=LONG_TIMEOUTS)
     try:
         yield engine
     finally:
@@ -81,5 +81,5 @@ async def calling(credentials: NodeCredentials | None = None) -> AsyncIterator[Q
 
 
 def client(engine: QuicEngine, port: int, *, token: str = "") -> QuicClient:
-    there = ConnectionPool(engine, PeerAddress(HOST, port), server_name=SERVER.host)
-    return QuicClient(there, token=token, incarnation=INCARNATION)
+    pool = ConnectionPool(engine, PeerAddress(HOST, port), server_name=SERVER.host)
+    return QuicClient(pool, token=token, incarnation=INCARNATION)

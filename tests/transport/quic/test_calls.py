@@ -1,4 +1,4 @@
-"""What calls over QUIC have beyond every wire: connections, and who breaks their rules."""
+"""Behavior specific to calls over QUIC: connection reuse and protocol violations."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from blixard.transport.quic.engine import QuicEngine
 from blixard.transport.quic.framing import FrameKind, FrameParser, Head
 from blixard.transport.quic.ports import PeerAddress
 from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
-from tests.transport.quic.engine.harness import Heard, opened
+from tests.transport.quic.engine.harness import RecordingReader, open_stream
 from tests.transport.quic.harness import HOST, INCARNATION, SERVER, Served, calling, client, serving
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 LIST = method("VmService", "ListVms")
 STATUS = method("ClusterService", "GetClusterStatus")
 HEAD = Head(LIST.key, incarnation=INCARNATION)
@@ -42,19 +42,21 @@ async def node(dispatcher: ScriptedDispatcher) -> AsyncIterator[Served]:
 
 @pytest.fixture
 async def engine() -> AsyncIterator[QuicEngine]:
-    async with calling() as made:
-        yield made
+    async with calling() as started:
+        yield started
 
 
-async def answer(engine: QuicEngine, node: Served, data: bytes, *, end: bool) -> BlixardError:
-    """The error that the node answers these bytes with."""
+async def error_reply_to(
+    engine: QuicEngine, node: Served, data: bytes, *, end: bool
+) -> BlixardError:
+    """Send `data`, and return the error that the node replies with."""
     address = PeerAddress(HOST, node.port)
     connection = await engine.connect(address, alpn="blixard/vm/1", server_name=SERVER.host)
-    heard = opened(connection)
-    heard.stream.write(data, end=end)
-    await heard.until(lambda one: one.ended)
+    reader = open_stream(connection)
+    reader.stream.write(data, end=end)
+    await reader.until(lambda state: state.ended)
     frames = FrameParser()
-    frames.feed(bytes(heard.data))
+    frames.feed(bytes(reader.data))
     frame = frames.next_frame()
     assert frame is not None
     assert frame[0] == FrameKind.ERROR
@@ -62,23 +64,23 @@ async def answer(engine: QuicEngine, node: Served, data: bytes, *, end: bool) ->
 
 
 @pytest.mark.parametrize(
-    ("data", "end", "code", "said"),
+    ("data", "end", "code", "expected"),
     [
-        (b"\x02", False, Code.UNSUPPORTED, "calls of version 2"),
-        (b"\x01\x09\0\0\0\0", False, Code.INVALID_ARGUMENT, "no frame of kind 9"),
-        (b"\x01\x01\xff\0\0\0", False, Code.RESOURCE_EXHAUSTED, "too many"),
+        (b"\x02", False, Code.UNSUPPORTED, "unsupported call framing version 2"),
+        (b"\x01\x09\0\0\0\0", False, Code.INVALID_ARGUMENT, "unknown frame kind 9"),
+        (b"\x01\x01\xff\0\0\0", False, Code.RESOURCE_EXHAUSTED, "is too long"),
         (
             b"\x01" + framing.encode_message(b"x"),
             False,
             Code.INVALID_ARGUMENT,
-            "a head has to come",
+            "expected a head frame",
         ),
-        (b"", True, Code.INVALID_ARGUMENT, "a head has to come"),
+        (b"", True, Code.INVALID_ARGUMENT, "expected a head frame"),
         (
             framing.encode_opening(HEAD, b"request")[:-1],
             True,
             Code.INVALID_ARGUMENT,
-            "within a frame",
+            "in the middle of a frame",
         ),
         (framing.encode_opening(HEAD, b"\xff"), True, Code.INVALID_ARGUMENT, "ListVmsRequest"),
         (framing.encode_opening(HEAD, b"")[:-5], False, Code.DEADLINE_EXCEEDED, "the call stalled"),
@@ -86,7 +88,7 @@ async def answer(engine: QuicEngine, node: Served, data: bytes, *, end: bool) ->
             framing.encode_opening(Head(STATUS.key, incarnation=INCARNATION), b""),
             True,
             Code.INVALID_ARGUMENT,
-            "is called over blixard/cluster/1",
+            "requires the ALPN protocol blixard/cluster/1",
         ),
         (
             framing.encode_opening(Head(LIST.key), b""),
@@ -97,40 +99,40 @@ async def answer(engine: QuicEngine, node: Served, data: bytes, *, end: bool) ->
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-async def test_what_breaks_the_rules_is_told_how(
-    engine: QuicEngine, node: Served, data: bytes, end: bool, code: Code, said: str
+async def test_protocol_violation_gets_a_specific_error(
+    engine: QuicEngine, node: Served, data: bytes, end: bool, code: Code, expected: str
 ) -> None:
-    error = await answer(engine, node, data, end=end)
-    assert (error.code, said in error.message) == (code, True), error
+    error = await error_reply_to(engine, node, data, end=end)
+    assert (error.code, expected in error.message) == (code, True), error
 
 
-async def test_noise_on_many_streams_harms_nobody(
+async def test_corrupted_calls_on_many_streams_are_harmless(
     engine: QuicEngine, node: Served, dispatcher: ScriptedDispatcher
 ) -> None:
     address = PeerAddress(HOST, node.port)
     connection = await engine.connect(address, alpn="blixard/vm/1", server_name=SERVER.host)
     rng = random.Random(5)
     call = framing.encode_opening(HEAD, convert.encode(r.ListVmsRequest()))
-    heard: list[Heard] = []
+    readers: list[RecordingReader] = []
     for _ in range(500):
         data = bytearray(call)
         data[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
-        heard.append(opened(connection))
-        heard[-1].stream.write(bytes(data), end=True)
-    for one in heard:
-        await one.until(lambda it: it.ended)
+        readers.append(open_stream(connection))
+        readers[-1].stream.write(bytes(data), end=True)
+    for reader in readers:
+        await reader.until(lambda state: state.ended)
     assert await client(engine, node.port).unary(LIST, r.ListVmsRequest()) is not None
 
 
-async def test_a_reply_that_cannot_be_sent_is_a_defect_and_told_as_one(
+async def test_reply_that_cannot_be_encoded_is_an_internal_error(
     engine: QuicEngine, node: Served, dispatcher: ScriptedDispatcher
 ) -> None:
     async def wrong(call: Call) -> Value:
         return r.ListVmsReply(vms=("no VM",))  # type: ignore[arg-type]
 
     dispatcher.on_unary(LIST, wrong)
-    async with asyncio.timeout(PATIENCE):
-        with pytest.raises(BlixardError, match="its log says more") as caught:
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        with pytest.raises(BlixardError, match="see the daemon's log") as caught:
             await client(engine, node.port).unary(LIST, r.ListVmsRequest())
     assert caught.value.code is Code.INTERNAL
 
@@ -144,27 +146,27 @@ async def test_calls_of_a_service_share_a_connection(engine: QuicEngine, node: S
     assert node.connections == ["blixard/vm/1", "blixard/cluster/1"]
 
 
-async def test_who_gives_up_connecting_leaves_it_to_the_others(
+async def test_cancelled_caller_does_not_abort_a_shared_connection_attempt(
     engine: QuicEngine, node: Served
 ) -> None:
     caller = client(engine, node.port)
-    async with asyncio.timeout(PATIENCE), asyncio.TaskGroup() as tasks:
+    async with asyncio.timeout(TIMEOUT_SECONDS), asyncio.TaskGroup() as tasks:
         first = tasks.create_task(caller.unary(LIST, r.ListVmsRequest()))
         second = tasks.create_task(caller.unary(LIST, r.ListVmsRequest()))
-        await asyncio.sleep(0)  # both wait
+        await asyncio.sleep(0)  # both calls now wait for the connection
         first.cancel()
         assert await second is not None
     assert len(node.connections) == 1
 
 
-async def test_a_node_that_was_started_anew_is_found_again(
+async def test_restarted_node_is_reconnected(
     engine: QuicEngine, dispatcher: ScriptedDispatcher
 ) -> None:
     async with serving(dispatcher) as first:
         caller = client(engine, first.port)
         await caller.unary(LIST, r.ListVmsRequest())
         (connection,) = caller._connections._by_alpn.values()
-    await connection.wait_closed()  # a call that sets out before the caller has heard of it is lost
+    await connection.wait_closed()  # a call sent before the close is noticed would be lost
     second = Served(dispatcher, lambda *_: None, None)
     second.port = first.port
     await second.listen()
@@ -189,16 +191,16 @@ async def test_a_removed_member_loses_its_calls_and_is_refused(
 
     dispatcher.on_unary(LIST, stuck)
     caller = client(engine, node.port)
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         call = asyncio.get_running_loop().create_task(caller.unary(LIST, r.ListVmsRequest()))
         await began.wait()
         node.removed.add(2)
-        node.visitors.forget(2)
+        node.authenticator.forget(2)
         with pytest.raises(BlixardError) as caught:
             await call
         assert caught.value.code is Code.UNAVAILABLE
         await ended.wait()
-        with pytest.raises(BlixardError, match="no member of this cluster") as caught:
+        with pytest.raises(BlixardError, match="not a member of this cluster") as caught:
             await caller.unary(LIST, r.ListVmsRequest())
     assert caught.value.code is Code.PERMISSION_DENIED
     assert node.refused == ["no_member"]

@@ -1,4 +1,4 @@
-"""What the calls of one caller may hold of a node's memory, in whichever way they do."""
+"""The memory that one caller's requests and replies can occupy on a node is limited."""
 
 from __future__ import annotations
 
@@ -16,47 +16,49 @@ from blixard.transport.quic.framing import FrameParser, Head
 from blixard.transport.quic.ports import Connection, PeerAddress
 from tests.support.security.member_certificates import authority
 from tests.support.transport.scripted_dispatcher import TOKEN, ScriptedDispatcher
-from tests.transport.quic.engine.harness import Heard, opened
+from tests.transport.quic.engine.harness import RecordingReader, open_stream
 from tests.transport.quic.harness import HOST, INCARNATION, SERVER, calling, client, serving
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 LIST = method("VmService", "ListVms")
 WAIT = method("VmService", "WaitVm")
-HELD = 8 * MIB
+BUDGET = 8 * MIB
 STREAMS = 40
-HALF = framing.encode_opening(Head(LIST.key, incarnation=INCARNATION), bytes(MIB))[: MIB // 2]
+HALF_REQUEST = framing.encode_opening(Head(LIST.key, incarnation=INCARNATION), bytes(MIB))[
+    : MIB // 2
+]
 
 
 async def connected(engine, port: int) -> Connection:  # type: ignore[no-untyped-def]
-    there = PeerAddress(HOST, port)
-    return await engine.connect(there, alpn="blixard/vm/1", server_name=SERVER.host)
+    address = PeerAddress(HOST, port)
+    return await engine.connect(address, alpn="blixard/vm/1", server_name=SERVER.host)
 
 
-def error_in(heard: Heard) -> BlixardError:
+def error_in(reader: RecordingReader) -> BlixardError:
     frames = FrameParser()
-    frames.feed(bytes(heard.data))
+    frames.feed(bytes(reader.data))
     frame = frames.next_frame()
     assert frame is not None
     return framing.decode_error(frame[1])
 
 
-async def test_requests_that_never_end() -> None:
-    """On several connections, half a request on each of many streams."""
-    limits = Limits(max_caller_memory_bytes=HELD)
+async def test_incomplete_requests_count_against_the_budget() -> None:
+    """The caller sends half a request on each of many streams, over several connections."""
+    limits = Limits(max_caller_memory_bytes=BUDGET)
     async with serving(ScriptedDispatcher(), limits=limits) as node, calling() as greedy:
-        heard = []
+        readers = []
         for _ in range(4):
             connection = await connected(greedy, node.port)
             for _ in range(STREAMS // 4):
-                heard.append(opened(connection))
-                heard[-1].stream.write(HALF)
-        refused = STREAMS - HELD // (MIB // 2) - 1  # the last that fits may be longer
-        async with asyncio.timeout(PATIENCE):
-            while sum(one.ended for one in heard) < refused:
+                readers.append(open_stream(connection))
+                readers[-1].stream.write(HALF_REQUEST)
+        refused = STREAMS - BUDGET // (MIB // 2) - 1  # the last request that fits may overshoot
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while sum(reader.ended for reader in readers) < refused:
                 await asyncio.sleep(0.01)
-        for one in heard:
-            if one.ended:
-                error = error_in(one)
+        for reader in readers:
+            if reader.ended:
+                error = error_in(reader)
                 assert (error.code, "hold 8 MiB" in error.message) == (
                     Code.RESOURCE_EXHAUSTED,
                     True,
@@ -67,10 +69,10 @@ async def test_requests_that_never_end() -> None:
             assert await other.unary(LIST, r.ListVmsRequest()) is not None
 
 
-async def test_replies_that_nobody_reads() -> None:
+async def test_unread_replies_count_against_the_budget() -> None:
     dispatcher, limits = (
         ScriptedDispatcher(),
-        Limits(max_caller_memory_bytes=HELD, write_seconds=0.5),
+        Limits(max_caller_memory_bytes=BUDGET, write_seconds=0.5),
     )
 
     async def long(call: Call) -> Value:
@@ -81,12 +83,12 @@ async def test_replies_that_nobody_reads() -> None:
     call = framing.encode_opening(head, convert.encode(r.WaitVmRequest()))
     async with serving(dispatcher, limits=limits) as node, calling() as greedy:
         connection = await connected(greedy, node.port)
-        heard = [opened(connection, Heard(consume=False)) for _ in range(STREAMS)]
-        for one in heard:
-            one.stream.write(call, end=True)
-        async with asyncio.timeout(PATIENCE):
-            while not all(one.ended or one.code is not None for one in heard):
+        readers = [open_stream(connection, RecordingReader(consume=False)) for _ in range(STREAMS)]
+        for reader in readers:
+            reader.stream.write(call, end=True)
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while not all(reader.ended or reader.code is not None for reader in readers):
                 await asyncio.sleep(0.01)
-        cut = [one for one in heard if one.code is not None]
-        assert len(cut) == 2, "the others were refused"
+        reset = [reader for reader in readers if reader.code is not None]
+        assert len(reset) == 2, "the others were refused"
         assert await client(greedy, node.port).unary(LIST, r.ListVmsRequest()) is not None

@@ -1,4 +1,4 @@
-"""Raft's lines over QUIC keep what those over gRPC promise: the same tests on another transport."""
+"""Runs the gRPC peer stream tests over QUIC, and adds the cases that are specific to QUIC."""
 
 from __future__ import annotations
 
@@ -25,48 +25,48 @@ from tests.support.security.member_certificates import authority
 from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 from tests.transport.grpc.peer.harness import Net
 from tests.transport.grpc.peer.test_agent_streams import (
-    test_an_agent_hears_what_follows_its_place,
-    test_who_is_no_member_hears_nothing,
+    test_agent_receives_the_updates_after_its_index,
+    test_removed_member_receives_no_updates,
 )
 from tests.transport.grpc.peer.test_messages import (
-    test_a_member_that_reads_nothing_costs_bounded_memory,
-    test_a_restarted_member_is_connected_again,
-    test_both_directions_at_once,
-    test_messages_arrive_whole_and_in_order,
+    test_messages_arrive_intact_and_in_order,
+    test_messages_flow_in_both_directions_concurrently,
+    test_queue_for_a_member_that_does_not_read_is_bounded,
+    test_restarted_member_is_reconnected,
 )
 from tests.transport.grpc.peer.test_proposer import (
-    test_a_caller_that_goes_away_holds_up_nobody,
-    test_a_leader_that_dies_leaves_the_fate_unknown,
-    test_many_at_once_are_placed_in_their_order,
-    test_nobody_there_means_surely_not_in_the_log,
-    test_the_refusal_of_who_does_not_lead_comes_back_whole,
+    test_cancelled_proposal_does_not_block_the_others,
+    test_concurrent_proposals_are_appended_in_order,
+    test_error_from_a_non_leader_keeps_its_details,
+    test_outcome_is_unknown_when_the_leader_dies,
+    test_proposal_to_an_unreachable_leader_is_safe_to_retry,
 )
 from tests.transport.grpc.peer.test_snapshots import (
     snapshot,
-    test_a_member_that_takes_another_one_says_so,
-    test_a_slow_disk_holds_up_the_sender,
-    test_a_snapshot_arrives_whole,
-    test_it_goes_on_where_a_dead_member_left_off,
+    test_second_concurrent_snapshot_is_rejected,
+    test_slow_disk_applies_backpressure_to_the_sender,
+    test_snapshot_arrives_intact,
+    test_transfer_resumes_after_the_receiver_restarts,
 )
 from tests.transport.quic.harness import CLIENT, HOST, SERVER
 
 __all__ = [
     "snapshot",
-    "test_a_caller_that_goes_away_holds_up_nobody",
-    "test_a_leader_that_dies_leaves_the_fate_unknown",
-    "test_a_member_that_reads_nothing_costs_bounded_memory",
-    "test_a_member_that_takes_another_one_says_so",
-    "test_a_restarted_member_is_connected_again",
-    "test_a_slow_disk_holds_up_the_sender",
-    "test_a_snapshot_arrives_whole",
-    "test_an_agent_hears_what_follows_its_place",
-    "test_both_directions_at_once",
-    "test_it_goes_on_where_a_dead_member_left_off",
-    "test_many_at_once_are_placed_in_their_order",
-    "test_messages_arrive_whole_and_in_order",
-    "test_nobody_there_means_surely_not_in_the_log",
-    "test_the_refusal_of_who_does_not_lead_comes_back_whole",
-    "test_who_is_no_member_hears_nothing",
+    "test_agent_receives_the_updates_after_its_index",
+    "test_cancelled_proposal_does_not_block_the_others",
+    "test_concurrent_proposals_are_appended_in_order",
+    "test_error_from_a_non_leader_keeps_its_details",
+    "test_messages_arrive_intact_and_in_order",
+    "test_messages_flow_in_both_directions_concurrently",
+    "test_outcome_is_unknown_when_the_leader_dies",
+    "test_proposal_to_an_unreachable_leader_is_safe_to_retry",
+    "test_queue_for_a_member_that_does_not_read_is_bounded",
+    "test_removed_member_receives_no_updates",
+    "test_restarted_member_is_reconnected",
+    "test_second_concurrent_snapshot_is_rejected",
+    "test_slow_disk_applies_backpressure_to_the_sender",
+    "test_snapshot_arrives_intact",
+    "test_transfer_resumes_after_the_receiver_restarts",
 ]
 
 
@@ -76,18 +76,18 @@ def over_quic(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def line_to(port: int) -> AsyncIterator[QuicPeerStream]:
-    """A line from node 2 to node 1."""
+async def peer_stream_to(port: int) -> AsyncIterator[QuicPeerStream]:
+    """Open a peer stream from node 2 to node 1."""
     engine = QuicEngine(authority().issue(CLIENT))
-    there = ConnectionPool(engine, PeerAddress(HOST, port), server_name=SERVER.host)
-    line = QuicPeerStream(
-        there, Head(MESSAGES, incarnation=1), is_current=lambda: True, on_end=lambda: None
+    pool = ConnectionPool(engine, PeerAddress(HOST, port), server_name=SERVER.host)
+    stream = QuicPeerStream(
+        pool, Head(MESSAGES, incarnation=1), is_current=lambda: True, on_end=lambda: None
     )
     try:
         async with asyncio.timeout(60):
-            yield line
+            yield stream
     finally:
-        line.close()
+        stream.close()
         await engine.close()
 
 
@@ -95,8 +95,8 @@ def admission() -> Admission:
     return Admission(SERVER, incarnation=1, is_member=lambda *_: True, on_refusal=lambda _: None)
 
 
-async def test_a_line_that_fails_on_a_defect_ends_for_both() -> None:
-    """Else its member would wait for answers for ever."""
+async def test_internal_error_ends_the_peer_stream_on_both_sides() -> None:
+    """Otherwise the remote member would wait for replies forever."""
 
     async def answer(*_: object) -> None:
         raise ValueError("a frame that nobody understands")
@@ -105,18 +105,18 @@ async def test_a_line_that_fails_on_a_defect_ends_for_both() -> None:
     accept = PeerStreamServer(QuicAuthenticator(ScriptedDispatcher(), admission()), answer).accept
     port = await server.listen(HOST, 0, alpns=ALPNS, accept=accept)
     try:
-        async with line_to(port) as line:
-            with pytest.raises(BlixardError, match="its log says more") as caught:
-                await line.wait_accepted()
+        async with peer_stream_to(port) as stream:
+            with pytest.raises(BlixardError, match="see the daemon's log") as caught:
+                await stream.wait_accepted()
         assert caught.value.code is Code.INTERNAL
     finally:
         await server.close()
 
 
-async def test_a_node_that_stops_does_not_wait_for_the_lines_of_others(
+async def test_shutdown_does_not_wait_for_peer_streams(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """They have no end; calls have."""
+    """Unlike calls, peer streams never finish."""
     monkeypatch.setattr("blixard.daemon.peers.quic.GRACE_SECONDS", 3600.0)
 
     async def answer(
@@ -136,8 +136,8 @@ async def test_a_node_that_stops_does_not_wait_for_the_lines_of_others(
         on_refusal=lambda _: None,
     )
     address = await listener.open(authority().issue(SERVER))
-    async with line_to(int(address.rpartition(":")[2])) as line:
-        await line.wait_accepted()
+    async with peer_stream_to(int(address.rpartition(":")[2])) as stream:
+        await stream.wait_accepted()
         await listener.close()
         with pytest.raises(BlixardError):
-            await line.read()
+            await stream.read()

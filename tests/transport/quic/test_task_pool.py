@@ -1,4 +1,4 @@
-"""Calls share tasks, and none notices it."""
+"""Calls share asyncio tasks without affecting each other."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from blixard.transport.quic.task_pool import TaskPool
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
 @pytest.fixture
@@ -17,24 +17,24 @@ def failures() -> list[BaseException]:
 
 
 @pytest.fixture
-def crew(failures: list[BaseException]) -> TaskPool:
+def pool(failures: list[BaseException]) -> TaskPool:
     return TaskPool(failures.append)
 
 
-async def test_short_ones_are_done_in_order_by_one_task(crew: TaskPool) -> None:
+async def test_short_jobs_run_in_order_on_one_task(pool: TaskPool) -> None:
     done: list[tuple[int, asyncio.Task[None] | None]] = []
 
     async def work(number: int) -> None:
         done.append((number, asyncio.current_task()))
 
     for number in range(5):
-        crew.submit(work(number))
-    await crew.wait_idle()
+        pool.submit(work(number))
+    await pool.wait_idle()
     assert [number for number, _ in done] == list(range(5))
     assert len({task for _, task in done}) == 1
 
 
-async def test_one_that_waits_holds_up_no_other(crew: TaskPool) -> None:
+async def test_blocked_job_does_not_block_other_jobs(pool: TaskPool) -> None:
     gate, done = asyncio.Event(), list[str]()
 
     async def stuck(name: str) -> None:
@@ -47,14 +47,14 @@ async def test_one_that_waits_holds_up_no_other(crew: TaskPool) -> None:
             gate.set()
 
     for job in (stuck("first"), work("second"), stuck("third"), work("last")):
-        crew.submit(job)
-    async with asyncio.timeout(PATIENCE):
-        await crew.wait_idle()
+        pool.submit(job)
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        await pool.wait_idle()
     assert done == ["second", "last", "first", "third"]
 
 
-async def test_to_cancel_one_ends_that_one_alone(
-    crew: TaskPool, failures: list[BaseException]
+async def test_cancelling_a_job_affects_only_that_job(
+    pool: TaskPool, failures: list[BaseException]
 ) -> None:
     gate, done = asyncio.Event(), list[str]()
 
@@ -66,22 +66,22 @@ async def test_to_cancel_one_ends_that_one_alone(
             done.append(f"{name} cancelled")
             raise
 
-    early = crew.submit(work("early"))
+    early = pool.submit(work("early"))
     early.cancel()
-    jobs = [crew.submit(work(name)) for name in ("a", "b", "c")]
-    async with asyncio.timeout(PATIENCE):
+    jobs = [pool.submit(work(name)) for name in ("a", "b", "c")]
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         while jobs[2].task is None:
             await asyncio.sleep(0)
         jobs[1].cancel()
         while len(done) < 1:
             await asyncio.sleep(0)
         gate.set()
-        await crew.wait_idle()
+        await pool.wait_idle()
     assert done == ["b cancelled", "a", "c"]
     assert failures == []
 
 
-async def test_a_late_cancel_does_not_hit_the_next(crew: TaskPool) -> None:
+async def test_cancelling_a_finished_job_does_not_cancel_the_next(pool: TaskPool) -> None:
     done: list[str] = []
 
     async def first() -> None:
@@ -92,26 +92,26 @@ async def test_a_late_cancel_does_not_hit_the_next(crew: TaskPool) -> None:
         await asyncio.sleep(0)
         done.append("second")
 
-    ended = crew.submit(first())
-    crew.submit(second())
-    await crew.wait_idle()
+    ended = pool.submit(first())
+    pool.submit(second())
+    await pool.wait_idle()
     assert done == ["first", "second"]
 
 
-async def test_one_that_fails_is_told_and_the_others_go_on(
-    crew: TaskPool, failures: list[BaseException]
+async def test_failure_is_reported_and_other_jobs_continue(
+    pool: TaskPool, failures: list[BaseException]
 ) -> None:
     done: list[int] = []
 
     async def fails() -> None:
-        raise ValueError("a defect")
+        raise ValueError("a bug")
 
     async def work(number: int) -> None:
         done.append(number)
 
-    crew.submit(fails())
+    pool.submit(fails())
     for number in range(3):
-        crew.submit(work(number))
-    await crew.wait_idle()
+        pool.submit(work(number))
+    await pool.wait_idle()
     assert done == [0, 1, 2]
-    assert [str(error) for error in failures] == ["a defect"]
+    assert [str(error) for error in failures] == ["a bug"]

@@ -1,7 +1,6 @@
 """One node behind two real listeners, and the endpoint that chooses between them.
 
-gRPC is itself; HTTP stands for the other transport. `Call.transport` tells which one brought a
-call.
+HTTP stands in for the iroh transport. `Call.transport` shows which listener received a call.
 """
 
 from __future__ import annotations
@@ -25,17 +24,17 @@ from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 from tests.support.unix import short_directory
 
 GRPC, IROH = TransportKind.GRPC, TransportKind.IROH
-WIRE = {GRPC: "grpc", IROH: "http"}
+TRANSPORT_NAME = {GRPC: "grpc", IROH: "http"}
 OTHER = {GRPC: IROH, IROH: GRPC}
-PATIENCE = 60.0
-SLOW = ProbeTimeouts(wait_seconds=PATIENCE, probe_seconds=PATIENCE)
-"""A busy machine answers late, and that is no failure here."""
+TIMEOUT_SECONDS = 60.0
+LONG_TIMEOUTS = ProbeTimeouts(wait_seconds=TIMEOUT_SECONDS, probe_seconds=TIMEOUT_SECONDS)
+"""Long timeouts, so that a slow reply on a busy host does not count as a failure."""
 
 
 class Node:
-    """`endpoint` calls it; `kill` and `revive` one of its listeners."""
+    """A node that `endpoint` calls. `kill` and `revive` stop and start one of its listeners."""
 
-    def __init__(self, folder: Path, preferred: TransportKind, patience: ProbeTimeouts) -> None:
+    def __init__(self, folder: Path, preferred: TransportKind, timeouts: ProbeTimeouts) -> None:
         self.dispatcher = ScriptedDispatcher()
         self.metrics = Metrics(version="1", node="n1")
         self._folder = folder
@@ -48,13 +47,15 @@ class Node:
             mode=TransportMode.DUAL,
             prefer_iroh_for=frozenset(ServiceGroup if preferred is IROH else ()),
         )
-        own = {kind: partial(self.endpoints.__getitem__, kind) for kind in TransportKind}
-        self.links = NodeLinks("n2", rules, own, metrics=self.metrics.transports, timeouts=patience)
+        factories = {kind: partial(self.endpoints.__getitem__, kind) for kind in TransportKind}
+        self.links = NodeLinks(
+            "n2", rules, factories, metrics=self.metrics.transports, timeouts=timeouts
+        )
         self.endpoint = FallbackEndpoint(self.links, self.endpoints.__getitem__)
 
     async def revive(self, kind: TransportKind) -> None:
         server = GrpcServer(self.dispatcher) if kind is GRPC else HttpServer(self.dispatcher)
-        await server.listen_unix(self._folder / f"{WIRE[kind]}.sock")
+        await server.listen_unix(self._folder / f"{TRANSPORT_NAME[kind]}.sock")
         self._servers[kind] = server
 
     async def kill(self, kind: TransportKind) -> None:
@@ -66,26 +67,28 @@ class Node:
         for kind in tuple(self._servers):
             await self.kill(kind)
 
-    def wires(self, key: str = "") -> list[str]:
-        """By which wire each call of a method came; of all but health checks without one."""
+    def transports_used(self, key: str = "") -> list[str]:
+        """Return the transport of each call to method `key`, or of all but health checks."""
         return [
             call.transport
             for call in self.dispatcher.calls
             if (call.method.key == key if key else call.method.name != "HealthCheck")
         ]
 
-    def figure(self, name: str, kind: TransportKind, group: ServiceGroup) -> float:
+    def metric(self, name: str, kind: TransportKind, group: ServiceGroup) -> float:
         found = self.metrics.transports.samples().get((kind.value, group.value), {})
         return found.get(name, 0.0)
 
 
 @asynccontextmanager
-async def node(preferred: TransportKind, patience: ProbeTimeouts = SLOW) -> AsyncIterator[Node]:
+async def node(
+    preferred: TransportKind, timeouts: ProbeTimeouts = LONG_TIMEOUTS
+) -> AsyncIterator[Node]:
     with short_directory() as folder:
-        one = Node(folder, preferred, patience)
+        target = Node(folder, preferred, timeouts)
         try:
             for kind in TransportKind:
-                await one.revive(kind)
-            yield one
+                await target.revive(kind)
+            yield target
         finally:
-            await one.close()
+            await target.close()

@@ -1,5 +1,7 @@
-"""One of two transports dies, in each phase of each kind of call: what the caller sees of it, and
-how often the call was carried out."""
+"""One of two transports fails, in each phase of each kind of call.
+
+The tests check what the caller sees, and how many times the call is executed.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,15 @@ from blixard.transport.strategy.link import ProbeTimeouts
 from blixard.transport.unreachable import Unreachable
 from tests.support.samples import sample
 from tests.support.tasks import start_task
-from tests.transport.strategy.harness import GRPC, IROH, OTHER, PATIENCE, WIRE, Node, node
+from tests.transport.strategy.harness import (
+    GRPC,
+    IROH,
+    OTHER,
+    TIMEOUT_SECONDS,
+    TRANSPORT_NAME,
+    Node,
+    node,
+)
 
 READ = method("VmService", "ListVms")
 CHANGE = method("VmService", "StartVm")
@@ -30,7 +40,7 @@ LOCAL = method("MemberService", "TransferLeadership")
 FOLLOW = method("VmService", "ReadVmConsole")
 UPLOAD = method("VmImageService", "UploadVmImage")
 COPY = method("VmService", "CopyToVm")
-TALK = method("VmService", "OpenVmConsole")
+DUPLEX = method("VmService", "OpenVmConsole")
 HEALTH = method("ClusterService", "HealthCheck")
 BOTH = pytest.mark.parametrize("preferred", TransportKind)
 ID = "0197d7a0-0000-7000-8000-000000000001"
@@ -40,22 +50,22 @@ def name(value: object) -> str:
     return value.name if isinstance(value, Method) else str(value) or "without id"
 
 
-async def two() -> AsyncIterator[bytes]:
+async def two_chunks() -> AsyncIterator[bytes]:
     yield b"one"
     yield b"two"
 
 
-async def silence() -> AsyncIterator[Value]:
+async def idle_inputs() -> AsyncIterator[Value]:
     await asyncio.Event().wait()
     yield r.ConsoleInput()
 
 
-async def ask(to: Endpoint, row: Method, *, request_id: str = ID) -> None:
-    """Any kind of call, to its end or its first item."""
+async def invoke(to: Endpoint, row: Method, *, request_id: str = ID) -> None:
+    """Make a call of any kind, and wait for its reply or its first item."""
     if row is UPLOAD or row is COPY:
-        await to.unary(row, sample(row.request), request_id=request_id, body=two())
-    elif row is FOLLOW or row is TALK:
-        inputs = silence() if row is TALK else None
+        await to.unary(row, sample(row.request), request_id=request_id, body=two_chunks())
+    elif row is FOLLOW or row is DUPLEX:
+        inputs = idle_inputs() if row is DUPLEX else None
         async with aclosing(to.stream(row, sample(row.request), inputs=inputs)) as items:
             await anext(items)
     else:
@@ -63,284 +73,308 @@ async def ask(to: Endpoint, row: Method, *, request_id: str = ID) -> None:
 
 
 @dataclass
-class Held:
-    """A handler that stands still in the middle, once; the next call is answered."""
+class BlockedCall:
+    """The state of a handler that blocks in its first call and answers later calls."""
 
     begun: asyncio.Event
-    wires: list[str]
+    transports_used: list[str]
 
 
-def hold(one: Node, row: Method, *, first: bytes = b"") -> Held:
-    """Have a method's first call wait for ever, after one item where there is `first`."""
-    held = Held(asyncio.Event(), [])
+def block_first_call(target: Node, row: Method, *, first: bytes = b"") -> BlockedCall:
+    """Make the first call of a method block forever, after streaming `first` if it is set."""
+    blocked = BlockedCall(asyncio.Event(), [])
 
     async def unary(call: Call) -> Value:
-        held.wires.append(call.transport)
-        if len(held.wires) == 1:
+        blocked.transports_used.append(call.transport)
+        if len(blocked.transports_used) == 1:
             if call.body is not None:
                 await anext(call.body)
-            held.begun.set()
+            blocked.begun.set()
             await asyncio.Event().wait()
         return sample(row.reply)
 
     async def stream(call: Call) -> AsyncIterator[Value]:
-        held.wires.append(call.transport)
-        if len(held.wires) == 1:
+        blocked.transports_used.append(call.transport)
+        if len(blocked.transports_used) == 1:
             if first:
                 yield r.ConsoleChunk(data=first)
-            held.begun.set()
+            blocked.begun.set()
             await asyncio.Event().wait()
         yield r.ConsoleChunk(data=b"again")
 
-    one.dispatcher.on_unary(row, unary)
-    one.dispatcher.on_stream(row, stream)
-    return held
+    target.dispatcher.on_unary(row, unary)
+    target.dispatcher.on_stream(row, stream)
+    return blocked
 
 
 @BOTH
-async def test_a_call_takes_the_preferred_transport(preferred: TransportKind) -> None:
-    async with node(preferred) as one, asyncio.timeout(PATIENCE):
-        for row in (READ, CHANGE, LOCAL, FOLLOW, UPLOAD, COPY, TALK):
-            await ask(one.endpoint, row)
-        assert one.wires() == [WIRE[preferred]] * 7
-        assert one.figure("calls_total", preferred, ServiceGroup.VM_OPS) == 5
-        assert one.figure("answer_seconds_count", preferred, ServiceGroup.VM_OPS) == 3
-        assert one.figure("fallbacks_total", preferred, ServiceGroup.VM_OPS) == 0
+async def test_call_uses_the_preferred_transport(preferred: TransportKind) -> None:
+    async with node(preferred) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        for row in (READ, CHANGE, LOCAL, FOLLOW, UPLOAD, COPY, DUPLEX):
+            await invoke(target.endpoint, row)
+        assert target.transports_used() == [TRANSPORT_NAME[preferred]] * 7
+        assert target.metric("calls_total", preferred, ServiceGroup.VM_OPS) == 5
+        assert target.metric("answer_seconds_count", preferred, ServiceGroup.VM_OPS) == 3
+        assert target.metric("fallbacks_total", preferred, ServiceGroup.VM_OPS) == 0
 
 
 @BOTH
 @pytest.mark.parametrize("known", [False, True], ids=["never used", "in use"])
-@pytest.mark.parametrize("row", [READ, CHANGE, LOCAL, FOLLOW, UPLOAD, COPY, TALK], ids=name)
-async def test_killed_before_the_call(preferred: TransportKind, known: bool, row: Method) -> None:
-    async with node(preferred) as one, asyncio.timeout(PATIENCE):
+@pytest.mark.parametrize("row", [READ, CHANGE, LOCAL, FOLLOW, UPLOAD, COPY, DUPLEX], ids=name)
+async def test_call_falls_back_when_the_transport_failed_before_it(
+    preferred: TransportKind, known: bool, row: Method
+) -> None:
+    async with node(preferred) as target, asyncio.timeout(TIMEOUT_SECONDS):
         if known:
-            await ask(one.endpoint, READ)
-            one.dispatcher.calls.clear()
-        await one.kill(preferred)
-        await ask(one.endpoint, row)
-        assert one.wires() == [WIRE[OTHER[preferred]]]
-        assert one.links[preferred].circuit.state is not CircuitState.CLOSED
-        assert one.links[preferred].error
+            await invoke(target.endpoint, READ)
+            target.dispatcher.calls.clear()
+        await target.kill(preferred)
+        await invoke(target.endpoint, row)
+        assert target.transports_used() == [TRANSPORT_NAME[OTHER[preferred]]]
+        assert target.links[preferred].circuit.state is not CircuitState.CLOSED
+        assert target.links[preferred].error
 
 
 @BOTH
 @pytest.mark.parametrize("row", [READ, CHANGE], ids=name)
-async def test_killed_in_mid_call(preferred: TransportKind, row: Method) -> None:
-    async with node(preferred) as one, asyncio.timeout(PATIENCE):
-        held = hold(one, row)
-        call = start_task(ask(one.endpoint, row))
-        await held.begun.wait()
-        await one.kill(preferred)
+async def test_retryable_call_falls_back_when_the_transport_fails_midway(
+    preferred: TransportKind, row: Method
+) -> None:
+    async with node(preferred) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        blocked = block_first_call(target, row)
+        call = start_task(invoke(target.endpoint, row))
+        await blocked.begun.wait()
+        await target.kill(preferred)
         await call
-        assert held.wires == [WIRE[preferred], WIRE[OTHER[preferred]]]
-        assert {call.request_id for call in one.dispatcher.calls if call.method is row} == {ID}
+        assert blocked.transports_used == [
+            TRANSPORT_NAME[preferred],
+            TRANSPORT_NAME[OTHER[preferred]],
+        ]
+        assert {call.request_id for call in target.dispatcher.calls if call.method is row} == {ID}
         group = ServiceGroup.VM_OPS
-        assert one.figure("errors_total", preferred, group) == 1
-        assert one.figure("fallbacks_total", OTHER[preferred], group) == 1
+        assert target.metric("errors_total", preferred, group) == 1
+        assert target.metric("fallbacks_total", OTHER[preferred], group) == 1
 
 
 @BOTH
 @pytest.mark.parametrize(
     ("row", "request_id"),
-    [(LOCAL, ""), (CHANGE, ""), (COPY, ""), (UPLOAD, ID), (TALK, "")],
+    [(LOCAL, ""), (CHANGE, ""), (COPY, ""), (UPLOAD, ID), (DUPLEX, "")],
     ids=name,
 )
-async def test_killed_in_the_middle_of_what_may_not_be_sent_twice(
+async def test_non_retryable_call_fails_when_the_transport_fails_midway(
     preferred: TransportKind, row: Method, request_id: str
 ) -> None:
-    async with node(preferred) as one, asyncio.timeout(PATIENCE):
-        held = hold(one, row)
-        call = start_task(ask(one.endpoint, row, request_id=request_id))
-        await held.begun.wait()
-        await one.kill(preferred)
+    async with node(preferred) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        blocked = block_first_call(target, row)
+        call = start_task(invoke(target.endpoint, row, request_id=request_id))
+        await blocked.begun.wait()
+        await target.kill(preferred)
         with pytest.raises(BlixardError) as caught:
             await call
         assert caught.value.code is Code.UNAVAILABLE
-        assert held.wires == [WIRE[preferred]]
-        # Whoever knows that it may be done again finds the other way open.
-        await ask(one.endpoint, row, request_id=request_id)
-        assert held.wires == [WIRE[preferred], WIRE[OTHER[preferred]]]
+        assert blocked.transports_used == [TRANSPORT_NAME[preferred]]
+        # A caller that knows a retry is safe gets the other transport.
+        await invoke(target.endpoint, row, request_id=request_id)
+        assert blocked.transports_used == [
+            TRANSPORT_NAME[preferred],
+            TRANSPORT_NAME[OTHER[preferred]],
+        ]
 
 
 @BOTH
-async def test_killed_before_a_streams_first_item(preferred: TransportKind) -> None:
-    async with node(preferred) as one, asyncio.timeout(PATIENCE):
-        held = hold(one, FOLLOW)
-        call = start_task(ask(one.endpoint, FOLLOW))
-        await held.begun.wait()
-        await one.kill(preferred)
+async def test_stream_falls_back_before_its_first_item(preferred: TransportKind) -> None:
+    async with node(preferred) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        blocked = block_first_call(target, FOLLOW)
+        call = start_task(invoke(target.endpoint, FOLLOW))
+        await blocked.begun.wait()
+        await target.kill(preferred)
         await call
-        assert held.wires == [WIRE[preferred], WIRE[OTHER[preferred]]]
+        assert blocked.transports_used == [
+            TRANSPORT_NAME[preferred],
+            TRANSPORT_NAME[OTHER[preferred]],
+        ]
 
 
 @BOTH
-async def test_killed_in_mid_stream(preferred: TransportKind) -> None:
-    async with node(preferred) as one, asyncio.timeout(PATIENCE):
-        held = hold(one, FOLLOW, first=b"login:")
-        items = one.endpoint.stream(FOLLOW, r.ReadVmConsoleRequest(name="web1"))
+async def test_stream_fails_without_fallback_after_its_first_item(preferred: TransportKind) -> None:
+    async with node(preferred) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        blocked = block_first_call(target, FOLLOW, first=b"login:")
+        items = target.endpoint.stream(FOLLOW, r.ReadVmConsoleRequest(name="web1"))
         async with aclosing(items):
             assert await anext(items) == r.ConsoleChunk(data=b"login:")
-            await one.kill(preferred)
+            await target.kill(preferred)
             with pytest.raises(BlixardError) as caught:
                 await anext(items)
         assert caught.value.code is Code.UNAVAILABLE
-        assert held.wires == [WIRE[preferred]]
-        await ask(one.endpoint, FOLLOW)
-        assert held.wires == [WIRE[preferred], WIRE[OTHER[preferred]]]
+        assert blocked.transports_used == [TRANSPORT_NAME[preferred]]
+        await invoke(target.endpoint, FOLLOW)
+        assert blocked.transports_used == [
+            TRANSPORT_NAME[preferred],
+            TRANSPORT_NAME[OTHER[preferred]],
+        ]
 
 
 @BOTH
-async def test_it_is_used_again_when_it_is_back(preferred: TransportKind) -> None:
-    async with node(preferred) as one, asyncio.timeout(PATIENCE):
-        await one.kill(preferred)
-        await ask(one.endpoint, READ)
-        await one.revive(preferred)
-        while one.wires()[-1] != WIRE[preferred]:
-            await ask(one.endpoint, READ)
+async def test_preferred_transport_is_used_again_after_it_recovers(
+    preferred: TransportKind,
+) -> None:
+    async with node(preferred) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        await target.kill(preferred)
+        await invoke(target.endpoint, READ)
+        await target.revive(preferred)
+        while target.transports_used()[-1] != TRANSPORT_NAME[preferred]:
+            await invoke(target.endpoint, READ)
             await asyncio.sleep(0.01)
-        assert one.links[preferred].error == ""
-        gauge = one.metrics.registry.get_sample_value
+        assert target.links[preferred].error == ""
+        gauge = target.metrics.registry.get_sample_value
         for kind in TransportKind:
             assert gauge("blixard_transport_connections", {"transport": kind.value}) == 1
 
 
 @BOTH
-async def test_with_both_dead_the_caller_hears_of_it(preferred: TransportKind) -> None:
-    async with node(preferred) as one, asyncio.timeout(PATIENCE):
+async def test_call_is_unreachable_when_both_transports_fail(preferred: TransportKind) -> None:
+    async with node(preferred) as target, asyncio.timeout(TIMEOUT_SECONDS):
         for kind in TransportKind:
-            await one.kill(kind)
-        for row in (READ, LOCAL, TALK):
+            await target.kill(kind)
+        for row in (READ, LOCAL, DUPLEX):
             for _ in range(3):
                 with pytest.raises(Unreachable):
-                    await ask(one.endpoint, row)
-        await one.revive(OTHER[preferred])
-        while not one.wires():
+                    await invoke(target.endpoint, row)
+        await target.revive(OTHER[preferred])
+        while not target.transports_used():
             with suppress(Unreachable):
-                await ask(one.endpoint, READ)
+                await invoke(target.endpoint, READ)
             await asyncio.sleep(0.01)
 
 
-async def test_what_the_node_itself_says_is_an_answer() -> None:
+async def test_error_from_the_node_is_not_a_transport_failure() -> None:
     async def busy(call: Call) -> Value:
         raise BlixardError(Code.UNAVAILABLE, "no leader is known", retry_after=1.0)
 
-    async with node(IROH) as one, asyncio.timeout(PATIENCE):
-        one.dispatcher.on_unary(READ, busy)
+    async with node(IROH) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        target.dispatcher.on_unary(READ, busy)
         with pytest.raises(BlixardError, match="no leader") as caught:
-            await ask(one.endpoint, READ)
+            await invoke(target.endpoint, READ)
         assert caught.value.retry_after == 1.0
-        assert one.wires() == [WIRE[IROH]]
-        assert one.links[IROH].circuit.state is CircuitState.CLOSED
+        assert target.transports_used() == [TRANSPORT_NAME[IROH]]
+        assert target.links[IROH].circuit.state is CircuitState.CLOSED
 
 
-async def test_silence_is_waited_for_once_and_by_one_probe() -> None:
-    """A transport that takes calls and answers none: as where a network loses every datagram."""
-    stuck, go = asyncio.Event(), asyncio.Event()
+async def test_unresponsive_transport_gets_a_single_probe() -> None:
+    """The transport accepts calls and never replies, as on a network that drops all datagrams."""
+    stuck, release = asyncio.Event(), asyncio.Event()
 
-    async def deaf(call: Call) -> Value:
-        if call.transport == WIRE[IROH]:
+    async def unresponsive(call: Call) -> Value:
+        if call.transport == TRANSPORT_NAME[IROH]:
             stuck.set()
-            await go.wait()
+            await release.wait()
         return sample(HEALTH.reply)
 
-    patience = ProbeTimeouts(wait_seconds=0.2, probe_seconds=PATIENCE)
-    async with node(IROH, patience) as one, asyncio.timeout(PATIENCE):
-        one.dispatcher.on_unary(HEALTH, deaf)
-        await asyncio.gather(*(ask(one.endpoint, READ) for _ in range(20)))
+    timeouts = ProbeTimeouts(wait_seconds=0.2, probe_seconds=TIMEOUT_SECONDS)
+    async with node(IROH, timeouts) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        target.dispatcher.on_unary(HEALTH, unresponsive)
+        await asyncio.gather(*(invoke(target.endpoint, READ) for _ in range(20)))
         await stuck.wait()
-        assert one.links[IROH].circuit.state is CircuitState.HALF_OPEN
-        await ask(one.endpoint, LOCAL)
-        assert set(one.wires()) == {WIRE[GRPC]}
-        assert one.wires(HEALTH.key).count(WIRE[IROH]) == 1
-        go.set()
-        while one.wires()[-1] != WIRE[IROH]:
-            await ask(one.endpoint, READ)
+        assert target.links[IROH].circuit.state is CircuitState.HALF_OPEN
+        await invoke(target.endpoint, LOCAL)
+        assert set(target.transports_used()) == {TRANSPORT_NAME[GRPC]}
+        assert target.transports_used(HEALTH.key).count(TRANSPORT_NAME[IROH]) == 1
+        release.set()
+        while target.transports_used()[-1] != TRANSPORT_NAME[IROH]:
+            await invoke(target.endpoint, READ)
             await asyncio.sleep(0.01)
 
 
-async def test_a_call_leaves_a_transport_that_falls_silent_meanwhile() -> None:
-    """The node had just answered, so the call was sent; then nothing comes back any more."""
-    patience = ProbeTimeouts(wait_seconds=0.2, probe_seconds=PATIENCE)
+async def test_call_falls_back_when_its_transport_stops_responding() -> None:
+    """The node replied recently, so the call is sent without a probe, and then gets no reply."""
+    timeouts = ProbeTimeouts(wait_seconds=0.2, probe_seconds=TIMEOUT_SECONDS)
     silent = False
 
-    async def deaf(call: Call) -> Value:
-        if silent and call.transport == WIRE[IROH]:
+    async def unresponsive(call: Call) -> Value:
+        if silent and call.transport == TRANSPORT_NAME[IROH]:
             await asyncio.Event().wait()
         return sample(call.method.reply)
 
-    async with node(IROH, patience) as one, asyncio.timeout(PATIENCE):
+    async with node(IROH, timeouts) as target, asyncio.timeout(TIMEOUT_SECONDS):
         for row in (HEALTH, READ, CHANGE):
-            one.dispatcher.on_unary(row, deaf)
-        while one.links[IROH].circuit.last_reply_at is None:  # a slow machine may not do it at once
-            await ask(one.endpoint, READ)
+            target.dispatcher.on_unary(row, unresponsive)
+        while target.links[IROH].circuit.last_reply_at is None:  # may take several calls
+            await invoke(target.endpoint, READ)
         silent = True
-        await ask(one.endpoint, CHANGE)
-        assert one.wires(CHANGE.key)[-1] == WIRE[GRPC]
-        assert {call.request_id for call in one.dispatcher.calls if call.method is CHANGE} == {ID}
+        await invoke(target.endpoint, CHANGE)
+        assert target.transports_used(CHANGE.key)[-1] == TRANSPORT_NAME[GRPC]
+        assert {call.request_id for call in target.dispatcher.calls if call.method is CHANGE} == {
+            ID
+        }
 
 
-async def test_a_call_that_waits_stays_while_the_node_is_there() -> None:
-    patience = ProbeTimeouts(probe_after_seconds=0.01, fresh_seconds=0.01, wait_seconds=PATIENCE)
-    asked, go = 0, asyncio.Event()
+async def test_slow_call_keeps_its_transport_while_probes_succeed() -> None:
+    timeouts = ProbeTimeouts(
+        probe_after_seconds=0.01, fresh_seconds=0.01, wait_seconds=TIMEOUT_SECONDS
+    )
+    asked, release = 0, asyncio.Event()
 
     async def health(call: Call) -> Value:
         nonlocal asked
         asked += 1
         if asked > 3:
-            go.set()
+            release.set()
         return sample(HEALTH.reply)
 
     async def wait(call: Call) -> Value:
-        await go.wait()
+        await release.wait()
         return sample(READ.reply)
 
-    async with node(IROH, patience) as one, asyncio.timeout(PATIENCE):
-        one.dispatcher.on_unary(HEALTH, health)
-        one.dispatcher.on_unary(READ, wait)
-        await ask(one.endpoint, READ)
+    async with node(IROH, timeouts) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        target.dispatcher.on_unary(HEALTH, health)
+        target.dispatcher.on_unary(READ, wait)
+        await invoke(target.endpoint, READ)
         assert asked > 3
 
 
-async def test_a_caller_in_a_hurry_tells_nothing_of_a_transport() -> None:
-    asked, go = asyncio.Event(), asyncio.Event()
+async def test_short_caller_deadline_does_not_open_the_circuit() -> None:
+    asked, release = asyncio.Event(), asyncio.Event()
 
     async def slow(call: Call) -> Value:
         asked.set()
-        await go.wait()
+        await release.wait()
         return sample(HEALTH.reply)
 
-    async with node(IROH) as one, asyncio.timeout(PATIENCE):
-        one.dispatcher.on_unary(HEALTH, slow)
+    async with node(IROH) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        target.dispatcher.on_unary(HEALTH, slow)
         with suppress(BlixardError):
-            await one.endpoint.unary(READ, r.ListVmsRequest(), timeout=0.01)
+            await target.endpoint.unary(READ, r.ListVmsRequest(), timeout=0.01)
         await asked.wait()
-        assert one.links[IROH].circuit.state is CircuitState.CLOSED
-        go.set()
+        assert target.links[IROH].circuit.state is CircuitState.CLOSED
+        release.set()
 
 
-async def test_a_deadline_holds_for_all_attempts_together() -> None:
-    async with node(IROH) as one, asyncio.timeout(PATIENCE):
-        held = hold(one, READ)
-        call = start_task(one.endpoint.unary(READ, r.ListVmsRequest(), timeout=PATIENCE / 2))
-        await held.begun.wait()
-        await one.kill(IROH)
+async def test_deadline_covers_all_attempts() -> None:
+    async with node(IROH) as target, asyncio.timeout(TIMEOUT_SECONDS):
+        blocked = block_first_call(target, READ)
+        call = start_task(
+            target.endpoint.unary(READ, r.ListVmsRequest(), timeout=TIMEOUT_SECONDS / 2)
+        )
+        await blocked.begun.wait()
+        await target.kill(IROH)
         await call
-        deadlines = [call.deadline for call in one.dispatcher.calls if call.method is READ]
+        deadlines = [call.deadline for call in target.dispatcher.calls if call.method is READ]
         first, second = deadlines
         assert first is not None
         assert second is not None
-        assert second - first < 1.0  # both end at the same moment, but for what a wire rounds
+        assert second - first < 1.0  # the deadlines differ only by the transports' rounding
 
 
-async def test_a_probe_that_fails_on_a_defect_is_made_again() -> None:
-    """Its circuit must not stay half open, where calls avoid it and nobody tries it."""
-    async with node(IROH) as one:
-        link = one.links[IROH]
-        sound = one.endpoints[IROH]
-        one.endpoints[IROH] = cast("Endpoint", None)
+async def test_probe_is_retried_after_an_internal_error() -> None:
+    """The circuit must not stay half-open, where calls avoid it and no probe is started."""
+    async with node(IROH) as target:
+        link = target.links[IROH]
+        working = target.endpoints[IROH]
+        target.endpoints[IROH] = cast("Endpoint", None)
         assert not await link.is_usable(max_age=0.0)
         assert link.circuit.state is CircuitState.OPEN
-        one.endpoints[IROH] = sound
-        async with asyncio.timeout(PATIENCE):
+        target.endpoints[IROH] = working
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while link.circuit.state is not CircuitState.CLOSED:
-                await ask(one.endpoint, READ)
+                await invoke(target.endpoint, READ)

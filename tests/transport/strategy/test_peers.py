@@ -1,4 +1,4 @@
-"""Members call each other over the real gRPC and QUIC, and find each other by the same table."""
+"""Members call each other over real gRPC and QUIC, with the same address table for both."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from blixard.transport.strategy.peers import PeerRouter
 from blixard.transport.strategy.rules import Rules
 from tests.support.samples import sample
 from tests.support.security.member_certificates import authority, member
-from tests.transport.grpc.peer.harness import PATIENCE, Net
-from tests.transport.strategy.harness import GRPC, IROH, SLOW
+from tests.transport.grpc.peer.harness import TIMEOUT_SECONDS, Net
+from tests.transport.strategy.harness import GRPC, IROH, LONG_TIMEOUTS
 
 ANNA = Principal(kind="token", name="änna", role=Role.OPERATOR, tenant="t1")
 START = method("VmService", "StartVm")
@@ -39,8 +39,8 @@ def call(row: Method) -> Call:
 
 @asynccontextmanager
 async def calling(net: Net, number: int = 1) -> AsyncIterator[PeerRouter]:
-    """Member 1, which prefers QUIC for all of its calls."""
-    async with net.node(number) as one:
+    """Start member 1, which prefers QUIC for all calls."""
+    async with net.node(number) as local:
         quic = QuicPeers(
             member(number),
             authority().issue(member(number)),
@@ -50,10 +50,10 @@ async def calling(net: Net, number: int = 1) -> AsyncIterator[PeerRouter]:
         )
         peers = PeerRouter(
             Rules(mode=TransportMode.DUAL, prefer_iroh_for=frozenset(ServiceGroup)),
-            {GRPC: one.wire.forwarder, IROH: quic},
+            {GRPC: local.wire.forwarder, IROH: quic},
             name_of=lambda number: f"n{number}",
             metrics=Metrics(version="1", node="n1").transports,
-            timeouts=SLOW,
+            timeouts=LONG_TIMEOUTS,
         )
         try:
             yield peers
@@ -68,47 +68,47 @@ def net(monkeypatch: pytest.MonkeyPatch) -> Net:
     return Net()
 
 
-def came(net: Net, row: Method) -> list[Call]:
-    return [one for one in net.dispatcher.calls if one.method is row]
+def received_calls(net: Net, row: Method) -> list[Call]:
+    return [received for received in net.dispatcher.calls if received.method is row]
 
 
-async def test_who_calls_is_the_same_over_both(net: Net) -> None:
-    async with calling(net) as peers, asyncio.timeout(PATIENCE):
-        async with net.node(2) as two:
-            two.wire.serve(net.dispatcher)
+async def test_principal_is_the_same_over_both_transports(net: Net) -> None:
+    async with calling(net) as peers, asyncio.timeout(TIMEOUT_SECONDS):
+        async with net.node(2) as node2:
+            node2.wire.serve(net.dispatcher)
             await peers.unary(2, call(START))
         net.over_quic = False
-        async with net.node(2) as two:
-            two.wire.serve(net.dispatcher)
-            while len(came(net, START)) < 2:
+        async with net.node(2) as node2:
+            node2.wire.serve(net.dispatcher)
+            while len(received_calls(net, START)) < 2:
                 try:
                     await peers.unary(2, call(START))
-                except BlixardError as error:  # gRPC may not have noticed that it is back
+                except BlixardError as error:  # gRPC may not have reconnected yet
                     assert error.code is Code.UNAVAILABLE
                     await asyncio.sleep(0.05)
-    first, second = came(net, START)
+    first, second = received_calls(net, START)
     assert (first.transport, second.transport) == ("quic", "peer")
-    for one in (first, second):
-        assert (one.principal, one.entry_node, one.caller) == (ANNA, "n1", "job 7")
+    for received in (first, second):
+        assert (received.principal, received.entry_node, received.caller) == (ANNA, "n1", "job 7")
 
 
-async def test_what_a_node_does_not_serve_over_quic_goes_over_grpc(net: Net) -> None:
-    """Also what may be sent once: it never was."""
+async def test_service_not_offered_over_quic_falls_back_to_grpc(net: Net) -> None:
+    """This includes non-retryable calls, because they were never sent over QUIC."""
     net.families = (alpn("ClusterService"), alpn("NodeService"))
-    async with calling(net) as peers, net.node(2) as two, asyncio.timeout(PATIENCE):
-        two.wire.serve(net.dispatcher)
+    async with calling(net) as peers, net.node(2) as node2, asyncio.timeout(TIMEOUT_SECONDS):
+        node2.wire.serve(net.dispatcher)
         for row in (LOCAL, START, LOCAL, NODES):
             await peers.unary(2, call(row))
         assert peers.links_to(2)[IROH].circuit.state is CircuitState.CLOSED
         errors = peers._metrics.errors.labels(TransportKind.IROH, ServiceGroup.RAFT)
-        assert errors._value.get() == 1  # it is not asked again for what it has refused
-    assert [one.transport for one in came(net, LOCAL)] == ["peer", "peer"]
-    assert [one.transport for one in came(net, START)] == ["peer"]
-    assert [one.transport for one in came(net, NODES)] == ["quic"]
+        assert errors._value.get() == 1  # a rejected service is not tried again
+    assert [received.transport for received in received_calls(net, LOCAL)] == ["peer", "peer"]
+    assert [received.transport for received in received_calls(net, START)] == ["peer"]
+    assert [received.transport for received in received_calls(net, NODES)] == ["quic"]
 
 
-async def test_a_member_without_an_address_is_said_to_be_unknown(net: Net) -> None:
-    async with calling(net) as peers, asyncio.timeout(PATIENCE):
+async def test_member_without_an_address_is_unavailable(net: Net) -> None:
+    async with calling(net) as peers, asyncio.timeout(TIMEOUT_SECONDS):
         with pytest.raises(BlixardError, match="address of member 3 is not known") as caught:
             await peers.unary(
                 3,

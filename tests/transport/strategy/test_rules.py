@@ -1,4 +1,4 @@
-"""Which transport a call takes, from the settings alone, and which calls are made twice."""
+"""Which transports the settings select for a call, and which calls are retried."""
 
 from __future__ import annotations
 
@@ -57,11 +57,11 @@ def test_every_group_has_a_method() -> None:
         ("MemberService/SetMemberRole", "raft"),
     ],
 )
-def test_groups(key: str, group: str) -> None:
+def test_methods_belong_to_the_expected_groups(key: str, group: str) -> None:
     assert method(*key.split("/")).group == group
 
 
-def test_the_words_are_those_of_the_configuration() -> None:
+def test_enum_values_match_the_configuration() -> None:
     strategy, transport = get_type_hints(settings.Strategy), get_type_hints(settings.Transport)
     assert get_args(settings.ServiceGroup) == tuple(ServiceGroup)
     assert get_args(strategy["raft_transport"]) == tuple(RaftTransport)
@@ -79,7 +79,7 @@ def test_the_words_are_those_of_the_configuration() -> None:
         ("dual", {VMS}, False, (GRPC, IROH)),
     ],
 )
-def test_ways_of_images(
+def test_transport_order_for_images(
     mode: str, preferred: set[ServiceGroup], fallback: bool, expected: TransportOrder
 ) -> None:
     rules = Rules(
@@ -106,7 +106,7 @@ def test_a_node_without_quic_is_reached_over_grpc(fallback: bool) -> None:
         ("adaptive", IROH, True, (IROH, GRPC)),
     ],
 )
-def test_ways_of_raft(
+def test_transport_order_for_raft(
     raft: str, adapted: TransportKind, fallback: bool, expected: TransportOrder
 ) -> None:
     rules = Rules(
@@ -119,7 +119,7 @@ def test_ways_of_raft(
 
 
 @given(RULES, st.sampled_from(ServiceGroup), OFFERS, st.sampled_from(TransportKind))
-def test_ways_are_started_and_offered(
+def test_selected_transports_are_enabled_and_offered(
     rules: Rules, group: ServiceGroup, offered: set[TransportKind], adapted: TransportKind
 ) -> None:
     possible = set(enabled_transports(rules.mode)) & offered
@@ -127,27 +127,27 @@ def test_ways_are_started_and_offered(
     assert len(set(found)) == len(found)
     assert set(found) <= possible
     assert bool(found) == bool(possible)
-    # Raft has gRPC in any mode.
+    # Raft can use gRPC in every mode.
     assert GRPC in raft_transports(rules, adapted, offered)
     assert set(raft_transports(rules, adapted, offered)) <= possible | {GRPC}
 
 
 @given(
     st.sampled_from(tuple(permutations(TransportKind))),
-    st.fixed_dictionaries({way: st.sampled_from(CircuitState) for way in TransportKind}),
+    st.fixed_dictionaries({kind: st.sampled_from(CircuitState) for kind in TransportKind}),
 )
-def test_what_works_comes_first_and_nothing_is_left_out(
+def test_healthy_transports_come_first_and_none_is_dropped(
     preferred: TransportOrder, states: dict[TransportKind, CircuitState]
 ) -> None:
     found = healthy_first(preferred, states)
-    works = [states[way] is CircuitState.CLOSED for way in found]
+    healthy = [states[kind] is CircuitState.CLOSED for kind in found]
     assert sorted(found) == sorted(preferred)
-    assert works == sorted(works, reverse=True)
-    assert found == preferred or len(set(works)) == 2
+    assert healthy == sorted(healthy, reverse=True)
+    assert found == preferred or len(set(healthy)) == 2
 
 
 @pytest.mark.parametrize(
-    ("effect", "request_id", "streamed", "again"),
+    ("effect", "request_id", "streamed", "retryable"),
     [
         (Effect.READ, "", False, True),
         (Effect.REPLICATED, "id", False, True),
@@ -157,5 +157,7 @@ def test_what_works_comes_first_and_nothing_is_left_out(
         (Effect.REPLICATED, "id", True, False),
     ],
 )
-def test_what_is_made_again(effect: Effect, request_id: str, streamed: bool, again: bool) -> None:
-    assert is_retryable(effect, request_id=request_id, streamed=streamed) is again
+def test_only_idempotent_calls_without_streamed_input_are_retryable(
+    effect: Effect, request_id: str, streamed: bool, retryable: bool
+) -> None:
+    assert is_retryable(effect, request_id=request_id, streamed=streamed) is retryable

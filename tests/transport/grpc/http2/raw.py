@@ -1,4 +1,4 @@
-"""A client of HTTP/2 that may break every rule: frames go out as they are given."""
+"""An HTTP/2 client that sends frames exactly as given, even if they violate the protocol."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from tests.support.unix import short_directory
 
 _HEADERS = (events.ResponseReceived, events.TrailersReceived)
 
-Answer = Callable[[Any, Any], Any]
-"""Has a stream of requests and grpc's context; a coroutine."""
+Handler = Callable[[Any, Any], Any]
+"""A coroutine function that takes a stream of requests and the gRPC context."""
 
 
 class Client:
-    """Connected to a server. `http` says what a client may; `send` says anything."""
+    """A connected client. `http` produces valid frames, and `send` writes arbitrary frames."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -38,39 +38,48 @@ class Client:
         self._events: list[events.Event] = []
 
     def send(self, *frames: Frame) -> None:
-        """Write what h2 has to say, and then these."""
+        """Write the pending output of h2, followed by `frames`."""
         self.writer.write(self.http.data_to_send() + b"".join(f.serialize() for f in frames))
 
-    def call(self, *more: tuple[str, str], body: bytes | None = b"", path: str = "/s/m") -> int:
-        """Begin a call; with a `body` it is the whole of it. Returns its stream."""
-        stream = self._begin(path, more, body)
+    def call(
+        self, *extra_headers: tuple[str, str], body: bytes | None = b"", path: str = "/s/m"
+    ) -> int:
+        """Start a call and return its stream ID. Unless `body` is None, also end the request."""
+        stream = self._begin(path, extra_headers, body)
         self.send()
         return stream
 
     def calls(self, count: int, path: str) -> list[int]:
-        """Make that many calls, which arrive as one. Returns their streams."""
+        """Send `count` calls in a single write, and return their stream IDs."""
         streams = [self._begin(path, (), b"") for _ in range(count)]
         self.send()
         return streams
 
-    def _begin(self, path: str, more: Iterable[tuple[str, str]], body: bytes | None) -> int:
+    def _begin(
+        self, path: str, extra_headers: Iterable[tuple[str, str]], body: bytes | None
+    ) -> int:
         stream = self.http.get_next_available_stream_id()
-        given = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", "x")]
-        given += [("content-type", "application/grpc"), *more]
-        self.http.send_headers(stream, given)
+        request_headers = [
+            (":method", "POST"),
+            (":scheme", "http"),
+            (":path", path),
+            (":authority", "x"),
+        ]
+        request_headers += [("content-type", "application/grpc"), *extra_headers]
+        self.http.send_headers(stream, request_headers)
         if body is not None:
             self.http.send_data(stream, frame_message(body), end_stream=True)
         return stream
 
     async def read(self) -> bytes:
-        """What the server writes. :raises EOFError: where it ends the connection."""
+        """Return the next bytes from the server, or raise EOFError if it closed the connection."""
         async with asyncio.timeout(60):
             if data := await self._reader.read(65536):
                 return data
         raise EOFError
 
-    async def hear(self, *kinds: type[events.Event], stream: int | None = None) -> Any:
-        """The next event of these kinds. :raises EOFError: where the server ends the connection."""
+    async def next_event(self, *kinds: type[events.Event], stream: int | None = None) -> Any:
+        """Return the next event of one of `kinds`, or raise EOFError if the connection ends."""
         while True:
             for at, event in enumerate(self._events):
                 if isinstance(event, kinds) and stream in (None, getattr(event, "stream_id", None)):
@@ -80,34 +89,34 @@ class Client:
             self.send()
 
     async def status(self, stream: int) -> int:
-        """The status that a call ended with."""
+        """Return the gRPC status code of a call."""
         while True:
-            headers: Any = await self.hear(*_HEADERS, stream=stream)
+            headers: Any = await self.next_event(*_HEADERS, stream=stream)
             if found := dict(headers.headers).get(b"grpc-status"):
                 return int(found)
 
-    async def until_cut_off(self) -> int:
-        """Wait until the server ends the connection. Returns the reason that it gave."""
-        return int((await self.hear(events.ConnectionTerminated)).error_code or 0)
+    async def wait_for_disconnect(self) -> int:
+        """Wait until the server ends the connection, and return its HTTP/2 error code."""
+        return int((await self.next_event(events.ConnectionTerminated)).error_code or 0)
 
 
-class Served(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
-    """Every path has the same answer."""
+class CatchAllHandler(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
+    """Routes every path to the same handler."""
 
-    def __init__(self, answer: Answer) -> None:
-        self._answer = answer
+    def __init__(self, handler: Handler) -> None:
+        self._handler = handler
 
     def service(self, details: Any) -> Any:
-        return grpc.stream_stream_rpc_method_handler(self._answer)
+        return grpc.stream_stream_rpc_method_handler(self._handler)
 
 
 @asynccontextmanager
-async def serving(answer: Answer, **limits: Any) -> AsyncIterator[tuple[Listener, Path]]:
-    """A listener on a Unix socket, and the socket."""
+async def serving(handler: Handler, **limits: Any) -> AsyncIterator[tuple[Listener, Path]]:
+    """Start a listener on a Unix socket, and yield the listener and the socket path."""
     with short_directory() as folder:
         path = folder / "grpc.sock"
         listener = Listener(Limits(**limits))
-        listener.add_generic_rpc_handlers((Served(answer),))
+        listener.add_generic_rpc_handlers((CatchAllHandler(handler),))
         sock = socket.socket(socket.AF_UNIX)
         bind(sock, str(path), path)
         listener.listen(sock)
@@ -119,12 +128,12 @@ async def serving(answer: Answer, **limits: Any) -> AsyncIterator[tuple[Listener
 
 @asynccontextmanager
 async def connected(path: Path) -> AsyncIterator[Client]:
-    """A client of the server at a socket."""
+    """Connect a client to the server at `path`."""
     reader, writer = await asyncio.open_unix_connection(path)
     client = Client(reader, writer)
     client.send()
     try:
-        await client.hear(events.WindowUpdated)
+        await client.next_event(events.WindowUpdated)
         yield client
     finally:
         writer.close()

@@ -1,4 +1,4 @@
-"""What the server owes to clients that keep the rules: grpc's own, and others."""
+"""The HTTP/2 server works with well-behaved clients, including grpc's own."""
 
 from __future__ import annotations
 
@@ -25,29 +25,29 @@ async def echo(requests: AsyncIterator[bytes], context: Any) -> None:
         await context.write(request)
 
 
-class Held:
-    """Answers when it is let go."""
+class GatedHandler:
+    """A handler that replies when `release` is set."""
 
     def __init__(self) -> None:
         self.begun = asyncio.Event()
-        self.go = asyncio.Event()
+        self.release = asyncio.Event()
         self.cancelled = asyncio.Event()
 
     async def __call__(self, requests: AsyncIterator[bytes], context: Any) -> None:
         self.begun.set()
         try:
-            await self.go.wait()
+            await self.release.wait()
         except asyncio.CancelledError:
             self.cancelled.set()
             raise
         await context.write(b"held")
 
 
-async def test_grpcs_client_with_threads() -> None:
-    """All four kinds of calls; requests and replies longer than any window."""
+async def test_synchronous_grpc_client_can_make_every_kind_of_call() -> None:
+    """Requests and replies are larger than any flow control window."""
     long = bytes(3_000_000)
 
-    def ask(address: str) -> None:
+    def invoke(address: str) -> None:
         with grpc.insecure_channel(address) as channel:
             assert channel.unary_unary(PATH)(long) == long
             assert list(channel.unary_stream(PATH)(b"one")) == [b"one"]
@@ -56,14 +56,16 @@ async def test_grpcs_client_with_threads() -> None:
             assert list(channel.stream_stream(PATH)(iter(sent))) == sent
 
     async with serving(echo) as (_, path):
-        await asyncio.to_thread(ask, f"unix:{path}")
+        await asyncio.to_thread(invoke, f"unix:{path}")
 
 
-@pytest.mark.parametrize("packing", [grpc.Compression.Gzip, grpc.Compression.Deflate])
-async def test_packed_messages(packing: grpc.Compression) -> None:
+@pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.Deflate])
+async def test_compressed_messages_are_limited_by_their_uncompressed_size(
+    compression: grpc.Compression,
+) -> None:
     async with (
         serving(echo, max_request_bytes=50_000) as (_, path),
-        grpc.aio.insecure_channel(f"unix:{path}", compression=packing) as channel,
+        grpc.aio.insecure_channel(f"unix:{path}", compression=compression) as channel,
     ):
         assert await channel.unary_unary(PATH)(b"x" * 50_000) == b"x" * 50_000
         with pytest.raises(grpc.aio.AioRpcError, match="too long") as caught:
@@ -71,50 +73,50 @@ async def test_packed_messages(packing: grpc.Compression) -> None:
         assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
-async def test_metadata_that_is_too_long_costs_the_call_alone() -> None:
+async def test_oversized_metadata_fails_only_its_call() -> None:
     async with (
         serving(echo) as (_, path),
         grpc.aio.insecure_channel(f"unix:{path}") as channel,
     ):
-        ask = channel.unary_unary(PATH)
-        assert await ask(b"before") == b"before"
+        invoke = channel.unary_unary(PATH)
+        assert await invoke(b"before") == b"before"
         with pytest.raises(grpc.aio.AioRpcError):
-            await ask(b"", metadata=(("long", "x" * 40_000),))
-        assert await ask(b"after") == b"after"
+            await invoke(b"", metadata=(("long", "x" * 40_000),))
+        assert await invoke(b"after") == b"after"
 
 
-async def test_a_calls_time_ends_at_the_server_too() -> None:
-    held = Held()
-    async with serving(held) as (_, path), connected(path) as client:
+async def test_server_enforces_the_deadline() -> None:
+    handler = GatedHandler()
+    async with serving(handler) as (_, path), connected(path) as client:
         assert await client.status(client.call(("grpc-timeout", "50m"))) == DEADLINE_EXCEEDED
-        assert held.cancelled.is_set()
+        assert handler.cancelled.is_set()
 
 
-async def test_a_call_that_is_given_up_ends_its_handler() -> None:
-    held = Held()
-    async with serving(held) as (_, path), connected(path) as client:
+async def test_resetting_a_stream_cancels_its_handler() -> None:
+    handler = GatedHandler()
+    async with serving(handler) as (_, path), connected(path) as client:
         stream = client.call()
-        await held.begun.wait()
+        await handler.begun.wait()
         client.http.reset_stream(stream, ErrorCodes.CANCEL)
         client.send()
         async with asyncio.timeout(60):
-            await held.cancelled.wait()
+            await handler.cancelled.wait()
 
 
-async def test_a_server_that_stops_lets_calls_finish() -> None:
-    held = Held()
+async def test_graceful_shutdown_lets_calls_finish() -> None:
+    handler = GatedHandler()
     async with (
-        serving(held) as (listener, path),
+        serving(handler) as (listener, path),
         grpc.aio.insecure_channel(f"unix:{path}") as channel,
     ):
         reply = start_task(_reply(channel))
-        await held.begun.wait()
+        await handler.begun.wait()
         async with connected(path) as other:
             closing = start_task(listener.close(60))
-            await other.read()  # that it leaves
+            await other.read()  # the GOAWAY frame
             refused = RstStreamFrame(other.call(), error_code=ErrorCodes.REFUSED_STREAM)
             assert refused.serialize() in await other.read()
-        held.go.set()
+        handler.release.set()
         assert await reply == b"held"
         await closing
 
@@ -124,27 +126,27 @@ async def _reply(channel: grpc.aio.Channel) -> bytes:
     return reply
 
 
-async def test_a_client_that_takes_leave_still_gets_its_answers() -> None:
-    """As Java's does when its channel is shut down."""
-    held = Held()
-    async with serving(held) as (_, path), connected(path) as client:
+async def test_client_receives_pending_replies_after_sending_goaway() -> None:
+    """grpc-java sends GOAWAY when its channel is shut down."""
+    handler = GatedHandler()
+    async with serving(handler) as (_, path), connected(path) as client:
         stream = client.call()
-        await held.begun.wait()
+        await handler.begun.wait()
         client.send(GoAwayFrame())
-        held.go.set()
+        handler.release.set()
         assert await client.status(stream) == 0
-        await client.until_cut_off()
+        await client.wait_for_disconnect()
 
 
-async def test_pings_are_answered_amid_a_call() -> None:
-    async with serving(Held()) as (_, path), connected(path) as client:
+async def test_pings_are_answered_during_a_call() -> None:
+    async with serving(GatedHandler()) as (_, path), connected(path) as client:
         client.call(body=None)
         client.http.ping(b"12345678")
         client.send()
-        assert (await client.hear(events.PingAckReceived)).ping_data == b"12345678"
+        assert (await client.next_event(events.PingAckReceived)).ping_data == b"12345678"
 
 
-async def test_what_is_not_grpc_is_told_so() -> None:
+async def test_non_grpc_requests_are_rejected() -> None:
     async with serving(echo) as (_, path), connected(path) as client:
         client.http.send_headers(
             1,
@@ -152,7 +154,9 @@ async def test_what_is_not_grpc_is_told_so() -> None:
             end_stream=True,
         )
         client.send()
-        assert dict((await client.hear(events.ResponseReceived)).headers)[b":status"] == b"415"
+        assert (
+            dict((await client.next_event(events.ResponseReceived)).headers)[b":status"] == b"415"
+        )
     async with serving(echo) as (_, path):
         reader, writer = await asyncio.open_unix_connection(path)
         writer.write(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -161,7 +165,7 @@ async def test_what_is_not_grpc_is_told_so() -> None:
         writer.close()
 
 
-async def test_calls_that_came_together_leave_together() -> None:
+async def test_replies_to_a_batch_of_calls_are_sent_in_one_write() -> None:
     async with serving(echo) as (_, path), connected(path) as client:
         for _ in range(10):
             client.call(body=b"x")

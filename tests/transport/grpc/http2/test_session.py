@@ -1,4 +1,4 @@
-"""One connection's state without a socket: what waits, how long, and whose turn it is."""
+"""The state of one HTTP/2 connection, without a socket: queues, timeouts and fairness."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ REQUEST = [(":method", "POST"), (":scheme", "http"), (":path", "/s/m"), (":autho
 
 
 class Pair:
-    """A client of h2's and a server, with nothing between them. Implements session.Calls."""
+    """An h2 client connected in memory to a server session. Implements session.Calls."""
 
     def __init__(self, window: int) -> None:
         self.opened: list[Stream] = []
-        self.broken_off: list[Stream] = []
+        self.reset_streams: list[Stream] = []
         self.client = H2Connection(H2Configuration(client_side=True))
         self.client.initiate_connection()
         self.client.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: window})
@@ -34,12 +34,12 @@ class Pair:
         self.exchange()
 
     def exchange(self) -> list[events.Event]:
-        """Bring each side what the other has to say. Returns what the client heard."""
-        heard = []
-        while said := self.client.data_to_send():
-            self.server.receive(said)
-            heard += self.client.receive_data(self.server.output(MIB))
-        return heard + self.client.receive_data(self.server.output(MIB))
+        """Deliver the pending output of both sides, and return the client's events."""
+        received = []
+        while data := self.client.data_to_send():
+            self.server.receive(data)
+            received += self.client.receive_data(self.server.output(MIB))
+        return received + self.client.receive_data(self.server.output(MIB))
 
     def call(self) -> Stream:
         self.client.send_headers(
@@ -52,16 +52,16 @@ class Pair:
         self.opened.append(stream)
 
     def on_data(self, stream: Stream, data: bytes) -> None:
-        """Nobody reads."""
+        """Discard the data."""
 
     def on_reset(self, stream: Stream) -> None:
-        self.broken_off.append(stream)
+        self.reset_streams.append(stream)
 
     def on_drained(self, stream: Stream) -> None:
-        """Nobody waits."""
+        """Do nothing, because no writer waits."""
 
 
-def test_who_has_just_begun_to_take_nothing_has_until_the_next_look() -> None:
+def test_stalled_stream_is_reset_only_after_a_full_check_interval() -> None:
     pair = Pair(window=0)
     stream = pair.call()
     pair.server.send_headers(stream, RESPONSE_HEADERS)
@@ -69,15 +69,15 @@ def test_who_has_just_begun_to_take_nothing_has_until_the_next_look() -> None:
     pair.exchange()
     for _ in range(3):
         pair.server.reset_stalled_streams()
-        assert pair.broken_off == []
+        assert pair.reset_streams == []
         pair.client.increment_flow_control_window(1, stream.id)
         pair.exchange()
     pair.server.reset_stalled_streams()
     pair.server.reset_stalled_streams()
-    assert pair.broken_off == [stream]
+    assert pair.reset_streams == [stream]
 
 
-def test_answers_go_out_in_turns() -> None:
+def test_responses_are_sent_round_robin() -> None:
     pair = Pair(window=MIB)
     pair.client.increment_flow_control_window(MIB)
     streams = [pair.call() for _ in range(3)]
@@ -85,11 +85,11 @@ def test_answers_go_out_in_turns() -> None:
         pair.server.send_headers(stream, RESPONSE_HEADERS)
         pair.server.send(stream, bytes(3 * PART_BYTES))
         pair.server.send_trailers(stream, OK_TRAILERS)
-    heard = [event for event in pair.exchange() if isinstance(event, events.DataReceived)]
-    assert [event.stream_id for event in heard] == [stream.id for stream in streams] * 3
+    received = [event for event in pair.exchange() if isinstance(event, events.DataReceived)]
+    assert [event.stream_id for event in received] == [stream.id for stream in streams] * 3
 
 
-def test_a_long_frame_may_come_together_with_the_consent_to_it() -> None:
+def test_large_frame_may_arrive_together_with_the_settings_ack() -> None:
     pair = Pair(window=MIB)
     client, server = (
         H2Connection(H2Configuration(client_side=True)),
@@ -104,22 +104,22 @@ def test_a_long_frame_may_come_together_with_the_consent_to_it() -> None:
     assert pair.opened[-1].ended
 
 
-def test_a_client_with_much_to_send_is_seldom_told_to_go_on() -> None:
+def test_window_updates_are_batched() -> None:
     pair = Pair(window=MIB)
     number = pair.client.get_next_available_stream_id()
     pair.client.send_headers(number, REQUEST)
     pair.exchange()
-    stream, told = pair.opened[-1], 0
+    stream, updates = pair.opened[-1], 0
     pair.server.grow_window(stream, 4 * MIB)
     for _ in range(16 * MIB // PAYLOAD_BYTES_MAX):
         pair.client.send_data(number, bytes(PAYLOAD_BYTES_MAX))
         pair.server.credit(stream, PAYLOAD_BYTES_MAX)
-        heard = [event for event in pair.exchange() if isinstance(event, events.WindowUpdated)]
-        told += sum(event.stream_id == number for event in heard)
-    assert 8 <= told <= 16
+        received = [event for event in pair.exchange() if isinstance(event, events.WindowUpdated)]
+        updates += sum(event.stream_id == number for event in received)
+    assert 8 <= updates <= 16
 
 
-def test_answers_that_nobody_takes_have_a_limit() -> None:
+def test_unsent_response_data_is_limited() -> None:
     pair = Pair(window=0)
     stream = pair.call()
     pair.server.send(stream, bytes(MIB))
@@ -130,25 +130,25 @@ def test_answers_that_nobody_takes_have_a_limit() -> None:
     pair.server.send(pair.call(), b"x")
 
 
-def test_frames_are_given_out_in_turns() -> None:
+def test_received_frames_are_processed_in_batches() -> None:
     client = H2Connection(H2Configuration(client_side=True))
     client.initiate_connection()
     for _ in range(2 * FRAMES):
         client.ping(b"12345678")
-    intake, said = FrameBuffer(), client.data_to_send()
-    intake.add(said)
-    turns = [intake.take_frames(FRAMES)]
-    while intake.has_more:
-        turns.append(intake.take_frames(FRAMES))
-    assert b"".join(turns) == said
-    assert len(turns) == 3
+    buffer, data = FrameBuffer(), client.data_to_send()
+    buffer.add(data)
+    batches = [buffer.take_frames(FRAMES)]
+    while buffer.has_more:
+        batches.append(buffer.take_frames(FRAMES))
+    assert b"".join(batches) == data
+    assert len(batches) == 3
 
 
-def test_a_client_has_longer_turns_while_no_other_is_busy() -> None:
-    turns = FrameQuota()
-    one, other = object(), object()
-    assert turns.frames_for(one, 1.0) == FRAMES_SHARED
-    assert turns.frames_for(one, 2.0) == FRAMES_EXCLUSIVE
-    assert turns.frames_for(other, 2.0) == FRAMES_SHARED
-    assert turns.frames_for(one, 2.0) == FRAMES_SHARED
-    assert turns.frames_for(one, 3.0) == FRAMES_EXCLUSIVE
+def test_client_gets_a_larger_frame_quota_while_no_other_client_is_busy() -> None:
+    quota = FrameQuota()
+    first, second = object(), object()
+    assert quota.frames_for(first, 1.0) == FRAMES_SHARED
+    assert quota.frames_for(first, 2.0) == FRAMES_EXCLUSIVE
+    assert quota.frames_for(second, 2.0) == FRAMES_SHARED
+    assert quota.frames_for(first, 2.0) == FRAMES_SHARED
+    assert quota.frames_for(first, 3.0) == FRAMES_EXCLUSIVE

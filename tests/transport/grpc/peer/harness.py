@@ -1,4 +1,4 @@
-"""Members on 127.0.0.1 that talk over the real wire, and what a test sees of them."""
+"""Cluster members on 127.0.0.1 that use the real peer transport and record what they receive."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from blixard.transport.quic.ports import Connection, Reader, Stream
 from tests.support.security.member_certificates import authority, member
 from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
 def free_port() -> int:
-    """A port that nobody has, neither of TCP nor of UDP."""
+    """Return a port that is free for both TCP and UDP."""
     while True:
         with socket.socket() as probe, socket.socket(type=socket.SOCK_DGRAM) as other:
             probe.bind(("127.0.0.1", 0))
@@ -40,7 +40,7 @@ def free_port() -> int:
 
 
 class Engine:
-    """An Inbox that keeps what comes in."""
+    """An Inbox that records everything it receives."""
 
     def __init__(self) -> None:
         self.received: list[tuple[int, Message]] = []
@@ -65,7 +65,9 @@ class Engine:
     ) -> InboundSnapshot:
         self.offers.append((sender, message, offer))
         if self.inbound is None:
-            raise BlixardError(Code.UNAVAILABLE, "another one comes in", retry_after=1.0)
+            raise BlixardError(
+                Code.UNAVAILABLE, "another snapshot is being received", retry_after=1.0
+            )
         return self.inbound
 
     async def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
@@ -87,11 +89,11 @@ class Engine:
     def changed(self) -> None:
         self._changes.advance(self._changes.value + 1)
 
-    async def until(self, holds: Callable[[], bool]) -> None:
-        """Wait, on what happens here, until something holds."""
-        async with asyncio.timeout(PATIENCE):
+    async def until(self, condition: Callable[[], bool]) -> None:
+        """Wait until `condition` is true, checking after each change."""
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             async for _ in self._changes.watch():
-                if holds():
+                if condition():
                     return
 
     @property
@@ -100,10 +102,10 @@ class Engine:
 
 
 class Net:
-    """Some members: their addresses, and who of them belongs to the cluster.
+    """A test network: the members' addresses, and which members belong to the cluster.
 
-    `over_quic`: Raft's lines go over QUIC, to the UDP port of the same number, where `dispatcher`
-    carries out calls of the services that `families` names.
+    If `over_quic` is set, Raft peer streams use QUIC on the UDP port with the same number, and
+    `dispatcher` executes calls to the services in `families`.
     """
 
     over_quic = False
@@ -126,7 +128,7 @@ class Net:
     async def node(
         self, number: int, *, credentials: NodeCredentials | None = None, incarnation: int = 1
     ) -> AsyncIterator[Node]:
-        """A member that listens, until the context is left; then it is gone at once."""
+        """Start a member, and stop it without a grace period when the context exits."""
         port = self.ports.setdefault(number, free_port())
         me = member(number)
         wire = PeerNetwork(
@@ -159,12 +161,12 @@ class Net:
             is_member=lambda name, other: name == f"n{other}" and other not in self.removed,
             on_refusal=self.refused.append,
         )
-        visitors = QuicAuthenticator(self.dispatcher, admission)
-        lines = PeerStreamServer(visitors, wire.serve_stream)
-        calls = CallServer(self.dispatcher, visitors.admit)
+        authenticator = QuicAuthenticator(self.dispatcher, admission)
+        peer_streams = PeerStreamServer(authenticator, wire.serve_stream)
+        calls = CallServer(self.dispatcher, authenticator.admit)
 
         def accept(connection: Connection) -> Callable[[Stream], Reader]:
-            return (lines if connection.alpn in ALPNS else calls).accept(connection)
+            return (peer_streams if connection.alpn in ALPNS else calls).accept(connection)
 
         engine = QuicEngine(authority().issue(me))
         alpns = (*ALPNS, *self.families)

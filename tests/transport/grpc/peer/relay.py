@@ -1,4 +1,4 @@
-"""A TCP relay whose link a test can cut: bytes stop, and nobody is told."""
+"""A TCP relay that can simulate a network partition by silently dropping data."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Self
 
 
 class Relay:
-    """Passes on what comes to its `port`, until `cut`; `heal` lets new connections through."""
+    """Forwards connections to `port` until `cut` is called. `heal` admits new connections."""
 
     def __init__(self, to: int) -> None:
         self._to = to
@@ -29,12 +29,12 @@ class Relay:
         self._server.close()
 
     def cut(self) -> None:
-        """Lose every byte from now on; connections that are open stay as they are."""
+        """Drop all further data without closing the open connections."""
         self._generation += 1
         self._passing.clear()
 
     def heal(self) -> None:
-        """Let new connections through. Those of before the cut stay dead."""
+        """Forward new connections again. Connections from before the cut stay dead."""
         self._passing.set()
 
     async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -43,10 +43,10 @@ class Relay:
         generation = self._generation
         await self._passing.wait()
         with suppress(OSError):
-            far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self._to)
+            upstream_reader, upstream_writer = await asyncio.open_connection("127.0.0.1", self._to)
             await asyncio.gather(
-                self._pass(reader, far_writer, generation),
-                self._pass(far_reader, writer, generation),
+                self._pass(reader, upstream_writer, generation),
+                self._pass(upstream_reader, writer, generation),
             )
 
     async def _pass(

@@ -1,6 +1,6 @@
-"""Calls that another member carries out: who made them, and what is left when that member dies.
+"""Forwarded calls keep their principal, and fail cleanly when the remote member dies.
 
-That every kind, error, deadline and size passes is tested with the other wires (conformance).
+The conformance tests cover call kinds, errors, deadlines and sizes.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from blixard.security.principal import Principal
 from blixard.services.base.call import Call
 from tests.support.tasks import start_task
 from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
-from tests.transport.grpc.peer.harness import PATIENCE, Net
+from tests.transport.grpc.peer.harness import TIMEOUT_SECONDS, Net
 from tests.transport.grpc.peer.relay import Relay
 
 ANNA = Principal(kind="token", name="änna \n", role=Role.OPERATOR, tenant="t1")
@@ -32,50 +32,56 @@ def call(row: Method, request: Value, **more: object) -> Call:
     return Call(method=row, request=request, principal=ANNA, transport="http", **more)  # type: ignore[arg-type]
 
 
-async def test_the_caller_is_whom_the_member_names() -> None:
-    net, there = Net(), ScriptedDispatcher()
-    async with net.node(1) as one, net.node(2) as two:
-        with pytest.raises(BlixardError, match="does not serve yet") as caught:
-            await one.wire.forwarder.unary(2, call(LIST, r.ListVmsRequest()))
+async def test_forwarded_call_keeps_its_principal_and_metadata() -> None:
+    net, remote = Net(), ScriptedDispatcher()
+    async with net.node(1) as node1, net.node(2) as node2:
+        with pytest.raises(BlixardError, match="is not serving requests yet") as caught:
+            await node1.wire.forwarder.unary(2, call(LIST, r.ListVmsRequest()))
         assert caught.value.retry_after is not None
-        two.wire.serve(there)
-        await one.wire.forwarder.unary(
+        node2.wire.serve(remote)
+        await node1.wire.forwarder.unary(
             2, call(LIST, r.ListVmsRequest(), caller="awx job 7", request_id="id-1", address="::1")
         )
-    (come,) = there.calls
-    assert (come.principal, come.entry_node, come.transport) == (ANNA, "n1", "peer")
-    assert (come.caller, come.request_id, come.deadline) == ("awx job 7", "id-1", None)
-    assert come.address == "::1"
+    (forwarded,) = remote.calls
+    assert (forwarded.principal, forwarded.entry_node, forwarded.transport) == (ANNA, "n1", "peer")
+    assert (forwarded.caller, forwarded.request_id, forwarded.deadline) == (
+        "awx job 7",
+        "id-1",
+        None,
+    )
+    assert forwarded.address == "::1"
 
 
-async def test_a_member_that_dies_in_mid_stream() -> None:
-    net, there = Net(), ScriptedDispatcher()
+async def test_stream_is_unavailable_when_the_remote_member_dies() -> None:
+    net, remote = Net(), ScriptedDispatcher()
 
     async def follow(_: Call) -> AsyncIterator[Value]:
         yield r.ConsoleChunk(data=b"login:")
         await asyncio.Event().wait()
 
-    there.on_stream(CONSOLE, follow)
-    async with net.node(1) as one:
-        async with net.node(2) as two:
-            two.wire.serve(there)
-            items = one.wire.forwarder.stream(2, call(CONSOLE, r.ReadVmConsoleRequest(name="web")))
+    remote.on_stream(CONSOLE, follow)
+    async with net.node(1) as node1:
+        async with net.node(2) as node2:
+            node2.wire.serve(remote)
+            items = node1.wire.forwarder.stream(
+                2, call(CONSOLE, r.ReadVmConsoleRequest(name="web"))
+            )
             assert await anext(items) == r.ConsoleChunk(data=b"login:")
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             with pytest.raises(BlixardError) as caught:
                 await anext(items)
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_a_member_that_dies_in_mid_upload() -> None:
-    net, there = Net(), ScriptedDispatcher()
+async def test_upload_is_unavailable_when_the_remote_member_dies() -> None:
+    net, remote = Net(), ScriptedDispatcher()
     reached = asyncio.Event()
 
-    async def take(taken: Call) -> Value:
-        assert taken.body is not None
-        await anext(taken.body)
+    async def receive(received: Call) -> Value:
+        assert received.body is not None
+        await anext(received.body)
         reached.set()
-        async for _ in taken.body:
+        async for _ in received.body:
             continue
         raise AssertionError("the body never ends")
 
@@ -83,41 +89,41 @@ async def test_a_member_that_dies_in_mid_upload() -> None:
         while True:
             yield bytes(100_000)
 
-    there.on_unary(COPY, take)
-    async with net.node(1) as one:
-        async with net.node(2) as two:
-            two.wire.serve(there)
+    remote.on_unary(COPY, receive)
+    async with net.node(1) as node1:
+        async with net.node(2) as node2:
+            node2.wire.serve(remote)
             upload = call(COPY, r.CopyToVmRequest(name="web", path="/x"), body=endless())
-            task = start_task(one.wire.forwarder.unary(2, upload))
-            async with asyncio.timeout(PATIENCE):
+            task = start_task(node1.wire.forwarder.unary(2, upload))
+            async with asyncio.timeout(TIMEOUT_SECONDS):
                 await reached.wait()
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             with pytest.raises(BlixardError) as caught:
                 await task
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_a_member_that_is_removed_during_the_first_write_is_told_so() -> None:
-    net, there = Net(), ScriptedDispatcher()
-    async with net.node(1) as one, net.node(2) as two:
+async def test_member_removed_during_the_first_write_gets_an_error() -> None:
+    net, remote = Net(), ScriptedDispatcher()
+    async with net.node(1) as node1, net.node(2) as node2:
 
         async def removing(_: Call) -> AsyncIterator[Value]:
             net.removed = {1}
-            await two.wire.forget(1)
+            await node2.wire.forget(1)
             yield r.ConsoleChunk(data=b"login:")
             await asyncio.Event().wait()
 
-        there.on_stream(CONSOLE, removing)
-        two.wire.serve(there)
-        items = one.wire.forwarder.stream(2, call(CONSOLE, r.ReadVmConsoleRequest(name="web")))
-        async with asyncio.timeout(PATIENCE):
-            with pytest.raises(BlixardError, match="no member of this cluster any more"):
+        remote.on_stream(CONSOLE, removing)
+        node2.wire.serve(remote)
+        items = node1.wire.forwarder.stream(2, call(CONSOLE, r.ReadVmConsoleRequest(name="web")))
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            with pytest.raises(BlixardError, match="is no longer a member of this cluster"):
                 async for _ in items:
                     pass
 
 
-async def test_calls_of_a_removed_member_end_at_once() -> None:
-    net, there = Net(), ScriptedDispatcher()
+async def test_calls_of_a_removed_member_end_immediately() -> None:
+    net, remote = Net(), ScriptedDispatcher()
     ended = asyncio.Event()
 
     async def stuck(_: Call) -> AsyncIterator[Value]:
@@ -127,38 +133,40 @@ async def test_calls_of_a_removed_member_end_at_once() -> None:
         finally:
             ended.set()
 
-    there.on_stream(CONSOLE, stuck)
-    async with net.node(1) as one, net.node(2) as two:
-        two.wire.serve(there)
-        items = one.wire.forwarder.stream(2, call(CONSOLE, r.ReadVmConsoleRequest(name="web")))
+    remote.on_stream(CONSOLE, stuck)
+    async with net.node(1) as node1, net.node(2) as node2:
+        node2.wire.serve(remote)
+        items = node1.wire.forwarder.stream(2, call(CONSOLE, r.ReadVmConsoleRequest(name="web")))
         await anext(items)
         net.removed = {1}
-        await two.wire.forget(1)
-        async with asyncio.timeout(PATIENCE):
+        await node2.wire.forget(1)
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             await ended.wait()
-            with pytest.raises(BlixardError, match="no member of this cluster any more") as caught:
+            with pytest.raises(
+                BlixardError, match="is no longer a member of this cluster"
+            ) as caught:
                 await anext(items)
         assert caught.value.code is Code.PERMISSION_DENIED
-        with pytest.raises(BlixardError, match="no member of this cluster"):
-            await one.wire.forwarder.unary(2, call(LIST, r.ListVmsRequest()))
+        with pytest.raises(BlixardError, match="not a member of this cluster"):
+            await node1.wire.forwarder.unary(2, call(LIST, r.ListVmsRequest()))
 
 
 @pytest.mark.parametrize("streams", [False, True])
-async def test_a_call_that_waits_at_the_old_address_of_a_member_fails(streams: bool) -> None:
-    """It is not cancelled: a loop that made it would end without a word."""
+async def test_pending_call_fails_when_the_member_changes_its_address(streams: bool) -> None:
+    """The call must raise an error: cancelling it would silently end the calling control loop."""
     net = Net()
-    async with net.node(1) as one, net.node(2), Relay(net.ports[2]) as old:
+    async with net.node(1) as node1, net.node(2), Relay(net.ports[2]) as old:
         net.via[2] = old.port
         old.cut()
-        forwarder = one.wire.forwarder
+        forwarder = node1.wire.forwarder
         task = start_task(
             anext(forwarder.stream(2, call(CONSOLE, r.ReadVmConsoleRequest(name="web"))))
             if streams
             else forwarder.unary(2, call(LIST, r.ListVmsRequest()))
         )
         await old.called.wait()
-        one.wire.record_address(2, f"127.0.0.1:{net.ports[2]}")
-        await asyncio.wait({task}, timeout=PATIENCE)
+        node1.wire.record_address(2, f"127.0.0.1:{net.ports[2]}")
+        await asyncio.wait({task}, timeout=TIMEOUT_SECONDS)
     error = task.exception()
     assert isinstance(error, BlixardError)
     assert error.code is Code.UNAVAILABLE

@@ -1,4 +1,4 @@
-"""Snapshots from member to member, into the files of a real store."""
+"""Snapshot transfers between members, written to the files of a real store."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from blixard.consensus.storage.raft.snapshot_receiver import SnapshotReceiver
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.storage.raft.inbound_snapshots import META, offer_of
 from tests.support.tasks import start_task
-from tests.transport.grpc.peer.harness import PATIENCE, Engine, Net
+from tests.transport.grpc.peer.harness import TIMEOUT_SECONDS, Engine, Net
 
 PIECES = 40
 PIECE = 500_000
 
 
 class Incoming:
-    """An Inbound on the receiver of a store, which tells the engine how far it is."""
+    """An InboundSnapshot backed by a real receiver, which reports its progress to the engine."""
 
     def __init__(self, engine: Engine, receiver: SnapshotReceiver) -> None:
         self._engine = engine
         self._receiver = receiver
-        self.begun_at = receiver.offset
-        self.whole: SnapshotFile | None = None
+        self.start_offset = receiver.offset
+        self.finished: SnapshotFile | None = None
         self.gate: Callable[[], asyncio.Event | None] = lambda: None
         self.closed = False
 
@@ -43,7 +43,7 @@ class Incoming:
             await gate.wait()
 
     async def finish(self) -> None:
-        self.whole = await in_thread(self._receiver.finish)
+        self.finished = await in_thread(self._receiver.finish)
 
     async def close(self) -> None:
         try:
@@ -64,50 +64,52 @@ def message(sent: SnapshotFile) -> Message:
 
 
 def incoming(engine: Engine, folder: Path, sent: SnapshotFile) -> Incoming:
-    made = Incoming(engine, SnapshotReceiver(folder / "incoming", offer_of(sent)))
-    engine.inbound = made
-    return made
+    inbound = Incoming(engine, SnapshotReceiver(folder / "incoming", offer_of(sent)))
+    engine.inbound = inbound
+    return inbound
 
 
-async def test_a_snapshot_arrives_whole(tmp_path: Path, snapshot: SnapshotFile) -> None:
+async def test_snapshot_arrives_intact(tmp_path: Path, snapshot: SnapshotFile) -> None:
     net = Net()
-    async with net.node(1) as one, net.node(2) as two:
-        there = incoming(two.engine, tmp_path, snapshot)
-        await one.wire.send_snapshot(2, message(snapshot), snapshot)
-        assert there.whole is not None
-        assert there.whole.ref == snapshot.ref
-        ((sender, said, offer),) = two.engine.offers
-        assert (sender, said, offer.ref) == (1, message(snapshot), snapshot.ref)
-        await two.engine.until(lambda: there.closed)
+    async with net.node(1) as node1, net.node(2) as node2:
+        inbound = incoming(node2.engine, tmp_path, snapshot)
+        await node1.wire.send_snapshot(2, message(snapshot), snapshot)
+        assert inbound.finished is not None
+        assert inbound.finished.ref == snapshot.ref
+        ((sender, received, offer),) = node2.engine.offers
+        assert (sender, received, offer.ref) == (1, message(snapshot), snapshot.ref)
+        await node2.engine.until(lambda: inbound.closed)
 
 
-async def test_it_goes_on_where_a_dead_member_left_off(
+async def test_transfer_resumes_after_the_receiver_restarts(
     tmp_path: Path, snapshot: SnapshotFile
 ) -> None:
     net = Net()
-    async with net.node(1) as one:
-        async with net.node(2) as two:
-            there = incoming(two.engine, tmp_path, snapshot)
-            there.gate = lambda: asyncio.Event() if there.offset > 10 * PIECE else None
-            task = start_task(one.wire.send_snapshot(2, message(snapshot), snapshot))
-            await two.engine.until(lambda: there.offset > 10 * PIECE)
+    async with net.node(1) as node1:
+        async with net.node(2) as node2:
+            inbound = incoming(node2.engine, tmp_path, snapshot)
+            inbound.gate = lambda: asyncio.Event() if inbound.offset > 10 * PIECE else None
+            task = start_task(node1.wire.send_snapshot(2, message(snapshot), snapshot))
+            await node2.engine.until(lambda: inbound.offset > 10 * PIECE)
         with pytest.raises(BlixardError) as caught:
             await task
         assert caught.value.code is Code.UNAVAILABLE
-        await two.engine.until(lambda: there.closed)
-        async with net.node(2) as two:
-            again = incoming(two.engine, tmp_path, snapshot)
-            assert again.begun_at > 10 * PIECE
-            await one.wire.send_snapshot(2, message(snapshot), snapshot)
-            assert again.whole is not None
+        await node2.engine.until(lambda: inbound.closed)
+        async with net.node(2) as node2:
+            resumed = incoming(node2.engine, tmp_path, snapshot)
+            assert resumed.start_offset > 10 * PIECE
+            await node1.wire.send_snapshot(2, message(snapshot), snapshot)
+            assert resumed.finished is not None
 
 
-async def test_a_slow_disk_holds_up_the_sender(tmp_path: Path, snapshot: SnapshotFile) -> None:
+async def test_slow_disk_applies_backpressure_to_the_sender(
+    tmp_path: Path, snapshot: SnapshotFile
+) -> None:
     net = Net()
-    async with net.node(1) as one, net.node(2) as two:
-        there = incoming(two.engine, tmp_path, snapshot)
-        go, read = asyncio.Event(), 0
-        there.gate = lambda: go
+    async with net.node(1) as node1, net.node(2) as node2:
+        inbound = incoming(node2.engine, tmp_path, snapshot)
+        release, read = asyncio.Event(), 0
+        inbound.gate = lambda: release
 
         class Counted(SnapshotFile):
             def read_raw(self, offset: int = 0):  # type: ignore[no-untyped-def]
@@ -117,21 +119,21 @@ async def test_a_slow_disk_holds_up_the_sender(tmp_path: Path, snapshot: Snapsho
                     yield piece
 
         counted = Counted(snapshot.path, snapshot.meta, snapshot.ref, snapshot.data_offset)
-        task = start_task(one.wire.send_snapshot(2, message(snapshot), counted))
+        task = start_task(node1.wire.send_snapshot(2, message(snapshot), counted))
         last = -1
         while last != read or not read:
             last = read
             for _ in range(20):
                 await asyncio.sleep(0.01)
         assert read <= 12_000_000 < snapshot.ref.size
-        go.set()
-        async with asyncio.timeout(PATIENCE):
+        release.set()
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             await task
 
 
-async def test_a_member_that_takes_another_one_says_so(snapshot: SnapshotFile) -> None:
+async def test_second_concurrent_snapshot_is_rejected(snapshot: SnapshotFile) -> None:
     net = Net()
-    async with net.node(1) as one, net.node(2):
-        with pytest.raises(BlixardError, match="another one comes in") as caught:
-            await one.wire.send_snapshot(2, message(snapshot), snapshot)
+    async with net.node(1) as node1, net.node(2):
+        with pytest.raises(BlixardError, match="another snapshot is being received") as caught:
+            await node1.wire.send_snapshot(2, message(snapshot), snapshot)
         assert caught.value.retry_after == 1.0

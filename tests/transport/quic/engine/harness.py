@@ -1,4 +1,4 @@
-"""Two engines on 127.0.0.1, and readers that keep what they are told."""
+"""Two QUIC engines on 127.0.0.1, and readers that record their callbacks."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from blixard.transport.quic.engine import QuicEngine, Settings
 from blixard.transport.quic.ports import Connection, PeerAddress, Reader, Stream
 from tests.support.security.member_certificates import authority, member
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 ALPNS = ("blixard/vm/1", "blixard/health/1")
 SERVER = member(1)
 CLIENT = member(2)
 
 
-class Heard:
-    """A Reader that keeps what it is told; `until` waits for it."""
+class RecordingReader:
+    """A Reader that records its callbacks. `until` waits for a condition on them."""
 
     def __init__(self, *, consume: bool = True) -> None:
         self.stream: Stream
@@ -47,8 +47,8 @@ class Heard:
         self.code = code
         self._changed()
 
-    async def until(self, condition: Callable[[Heard], bool]) -> None:
-        async with asyncio.timeout(PATIENCE):
+    async def until(self, condition: Callable[[RecordingReader], bool]) -> None:
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while not condition(self):
                 await self._changes.wait_for(self._changes.value + 1)
 
@@ -56,8 +56,8 @@ class Heard:
         self._changes.advance(self._changes.value + 1)
 
 
-class Echo(Heard):
-    """Answers with what it was sent."""
+class Echo(RecordingReader):
+    """Writes back the data that it receives."""
 
     def on_data(self, data: bytes, end: bool) -> None:
         super().on_data(data, end)
@@ -66,13 +66,13 @@ class Echo(Heard):
 
 @dataclass
 class Server:
-    """A listening engine and what it was told."""
+    """A listening engine, with the connections, streams and rejections that it has seen."""
 
     engine: QuicEngine = field(init=False)
     port: int = 0
-    make: Callable[[], Heard] = Echo
+    make: Callable[[], RecordingReader] = Echo
     connections: list[Connection] = field(default_factory=list)
-    readers: list[Heard] = field(default_factory=list)
+    readers: list[RecordingReader] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
     changes: Watermark = field(default_factory=Watermark)
 
@@ -86,7 +86,7 @@ class Server:
         self.changes.advance(self.changes.value + 1)
 
     async def until(self, condition: Callable[[Server], bool]) -> None:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while not condition(self):
                 await self.changes.wait_for(self.changes.value + 1)
 
@@ -105,11 +105,11 @@ class Server:
 @asynccontextmanager
 async def serving(
     settings: Settings | None = None,
-    make: Callable[[], Heard] = Echo,
+    make: Callable[[], RecordingReader] = Echo,
     port: int = 0,
     credentials: NodeCredentials | None = None,
 ) -> AsyncGenerator[Server]:
-    """A listening engine of node 1."""
+    """Start a listening engine for node 1."""
     server = Server(make=make)
     server.engine = engine = QuicEngine(
         credentials or authority().issue(SERVER), settings=settings, on_refusal=server.count
@@ -123,7 +123,7 @@ async def serving(
 
 @asynccontextmanager
 async def calling(settings: Settings | None = None) -> AsyncGenerator[QuicEngine]:
-    """An engine of node 2 that connects."""
+    """Start a client engine for node 2."""
     engine = QuicEngine(authority().issue(CLIENT), settings=settings)
     try:
         yield engine
@@ -131,8 +131,8 @@ async def calling(settings: Settings | None = None) -> AsyncGenerator[QuicEngine
         await engine.close()
 
 
-def opened(connection: Connection, reader: Heard | None = None) -> Heard:
-    """A new stream with its reader."""
-    reader = reader or Heard()
+def open_stream(connection: Connection, reader: RecordingReader | None = None) -> RecordingReader:
+    """Open a stream, and return its reader."""
+    reader = reader or RecordingReader()
     reader.stream = connection.open(reader)
     return reader

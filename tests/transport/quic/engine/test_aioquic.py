@@ -1,8 +1,8 @@
-"""What stands in the place of aioquic's own functions: has a new version changed those?
+"""Detects changes in the aioquic functions that Blixard overrides or bypasses.
 
-Patch releases of aioquic may be installed without one of ours, for the sake of their security.
-Where this fails, compare what aioquic changed with what stands in its place, and mend that; then
-the new digest goes into the table.
+Users may install aioquic patch releases for security fixes without a Blixard release. If this test
+fails, compare the upstream change with the replacement, update the replacement, and then record the
+new digest in DIGESTS.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from aioquic.quic.stream import QuicStreamSender
 
 from blixard.transport.quic.engine.core import CoreConnection
 
-GONE_AROUND = (
+BYPASSED = (
     QuicConnection._write_application,
     QuicPacketBuilder._end_packet,
     QuicStreamSender.get_frame,
     QuicStreamSender.on_data_delivery,
     QuicStreamSender.write,
 )
-"""`bulk` and `format_summary` do what these do, without calling them."""
+"""Functions that the engine reimplements instead of calling them."""
 
 DIGESTS = {
     "QuicConnection.__init__": 2532416468,
@@ -47,24 +47,24 @@ DIGESTS = {
 }
 
 
-def replaced() -> set[Callable[..., Any]]:
-    """The functions of aioquic's connection that ours has too."""
+def overridden() -> set[Callable[..., Any]]:
+    """Return the methods of aioquic's connection class that CoreConnection overrides."""
     ours = inspect.getmro(CoreConnection)
-    names = {name for one in ours[: ours.index(QuicConnection)] for name in vars(one)}
+    names = {name for entry in ours[: ours.index(QuicConnection)] for name in vars(entry)}
     functions = (vars(QuicConnection).get(name) for name in names)
-    return {one for one in functions if inspect.isfunction(one)}
+    return {entry for entry in functions if inspect.isfunction(entry)}
 
 
 def digest(function: Callable[..., Any]) -> int:
-    """A number for what a function does: comments and its docstring do not count."""
+    """Return a checksum of a function's source, ignoring comments and the docstring."""
     source = textwrap.dedent(inspect.getsource(function))
     lines = source.splitlines()
-    first = ast.parse(source).body[0].body[0]  # type: ignore[attr-defined] # a function has one
+    first = ast.parse(source).body[0].body[0]  # type: ignore[attr-defined] # always a function
     if isinstance(first, ast.Expr) and isinstance(first.value, ast.Constant):
         del lines[first.lineno - 1 : first.end_lineno]
     code = [line for line in lines if line.strip() and not line.lstrip().startswith("#")]
     return zlib.crc32("\n".join(code).encode())
 
 
-def test_what_is_replaced_is_what_it_was() -> None:
-    assert {one.__qualname__: digest(one) for one in {*GONE_AROUND, *replaced()}} == DIGESTS
+def test_replaced_aioquic_functions_are_unchanged() -> None:
+    assert {entry.__qualname__: digest(entry) for entry in {*BYPASSED, *overridden()}} == DIGESTS

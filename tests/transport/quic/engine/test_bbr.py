@@ -19,7 +19,7 @@ MB = 1_000_000
 
 @dataclass(frozen=True)
 class Link:
-    """A link of `rate` bytes/s behind a queue, with a delay there and back."""
+    """A link of `rate` bytes/s with a queue and a round-trip delay."""
 
     rate: float
     delay: float
@@ -28,17 +28,17 @@ class Link:
 
 
 def send_for(seconds: float, link: Link, flows: int = 1) -> list[float]:
-    """The rate of each flow over the second half of the time, in bytes/s."""
-    chance = random.Random(1)
+    """Return each flow's rate in bytes/s over the second half of the simulation."""
+    rng = random.Random(1)
     controls = [Bbr(max_datagram_size=DATAGRAM) for _ in range(flows)]
     delivered = [0] * flows
     free_at, step = 0.0, 0.0005
-    answers: list[tuple[float, int, int, QuicSentPacket, bool]] = []
+    acks: list[tuple[float, int, int, QuicSentPacket, bool]] = []
     number = 0
-    for turn in range(int(seconds / step)):
-        now = turn * step
-        while answers and answers[0][0] <= now:
-            at, _, flow, packet, lost = heapq.heappop(answers)
+    for tick in range(int(seconds / step)):
+        now = tick * step
+        while acks and acks[0][0] <= now:
+            at, _, flow, packet, lost = heapq.heappop(acks)
             control = controls[flow]
             if lost:
                 control.on_packets_lost(now=now, packets=[packet])
@@ -48,7 +48,7 @@ def send_for(seconds: float, link: Link, flows: int = 1) -> list[float]:
                 control.on_rtt_measurement(now=now, rtt=at - packet.sent_time)
                 if now > seconds / 2:
                     delivered[flow] += packet.sent_bytes
-        for flow in chance.sample(range(flows), flows):
+        for flow in rng.sample(range(flows), flows):
             control = controls[flow]
             while (
                 control.bytes_in_flight + DATAGRAM <= control.congestion_window
@@ -71,24 +71,24 @@ def send_for(seconds: float, link: Link, flows: int = 1) -> list[float]:
                 full = (free_at - now) * link.rate > link.queue
                 if not full:
                     free_at = max(free_at, now) + DATAGRAM / link.rate
-                lost = full or chance.random() < link.loss
-                answer = max(free_at, now) + link.delay
-                heapq.heappush(answers, (answer, number, flow, packet, lost))
-    return [one / (seconds / 2) for one in delivered]
+                lost = full or rng.random() < link.loss
+                ack_at = max(free_at, now) + link.delay
+                heapq.heappush(acks, (ack_at, number, flow, packet, lost))
+    return [total / (seconds / 2) for total in delivered]
 
 
 @pytest.mark.parametrize("loss", [0.0, 0.01, 0.05])
-def test_a_link_is_filled_whatever_it_loses(loss: float) -> None:
+def test_link_is_saturated_despite_packet_loss(loss: float) -> None:
     (rate,) = send_for(6, Link(2 * MB, 0.02, 100_000, loss))
     assert rate > 0.8 * 2 * MB * (1 - loss)
 
 
-def test_a_short_queue_is_no_obstacle() -> None:
+def test_link_with_a_short_queue_is_saturated() -> None:
     (rate,) = send_for(6, Link(2 * MB, 0.02, 20_000))
     assert rate > 0.7 * 2 * MB
 
 
-def test_two_flows_both_get_on() -> None:
+def test_two_flows_share_the_link() -> None:
     rates = send_for(12, Link(2 * MB, 0.02, 80_000), flows=2)
     assert sum(rates) > 0.8 * 2 * MB
     assert min(rates) > 0.25 * sum(rates)

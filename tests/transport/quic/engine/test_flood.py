@@ -1,4 +1,4 @@
-"""10,000 handshakes that nobody finishes."""
+"""The QUIC listener withstands floods of handshakes that are never completed."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ from blixard.transport.quic.engine import Settings, admission, refusals
 from blixard.transport.quic.engine.core import CoreConnection
 from blixard.transport.quic.engine.identity import TlsIdentity
 from tests.support.security.member_certificates import authority
-from tests.transport.quic.engine.harness import ALPNS, SERVER, calling, opened, serving
+from tests.transport.quic.engine.harness import ALPNS, SERVER, calling, open_stream, serving
 
 FLOOD = 10_000
 HELLO_BYTES = 2000
-"""A greeting with a key that withstands quantum computers fits into no datagram of 1200 bytes."""
+"""A ClientHello with a post-quantum key share does not fit in a 1200-byte datagram."""
 
 
 class Stranger:
-    """Begins handshakes, as cheaply as one can."""
+    """An unauthenticated client that starts handshakes as cheaply as possible."""
 
     def __init__(self) -> None:
         configuration = QuicConfiguration(alpn_protocols=list(ALPNS), server_name=SERVER.host)
@@ -40,7 +40,7 @@ class Stranger:
         self.hello = bytes(self._client._crypto_streams[Epoch.INITIAL].sender._buffer)
 
     def first_packet(self, destination: bytes, token: bytes = b"") -> bytes:
-        """A client's first packet."""
+        """Return a client's Initial packet."""
         version = QuicProtocolVersion.VERSION_1
         keys = CryptoPair()
         keys.setup_initial(cid=destination, is_client=True, version=version)
@@ -65,17 +65,17 @@ class Stranger:
             yield self.first_packet(os.urandom(8))
 
 
-def test_first_packets_with_nonsense_in_them_harm_nobody() -> None:
-    """Encrypted as they should be, so that all of it is parsed."""
-    chance = random.Random(1)
+def test_corrupted_client_hello_is_harmless() -> None:
+    """The packets are correctly encrypted, so that their content is parsed."""
+    rng = random.Random(1)
     identity, settings = TlsIdentity(authority().issue(SERVER)), Settings()
     stranger = Stranger()
     hello = stranger.hello
     for _ in range(1000):
         broken = bytearray(hello)
-        for _ in range(chance.randint(1, 4)):
-            at = chance.randrange(4, len(broken))
-            broken[at : at + chance.randint(0, 8)] = chance.randbytes(chance.randint(0, 8))
+        for _ in range(rng.randint(1, 4)):
+            at = rng.randrange(4, len(broken))
+            broken[at : at + rng.randint(0, 8)] = rng.randbytes(rng.randint(0, 8))
         broken[1:4] = (len(broken) - 4).to_bytes(3, "big")
         stranger.hello = bytes(broken)
         destination = os.urandom(8)
@@ -87,16 +87,16 @@ def test_first_packets_with_nonsense_in_them_harm_nobody() -> None:
             original_destination=destination,
         )
         packet = bytearray(stranger.first_packet(destination))
-        if chance.random() < 0.1:
-            packet[chance.randrange(20, len(packet))] ^= 1  # nor as they should be
+        if rng.random() < 0.1:
+            packet[rng.randrange(20, len(packet))] ^= 1  # also corrupt the ciphertext
         core.receive_datagram(bytes(packet), ("127.0.0.1", 1), 0.0)
         core.datagrams_to_send(0.0)
         assert core.certificate is None
         assert not core.is_confirmed
 
 
-def test_a_greeting_without_an_end_is_not_taken_in() -> None:
-    """It would lie in memory, and be gone through again with each packet."""
+def test_oversized_client_hello_is_rejected() -> None:
+    """Otherwise the message would be buffered, and parsed again for each packet."""
     identity, settings = TlsIdentity(authority().issue(SERVER)), Settings()
     stranger = Stranger()
     announced = (16 << 20) - 1
@@ -115,67 +115,68 @@ def test_a_greeting_without_an_end_is_not_taken_in() -> None:
 
 
 @pytest.mark.slow
-async def test_a_flood_costs_neither_memory_nor_those_who_are_connected() -> None:
+async def test_flood_uses_bounded_memory_and_spares_existing_connections() -> None:
     stranger = Stranger()
     async with serving() as server, calling() as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        reader = opened(connection)
+        reader = open_stream(connection)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as flood:
             flood.bind(("127.0.0.2", 0))
             flood.connect(("127.0.0.1", server.port))
             for number, packet in enumerate(stranger.packets(FLOOD)):
                 flood.send(packet)
                 if number % 50 == 0:
-                    # What comes meanwhile is answered; and the flood is taken in, not dropped.
+                    # The echo shows that the connection works, and paces the flood so that the
+                    # kernel does not drop it.
                     seen = len(reader.data)
                     reader.stream.write(b"still there?")
-                    await reader.until(lambda one: len(one.data) == seen + 12)  # noqa: B023
+                    await reader.until(lambda state: len(state.data) == seen + 12)  # noqa: B023
         (port,) = server.engine._ports
         assert len(port.links) <= admission.WITHOUT_RETRY_MAX + 1
         assert len(server.connections) == 1
 
-        # Somebody who means it gets in, after a Retry.
+        # A legitimate client connects after a Retry.
         async with calling() as other:
             await other.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
         assert len(server.connections) == 2
 
 
-async def test_one_host_cannot_take_all_places() -> None:
+async def test_one_host_cannot_use_all_handshake_slots() -> None:
     stranger = Stranger()
     async with serving() as server, calling() as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        reader = opened(connection)
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as greedy:
-            greedy.bind(("127.0.0.2", 0))
-            greedy.connect(("127.0.0.1", server.port))
-            greedy.setblocking(False)
+        reader = open_stream(connection)
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            sock.bind(("127.0.0.2", 0))
+            sock.connect(("127.0.0.1", server.port))
+            sock.setblocking(False)
             while refusals.TOO_MANY not in server.refused:
-                greedy.send(stranger.first_packet(os.urandom(8)))
+                sock.send(stranger.first_packet(os.urandom(8)))
                 seen = len(reader.data)
                 reader.stream.write(b"?")
-                await reader.until(lambda one: len(one.data) > seen)  # noqa: B023
-                for retry in answers(greedy):
-                    source, token = retried(retry)
-                    greedy.send(stranger.first_packet(source, token))
+                await reader.until(lambda state: len(state.data) > seen)  # noqa: B023
+                for retry in retry_packets(sock):
+                    source, token = parse_retry(retry)
+                    sock.send(stranger.first_packet(source, token))
         (port,) = server.engine._ports
         assert len(port.links) == admission.PER_HOST_MAX + 1
         async with calling() as other:
             await other.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
 
 
-def answers(greedy: socket.socket) -> Iterator[bytes]:
-    """The Retry packets that have come."""
+def retry_packets(sock: socket.socket) -> Iterator[bytes]:
+    """Yield the Retry packets that have arrived."""
     while True:
         try:
-            answer = greedy.recv(2000)
+            answer = sock.recv(2000)
         except BlockingIOError:
             return
         if answer[0] & 0xF0 == 0xF0:
             yield answer
 
 
-def retried(packet: bytes) -> tuple[bytes, bytes]:
-    """A Retry's source id and token (RFC 9000, 17.2.5)."""
+def parse_retry(packet: bytes) -> tuple[bytes, bytes]:
+    """Return the source connection ID and token of a Retry packet (RFC 9000, 17.2.5)."""
     at = 6 + packet[5]
     end = at + 1 + packet[at]
     return packet[at + 1 : end], packet[end:-16]

@@ -1,4 +1,4 @@
-"""What slow readers and eager writers cost, and how an engine ends."""
+"""Flow control with slow readers and fast writers, and engine shutdown."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from blixard.transport.quic.engine import Settings
 from blixard.transport.quic.engine.streams import REFUSED
 from tests.transport.quic.engine.harness import (
     ALPNS,
-    PATIENCE,
     SERVER,
-    Heard,
+    TIMEOUT_SECONDS,
+    RecordingReader,
     calling,
-    opened,
+    open_stream,
     serving,
 )
 
@@ -23,15 +23,15 @@ BLOCK = 16 * KIB
 SMALL = Settings(stream_window=64 * KIB, connection_window=256 * KIB, write_buffer=64 * KIB)
 
 
-class Lazy(Heard):
-    """Consumes nothing by itself."""
+class StalledReader(RecordingReader):
+    """A reader that never consumes data automatically."""
 
     def __init__(self) -> None:
         super().__init__(consume=False)
 
 
-class Eager(Heard):
-    """Writes as much as it may, for ever."""
+class EndlessWriter(RecordingReader):
+    """A writer that always writes as much as flow control allows."""
 
     written = 0
 
@@ -43,107 +43,107 @@ class Eager(Heard):
             self.written += BLOCK
 
 
-async def test_a_slow_reader_bounds_what_both_sides_keep() -> None:
-    async with serving(SMALL, Lazy) as server, calling(SMALL) as engine:
+async def test_slow_reader_bounds_the_buffers_on_both_sides() -> None:
+    async with serving(SMALL, StalledReader) as server, calling(SMALL) as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        writer = Eager()
-        opened(connection, writer)
+        writer = EndlessWriter()
+        open_stream(connection, writer)
         writer.on_writable()
         assert writer.written == SMALL.write_buffer
-        await server.until(lambda one: bool(one.readers))
+        await server.until(lambda state: bool(state.readers))
         reader = server.readers[0]
-        await reader.until(lambda one: len(one.data) == SMALL.stream_window)
-        # Others are not held up, and nothing more comes before this one is read.
+        await reader.until(lambda state: len(state.data) == SMALL.stream_window)
+        # Other streams are not blocked, and this stream receives no more until it is read.
         for number in range(1, 10):
-            other = opened(connection)
+            other = open_stream(connection)
             other.stream.write(b"to another", end=True)
-            await server.until(lambda one: len(one.readers) > number)  # noqa: B023 - awaited here
-            await server.readers[number].until(lambda one: one.ended)
+            await server.until(lambda state: len(state.readers) > number)  # noqa: B023
+            await server.readers[number].until(lambda state: state.ended)
         assert len(reader.data) == SMALL.stream_window
         assert writer.written <= SMALL.stream_window + SMALL.write_buffer + BLOCK
 
-        # Who reads lets the writer go on, for as long as it likes.
+        # Consuming data lets the writer continue indefinitely.
         for _ in range(20):
             seen = len(reader.data)
             reader.stream.consumed(seen - reader.done)
             reader.done = seen
-            await reader.until(lambda one: len(one.data) > seen)  # noqa: B023 - awaited here
+            await reader.until(lambda state: len(state.data) > seen)  # noqa: B023
         assert writer.written <= len(reader.data) + SMALL.write_buffer + BLOCK
 
 
-async def test_what_nobody_consumes_is_free_again_when_its_stream_is_reset() -> None:
-    async with serving(SMALL, Lazy) as server, calling(SMALL) as engine:
+async def test_reset_releases_the_window_of_unconsumed_data() -> None:
+    async with serving(SMALL, StalledReader) as server, calling(SMALL) as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
         for number in range(12):
-            writer = opened(connection)
+            writer = open_stream(connection)
             writer.stream.write(bytes(SMALL.stream_window))
-            await server.until(lambda one: len(one.readers) > number)  # noqa: B023 - awaited here
+            await server.until(lambda state: len(state.readers) > number)  # noqa: B023
             reader = server.readers[number]
-            await reader.until(lambda one: len(one.data) == SMALL.stream_window)
+            await reader.until(lambda state: len(state.data) == SMALL.stream_window)
             if number % 2:
                 writer.stream.reset(7)
-                await reader.until(lambda one: one.code == 7)
+                await reader.until(lambda state: state.code == 7)
             else:
                 reader.stream.reset(8)
-                await writer.until(lambda one: one.code == 8)
+                await writer.until(lambda state: state.code == 8)
 
 
-async def test_more_streams_than_the_peer_allows_wait_for_their_turn() -> None:
+async def test_streams_over_the_peers_limit_are_queued() -> None:
     few = Settings(streams=4)
     async with serving(few) as server, calling() as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        readers = [opened(connection) for _ in range(50)]
+        readers = [open_stream(connection) for _ in range(50)]
         for reader in readers:
             reader.stream.write(b"one")
-        await server.until(lambda one: len(one.readers) == 4)
+        await server.until(lambda state: len(state.readers) == 4)
         for reader in readers:
             reader.stream.write(b" two", end=True)
         for reader in readers:
-            await reader.until(lambda one: one.ended)
+            await reader.until(lambda state: state.ended)
             assert reader.data == b"one two"
 
 
-async def test_an_engine_that_closes_lets_what_is_under_way_finish() -> None:
-    async with serving(make=Heard) as server, calling() as engine:
+async def test_graceful_close_lets_open_streams_finish() -> None:
+    async with serving(make=RecordingReader) as server, calling() as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        reader = opened(connection)
+        reader = open_stream(connection)
         reader.stream.write(b"a question", end=True)
-        await server.until(lambda one: bool(one.readers))
-        await server.readers[0].until(lambda one: one.ended)
-        async with asyncio.timeout(PATIENCE), asyncio.TaskGroup() as tasks:
-            tasks.create_task(server.engine.close(grace_seconds=PATIENCE))
+        await server.until(lambda state: bool(state.readers))
+        await server.readers[0].until(lambda state: state.ended)
+        async with asyncio.timeout(TIMEOUT_SECONDS), asyncio.TaskGroup() as tasks:
+            tasks.create_task(server.engine.close(grace_seconds=TIMEOUT_SECONDS))
             await asyncio.sleep(0)
-            late = opened(connection)
+            late = open_stream(connection)
             late.stream.write(b"too late", end=True)
-            await late.until(lambda one: one.code == REFUSED)
+            await late.until(lambda state: state.code == REFUSED)
             answer = bytes(500_000)
             server.readers[0].stream.write(answer, end=True)
-            await reader.until(lambda one: one.ended)
+            await reader.until(lambda state: state.ended)
             assert bytes(reader.data) == answer
             assert "shutting down" in await connection.wait_closed()
 
 
-async def test_an_engine_waits_no_longer_than_it_may() -> None:
-    async with serving(make=Heard) as server, calling() as engine:
+async def test_close_aborts_streams_after_the_grace_period() -> None:
+    async with serving(make=RecordingReader) as server, calling() as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        reader = opened(connection)
+        reader = open_stream(connection)
         reader.stream.write(b"a question")
-        await server.until(lambda one: bool(one.readers))
-        async with asyncio.timeout(PATIENCE):
+        await server.until(lambda state: bool(state.readers))
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             await server.engine.close(grace_seconds=0.2)
-        await reader.until(lambda one: one.code is not None)
+        await reader.until(lambda state: state.code is not None)
         assert server.readers[0].code is not None
 
 
 @pytest.mark.parametrize("ends", [False, True])
-async def test_writing_to_a_stream_that_is_broken_does_nothing(ends: bool) -> None:
-    async with serving(make=Heard) as server, calling() as engine:
+async def test_write_to_a_reset_stream_is_ignored(ends: bool) -> None:
+    async with serving(make=RecordingReader) as server, calling() as engine:
         connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        reader = opened(connection)
+        reader = open_stream(connection)
         reader.stream.write(b"a question")
-        await server.until(lambda one: bool(one.readers))
+        await server.until(lambda state: bool(state.readers))
         server.readers[0].stream.reset(3)
-        await reader.until(lambda one: one.code == 3)
+        await reader.until(lambda state: state.code == 3)
         assert reader.stream.write(b"more", end=ends)
         connection.close()
         assert reader.stream.write(b"more")

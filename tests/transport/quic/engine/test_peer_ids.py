@@ -1,4 +1,4 @@
-"""To connect to a peer by its id: to that peer or to none."""
+"""Connecting by peer ID reaches that peer or fails."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from blixard.security import pki
 from blixard.security.peer_id import certified_id, ensure_peer_key, host_of, id_of, new_peer_key
 from blixard.transport.quic.engine import QuicEngine
 from tests.support.security.member_certificates import authority
-from tests.transport.quic.engine.harness import ALPNS, CLIENT, SERVER, opened, serving
+from tests.transport.quic.engine.harness import ALPNS, CLIENT, SERVER, open_stream, serving
 
 
-async def test_a_peer_is_reached_by_its_id_and_no_other(tmp_path: Path) -> None:
+async def test_peer_is_reachable_only_by_its_own_id(tmp_path: Path) -> None:
     keys = tmp_path / "pki"
     node = pki.ensure(keys, identity=SERVER, names=(), now=datetime.now(UTC))
     peer_id = id_of(ensure_peer_key(keys))
@@ -26,10 +26,10 @@ async def test_a_peer_is_reached_by_its_id_and_no_other(tmp_path: Path) -> None:
                 server.address, alpn=ALPNS[0], server_name=host_of(peer_id)
             )
             assert certified_id(connection.certificate) == peer_id
-            heard = opened(connection)
-            heard.stream.write(b"hello", end=True)
-            await heard.until(lambda heard: heard.ended)
-            assert heard.data == b"hello"
+            reader = open_stream(connection)
+            reader.stream.write(b"hello", end=True)
+            await reader.until(lambda reader: reader.ended)
+            assert reader.data == b"hello"
             assert certified_id(server.connections[0].certificate) == peer_id
 
             with pytest.raises(BlixardError) as caught:
@@ -42,7 +42,7 @@ async def test_a_peer_is_reached_by_its_id_and_no_other(tmp_path: Path) -> None:
             await engine.close()
 
 
-async def test_a_peer_without_an_id_is_reached_by_its_number_alone() -> None:
+async def test_peer_without_an_id_is_reachable_only_by_its_node_number() -> None:
     async with serving() as server:
         engine = QuicEngine(authority().issue(CLIENT))
         try:

@@ -1,4 +1,4 @@
-"""Who is turned away: aioquic lets most of these in, so each is shown, whatever the ALPN."""
+"""Peers that must be rejected. aioquic accepts most of them by default, so each case is tested."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ from tests.support.security.member_certificates import Authority, authority, mem
 from tests.transport.quic.engine.harness import (
     ALPNS,
     CLIENT,
-    PATIENCE,
     SERVER,
+    TIMEOUT_SECONDS,
     Server,
     calling,
-    opened,
+    open_stream,
     serving,
 )
 
 each_alpn = pytest.mark.parametrize("alpn", ALPNS)
 
 
-async def refused(
+async def connect_error(
     server: Server, credentials: NodeCredentials, alpn: str = ALPNS[0], name: str = SERVER.host
 ) -> BlixardError:
-    """Why a client with these credentials gets no connection."""
+    """Return the error that a client with these credentials gets when it connects."""
     engine = QuicEngine(credentials)
     try:
         with pytest.raises(BlixardError) as caught:
@@ -44,14 +44,14 @@ async def refused(
         await engine.close()
 
 
-def bearing(other: NodeCredentials) -> NodeCredentials:
-    """The credentials of somebody who trusts our CA and shows this certificate."""
+def presenting(other: NodeCredentials) -> NodeCredentials:
+    """Return credentials that trust our CA but present the certificate of `other`."""
     ours = authority().issue(CLIENT)
     return msgspec.structs.replace(ours, cert_pem=other.cert_pem, key_pem=other.key_pem)
 
 
 @each_alpn
-async def test_a_client_without_a_certificate(alpn: str) -> None:
+async def test_client_without_a_certificate_is_rejected(alpn: str) -> None:
     async with serving() as server:
         configuration = QuicConfiguration(
             alpn_protocols=[alpn],
@@ -65,28 +65,28 @@ async def test_a_client_without_a_certificate(alpn: str) -> None:
 
 
 @each_alpn
-async def test_a_certificate_of_another_ca(alpn: str) -> None:
+async def test_certificate_of_another_ca_is_rejected(alpn: str) -> None:
     async with serving() as server:
-        error = await refused(server, bearing(Authority().issue(CLIENT)), alpn)
+        error = await connect_error(server, presenting(Authority().issue(CLIENT)), alpn)
         assert error.code is Code.UNAUTHENTICATED
         assert server.refused == [refusals.BAD_CERTIFICATE]
         assert not server.connections
 
 
 @each_alpn
-async def test_a_certificate_that_has_expired(alpn: str) -> None:
+async def test_expired_certificate_is_rejected(alpn: str) -> None:
     async with serving() as server:
         old = authority().issue(CLIENT, expires_in=datetime.timedelta(minutes=-1))
-        error = await refused(server, old, alpn)
+        error = await connect_error(server, old, alpn)
         assert error.code is Code.UNAUTHENTICATED
         assert "expired" in error.message
         assert server.refused == [refusals.BAD_CERTIFICATE]
         assert not server.connections
 
 
-async def test_a_connection_ends_with_the_certificate_that_it_was_made_with() -> None:
+async def test_connection_ends_when_its_certificate_expires() -> None:
     async with serving() as server:
-        for seconds in (2, 8, 32):  # on a busy machine the first may be over too soon
+        for seconds in (2, 8, 32):  # on a busy host, a short lifetime can expire too early
             short = authority().issue(CLIENT, expires_in=datetime.timedelta(seconds=seconds))
             engine = QuicEngine(short)
             with suppress(BlixardError):
@@ -94,21 +94,21 @@ async def test_a_connection_ends_with_the_certificate_that_it_was_made_with() ->
                     server.address, alpn=ALPNS[0], server_name=SERVER.host
                 )
                 break
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             assert "expired" in await connection.wait_closed()
         engine.present(authority().issue(CLIENT))
         await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
         await engine.close()
 
 
-async def test_an_unknown_alpn() -> None:
+async def test_unknown_alpn_is_rejected() -> None:
     async with serving() as server:
-        error = await refused(server, authority().issue(CLIENT), "blixard/nothing/1")
+        error = await connect_error(server, authority().issue(CLIENT), "blixard/nothing/1")
         assert error.code is Code.UNSUPPORTED
         assert server.refused == [refusals.UNKNOWN_ALPN]
 
 
-async def test_an_unknown_version_of_quic() -> None:
+async def test_unknown_quic_version_is_rejected() -> None:
     async with serving() as server:
         configuration = QuicConfiguration(
             alpn_protocols=[ALPNS[0]], supported_versions=[QuicProtocolVersion.VERSION_2]
@@ -116,35 +116,35 @@ async def test_an_unknown_version_of_quic() -> None:
         with pytest.raises(ConnectionError):
             async with connect("127.0.0.1", server.port, configuration=configuration):
                 pass
-    # Once for each datagram of the greeting.
+    # The rejection is counted once for each datagram of the ClientHello.
     assert set(server.refused) == {refusals.UNKNOWN_VERSION}
 
 
-async def test_whom_the_listener_refuses_hears_why() -> None:
+async def test_rejected_client_receives_the_listeners_error() -> None:
     def accept(_: Connection) -> None:
-        raise BlixardError(Code.PERMISSION_DENIED, "n2 is no member of this cluster")
+        raise BlixardError(Code.PERMISSION_DENIED, "n2 is not a member of this cluster")
 
     async with serving() as server:
         port = await server.engine.listen("127.0.0.1", 0, alpns=ALPNS, accept=accept)
         server.port = port
-        error = await refused(server, authority().issue(CLIENT))
+        error = await connect_error(server, authority().issue(CLIENT))
         assert error.code is Code.PERMISSION_DENIED
-        assert "n2 is no member of this cluster" in error.message
+        assert "n2 is not a member of this cluster" in error.message
 
 
 async def test_a_client_refuses_a_server_of_another_ca_and_of_another_name() -> None:
     async with serving() as server:
-        error = await refused(server, Authority().issue(CLIENT))
+        error = await connect_error(server, Authority().issue(CLIENT))
         assert error.code is Code.UNAUTHENTICATED
-        error = await refused(server, authority().issue(CLIENT), name=member(3).host)
+        error = await connect_error(server, authority().issue(CLIENT), name=member(3).host)
         assert error.code is Code.UNAUTHENTICATED
         assert not server.connections
 
 
-async def test_streams_that_the_other_side_does_not_take_are_reset() -> None:
-    """Only who listens takes streams."""
+async def test_streams_opened_by_the_server_are_reset() -> None:
+    """Only the listening side accepts streams."""
     async with serving() as server, calling() as engine:
         await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        reader = opened(server.connections[0])
+        reader = open_stream(server.connections[0])
         reader.stream.write(b"hello")
-        await reader.until(lambda one: one.code is not None)
+        await reader.until(lambda state: state.code is not None)
