@@ -487,4 +487,4 @@ def test_deprecated_value_is_accepted_with_a_warning(file: Path) -> None:
     result = load_settings(file)
     assert result.settings.consensus.engine == "single"
     (warning,) = result.warnings
-    assert warning.startswith(f'{file}:2: consensus.engine = "single" is "raft" now')
+    assert warning.startswith(f'{file}:2: consensus.engine = "single" was renamed to "raft"')

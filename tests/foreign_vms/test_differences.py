@@ -107,7 +107,7 @@ def test_domain_disks_are_ordered_as_libvirt_boots_them() -> None:
 def test_the_user_names_the_root_disk(text: str, name: str, expected: list[str]) -> None:
     assert labels(text, name) == expected
     assert machine_of(text, name).parts == machine_of(text).parts
-    assert f"names no disk: give one of {expected[1]}, {expected[0]}" in error_message(
+    assert f"matches no disk: give one of {expected[1]}, {expected[0]}" in error_message(
         text, "other"
     )
 

@@ -172,7 +172,7 @@ def test_encoding_and_whitespace_do_not_change_the_result(kind: str, saved: str)
         (OVF.replace('ovf:id="file2"', 'ovf:id="other"'), "no file for disk vmdisk2"),
         (OVF.replace('ovf:fileRef="file1"', ""), "is not a file: choose another root disk"),
         (OVF.replace("byte * 2^20</", "pages</"), "'pages' is unknown"),
-        (OVF.replace("</Envelope>", "<VirtualSystem/></Envelope>"), "2 machines"),
+        (OVF.replace("</Envelope>", "<VirtualSystem/></Envelope>"), "2 VMs"),
         ('<!-- <a> --><!DOCTYPE d [<!ENTITY e "x">]><domain>&e;</domain>', "DOCTYPE"),
         (XML.replace("x86_64", "aarch64"), "aarch64"),
         ("<html><body>Log in</body></html>", "<html>"),

@@ -242,7 +242,7 @@ def test_valid_durations_are_accepted_and_large_limits_are_printed_in_full() -> 
 
 
 def test_long_values_are_truncated_in_messages() -> None:
-    assert v.shown("x" * 61) == f"'{'x' * 60}' (cut, 61 characters)"
+    assert v.shown("x" * 61) == f"'{'x' * 60}' (truncated, 61 characters)"
     assert v.shown("\x1b") == r"'\x1b'"
 
 

@@ -29,7 +29,7 @@ def test_every_name_is_exposed_with_its_value() -> None:
     metrics = Metrics(version="1.2.3", node="n1")
     call = {"wire": "http", "service": "VmService", "method": "Create"}
     for seconds in (0.002, 0.2):
-        metrics.observe_request(**call, code="ok", seconds=seconds)
+        metrics.observe_request(*call.values(), code="ok", seconds=seconds)
     metrics.proposals.labels("ok").inc(3)
     metrics.peers_refused.labels("no_member").inc()
     metrics.applied_index.set(17)

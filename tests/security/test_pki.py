@@ -324,14 +324,14 @@ def test_no_node_gets_a_certificate_of_another_name(pki: Path) -> None:
     start_node(pki)
     ca = authority.load(pki, cluster_id="c1", now=NOW)
     requested = read_request(new_request(new_key(), name="n2", names=NAMES))
-    with pytest.raises(BlixardError, match="is for 'n2', and n1 asks") as caught:
+    with pytest.raises(BlixardError, match="is for 'n2', but was sent by n1") as caught:
         ca.certify(requested, NodeIdentity(cluster_id="c1", name="n1", number=7), now=NOW)
     assert caught.value.code is Code.PERMISSION_DENIED
 
 
 def test_another_clusters_directory_is_refused(pki: Path) -> None:
     start_node(pki)
-    with pytest.raises(BlixardError, match=r"belongs to blixard://c1, not cluster c2"):
+    with pytest.raises(BlixardError, match=r"belongs to blixard://c1, not to cluster c2"):
         start_node(pki, cluster_id="c2")
 
 

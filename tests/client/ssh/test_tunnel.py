@@ -118,7 +118,7 @@ async def test_unknown_or_changed_host_key_is_rejected_before_any_call(
         with pytest.raises(BlixardError, match="known_hosts") as caught:
             await client.health()
     assert caught.value.code is Code.UNAUTHENTICATED
-    assert ("another" in caught.value.message) is bool(known)
+    assert ("does not match" in caught.value.message) is bool(known)
     assert cluster.calls == []
 
 

@@ -133,7 +133,12 @@ async def test_invalid_timeout_header_is_rejected(
             "one of running, stopped, defined, absent, address, console",
         ),
         ("/v1/NodeService/ListNodes", '{"x":1}', "x", "ListNodesRequest has no fields"),
-        (CREATE, '{"power":"%s"}' % ("o" * 10_000), "power", r"o' \(cut, 10000 characters\): exp"),
+        (
+            CREATE,
+            '{"power":"%s"}' % ("o" * 10_000),
+            "power",
+            r"o' \(truncated, 10000 characters\): exp",
+        ),
         (CREATE, '{"power":"x - at `$.evil"}', "power", "expected one of running, stopped"),
         (CREATE, '{"x` - at `$.evil":1}', "x` - at `$.evil", "the fields are spec, power"),
         (CREATE, '{"x` - at `$.power[0]":1}', "x` - at `$.power[0]", "the fields are spec"),

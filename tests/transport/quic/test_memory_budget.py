@@ -59,7 +59,7 @@ async def test_incomplete_requests_count_against_the_budget() -> None:
         for reader in readers:
             if reader.ended:
                 error = error_in(reader)
-                assert (error.code, "hold 8 MiB" in error.message) == (
+                assert (error.code, "8 MiB on this node" in error.message) == (
                     Code.RESOURCE_EXHAUSTED,
                     True,
                 )
