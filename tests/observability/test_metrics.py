@@ -27,9 +27,10 @@ def key(name: str, **labels: str) -> tuple[str, frozenset[tuple[str, str]]]:
 
 def test_every_name_is_exposed_with_its_value() -> None:
     metrics = Metrics(version="1.2.3", node="n1")
-    call = {"wire": "http", "service": "VmService", "method": "Create"}
+    method = {"service": "VmService", "method": "Create"}
+    call = {"wire": "http", **method}  # the label for the transport is named "wire"
     for seconds in (0.002, 0.2):
-        metrics.observe_request(*call.values(), code="ok", seconds=seconds)
+        metrics.observe_request(transport="http", **method, code="ok", seconds=seconds)
     metrics.proposals.labels("ok").inc(3)
     metrics.peers_refused.labels("no_member").inc()
     metrics.applied_index.set(17)

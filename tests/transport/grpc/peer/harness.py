@@ -131,7 +131,7 @@ class Net:
         """Start a member, and stop it without a grace period when the context exits."""
         port = self.ports.setdefault(number, free_port())
         me = member(number)
-        wire = PeerNetwork(
+        network = PeerNetwork(
             me,
             credentials or authority().issue(me),
             PeerCallbacks(
@@ -143,17 +143,19 @@ class Net:
             address=f"127.0.0.1:{port}",
             on_failure=self.defects.append,
         )
-        node = Node(number, wire)
+        node = Node(number, network)
         async with AsyncExitStack() as stack:
-            stack.push_async_callback(wire.close, 0.0)
+            stack.push_async_callback(network.close, 0.0)
             if self.over_quic:
-                await stack.enter_async_context(self._quic(number, wire, incarnation))
-            await wire.listen(f"127.0.0.1:{port}", node.engine)
+                await stack.enter_async_context(self._quic(number, network, incarnation))
+            await network.listen(f"127.0.0.1:{port}", node.engine)
             yield node
         assert self.defects == []
 
     @asynccontextmanager
-    async def _quic(self, number: int, wire: PeerNetwork, incarnation: int) -> AsyncIterator[None]:
+    async def _quic(
+        self, number: int, network: PeerNetwork, incarnation: int
+    ) -> AsyncIterator[None]:
         me, port = member(number), self.ports[number]
         admission = Admission(
             me,
@@ -162,7 +164,7 @@ class Net:
             on_refusal=self.refused.append,
         )
         authenticator = QuicAuthenticator(self.dispatcher, admission)
-        peer_streams = PeerStreamServer(authenticator, wire.serve_stream)
+        peer_streams = PeerStreamServer(authenticator, network.serve_stream)
         calls = CallServer(self.dispatcher, authenticator.admit)
 
         def accept(connection: Connection) -> Callable[[Stream], Reader]:
@@ -171,7 +173,7 @@ class Net:
         engine = QuicEngine(authority().issue(me))
         alpns = (*ALPNS, *self.families)
         await engine.listen("127.0.0.1", port, alpns=alpns, accept=accept)
-        wire.streams = quic = QuicPeers(
+        network.streams = quic = QuicPeers(
             me,
             authority().issue(me),
             incarnation=incarnation,
@@ -186,8 +188,8 @@ class Net:
 
 
 class Node:
-    def __init__(self, number: int, wire: PeerNetwork) -> None:
+    def __init__(self, number: int, network: PeerNetwork) -> None:
         self.number = number
-        self.wire = wire
-        self.grpc = wire.streams
+        self.wire = network
+        self.grpc = network.streams
         self.engine = Engine()
