@@ -215,7 +215,7 @@ async def test_stalled_body_times_out(serve: Serve, dispatcher: ScriptedDispatch
         raw.send(b'{"spec"')
         got = await raw.read_response()
         assert (got.status, got.error["code"]) == (504, "deadline_exceeded")
-        assert "stalled" in got.error["message"]
+        assert "timed out reading the request body" in got.error["message"]
         assert await raw.read_until_closed() == b""
     assert dispatcher.calls == []
 

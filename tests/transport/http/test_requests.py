@@ -116,7 +116,7 @@ async def test_invalid_timeout_header_is_rejected(
         (CREATE, '{"spec":{"vcpus":"2"}}', "spec.vcpus", "expected int, got str"),
         (CREATE, '{"spec":{"vcpus":2.5}}', "spec.vcpus", "expected int, got float"),
         (CREATE, '{"spec":{"vcpus":null}}', "spec.vcpus", "expected int, got null"),
-        (CREATE, '{"spec":{"vcpus":-1}}', "spec.vcpus", "from 0 to 4294967295"),
+        (CREATE, '{"spec":{"vcpus":-1}}', "spec.vcpus", "out of range: 0 to 4294967295"),
         (CREATE, '{"spec":{"vcpus":1%s}}' % ("0" * 900), "spec.vcpus", "fit|range"),
         (CREATE, '{"spec":{"vcpu":2}}', "spec.vcpu", "the fields are name, .*vcpus"),
         (CREATE, '{"vcpus":2}', "vcpus", "the fields are spec, power"),
@@ -172,7 +172,7 @@ async def test_body_that_is_not_utf_8_is_rejected(raw: RawConnection) -> None:
     got = await raw.exchange("POST", CREATE, b'{"spec":{"name":"\xff"}}')
     assert (got.status, got.error["message"]) == (
         400,
-        "the body, line 1: not UTF-8 text: save it as UTF-8",
+        "the request body, line 1: not UTF-8 text: save it as UTF-8",
     )
 
 

@@ -147,7 +147,7 @@ async def test_calls_of_a_removed_member_end_immediately() -> None:
             ) as caught:
                 await anext(items)
         assert caught.value.code is Code.PERMISSION_DENIED
-        with pytest.raises(BlixardError, match="not a member of this cluster"):
+        with pytest.raises(BlixardError, match=r"(not|no longer) a member of this cluster"):
             await node1.wire.forwarder.unary(2, call(LIST, r.ListVmsRequest()))
 
 

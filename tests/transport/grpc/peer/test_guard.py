@@ -113,7 +113,7 @@ async def test_removed_member_is_disconnected_immediately() -> None:
         async with asyncio.timeout(TIMEOUT_SECONDS):
             while admission.NOT_A_MEMBER not in net.refused:
                 await asyncio.sleep(0.01)
-        with pytest.raises(Exception, match="not a member of this cluster"):
+        with pytest.raises(Exception, match=r"(not|no longer) a member of this cluster"):
             await node2.wire.propose(1, [b"y"])
         assert node1.engine.indexes == [1]
         assert node1.engine.placed == [(b"x",)]
